@@ -48,8 +48,9 @@ impl OpenDirectory {
             .after(after)
             .page_size(u32::try_from(page).unwrap_or(0))
             .stream()
-            .skip(skipped)
             .try_filter(|entry| std::future::ready(!passed.contains(&hash(&entry.name))))
+            .enumerate()
+            .filter_map(|(at, entry)| std::future::ready((at >= skipped || entry.is_err()).then_some(entry)))
             .take(count)
             .try_collect()
             .await
@@ -78,7 +79,7 @@ struct Positions {
 #[derive(PartialEq, Eq, Debug)]
 struct ResumePoint {
     after: String,
-    /// Number of names to skip.
+    /// Number of names to skip behind those of `passed`.
     skipped: usize,
     /// Hashes of names to leave out.
     passed: BTreeSet<u64>,
@@ -102,7 +103,8 @@ impl Positions {
         let position = match behind.iter().take(ENTRIES_MAX).position(|known| *known == hash) {
             Some(passed) => position + passed as u64 + 1,
             None if behind.is_empty() => {
-                if self.hashes.len() < HASHES_MAX {
+                // After a seek beyond the names that were returned, the hash would get a wrong place.
+                if index == self.hashes.len() && index < HASHES_MAX {
                     self.hashes.push(hash);
                 }
                 position + 1
@@ -133,8 +135,8 @@ mod tests {
         count: usize,
     ) -> Vec<(String, u64)> {
         let ResumePoint { after, skipped, passed } = positions.resume_point(position);
-        let rest = names.iter().filter(|name| **name > after).skip(skipped);
-        let next = rest.filter(|name| !passed.contains(&hash(name))).take(count);
+        let rest = names.iter().filter(|name| **name > after);
+        let next = rest.filter(|name| !passed.contains(&hash(name))).skip(skipped).take(count);
         let mut at = position;
         let mut place = |name: &String| {
             at = positions.assign_position(at, name);
@@ -165,6 +167,16 @@ mod tests {
             assert_eq!(first, Some(&(name.clone(), place as u64 + 1)), "{place}");
             let known: BTreeSet<_> = all.iter().collect();
             assert!(found.iter().all(|place| place.0.ends_with("new") || known.contains(place)));
+        }
+    }
+
+    #[test]
+    fn positions_of_an_earlier_listing_hold_after_a_rewind() {
+        let names: BTreeSet<String> = (0..4000).map(|number| format!("{number:04}")).collect();
+        let mut positions = Positions::default();
+        for position in [0, 3055, 12, 700, 30, 3999, 1000, 55] {
+            let expected = (position..4000).take(20).map(|at| (format!("{at:04}"), at + 1));
+            assert_eq!(read(&mut positions, &names, position, 20), expected.collect::<Vec<_>>());
         }
     }
 
