@@ -16,6 +16,7 @@ use gfs_proto::files::replace_file;
 use gfs_proto::id::{ClusterId, MasterId, Uuid};
 use gfs_proto::random::Random;
 use gfs_proto::{Error, Result};
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 /// The format number that this release writes. Other numbers are refused.
@@ -90,16 +91,12 @@ impl DataDir {
             Ok(bytes) => parse_identity(dir, &bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if log.exists() || state.exists() {
-                    return Err(directory_error(
-                        dir,
-                        "it has a log or a state, but no identity.json: put this file back",
-                    ));
+                    let why = "it has a log or a state, but no identity.json: put this file back";
+                    return Err(directory_error(dir, why));
                 }
                 if belongs_to_a_chunkserver(dir).map_err(failed)? {
-                    return Err(directory_error(
-                        dir,
-                        "it belongs to a chunkserver: give the master a directory of its own",
-                    ));
+                    let why = "it belongs to a chunkserver: give the master a directory of its own";
+                    return Err(directory_error(dir, why));
                 }
                 let uuid = Uuid::from_bytes(random.bits128());
                 let identity = Identity { format: FORMAT, uuid, member: None, started: false };
@@ -165,10 +162,9 @@ impl DataDir {
     pub fn become_member(&mut self, member: MemberIdentity) -> Result<()> {
         match self.identity.member {
             Some(old) if old == member => Ok(()),
-            Some(old) => Err(directory_error(
-                &self.dir,
-                format!("it belongs to {} of cluster {}", old.id, old.cluster),
-            )),
+            Some(MemberIdentity { id, cluster }) => {
+                Err(directory_error(&self.dir, format!("it belongs to {id} of cluster {cluster}")))
+            }
             None => self.replace_identity(Identity { member: Some(member), ..self.identity.clone() }),
         }
     }
@@ -194,21 +190,13 @@ impl DataDir {
 }
 
 fn lock_directory(dir: &Path) -> Result<File> {
-    let file = File::options()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(dir.join(LOCK))
-        .map_err(|error| directory_error(dir, error))?;
-    let operation = rustix::fs::FlockOperation::NonBlockingLockExclusive;
-    rustix::fs::flock(&file, operation).map_err(|error| {
-        if error == rustix::io::Errno::WOULDBLOCK {
-            directory_error(dir, "another process uses it")
-        } else {
-            directory_error(dir, io::Error::from(error))
-        }
-    })?;
-    Ok(file)
+    let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK));
+    let file = file.map_err(|error| directory_error(dir, error))?;
+    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(file),
+        Err(rustix::io::Errno::WOULDBLOCK) => Err(directory_error(dir, "another process uses it")),
+        Err(error) => Err(directory_error(dir, io::Error::from(error))),
+    }
 }
 
 /// Whether a chunkserver uses this directory, or has used it. Checked only before a master uses a directory
@@ -220,9 +208,7 @@ fn belongs_to_a_chunkserver(dir: &Path) -> io::Result<bool> {
     // This master holds its own lock already. A chunkserver takes its own lock before it checks for a
     // master's lock. So at least one of the two processes notices the other.
     match File::options().write(true).open(dir.join(CHUNKSERVER_LOCK)) {
-        Ok(file) => {
-            Ok(rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err())
-        }
+        Ok(file) => Ok(flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
@@ -232,11 +218,8 @@ fn parse_identity(dir: &Path, bytes: &[u8]) -> Result<Identity> {
     let damaged = |error: serde_json::Error| directory_error(dir, format!("{IDENTITY} is damaged: {error}"));
     let FormatOnly { format } = serde_json::from_slice(bytes).map_err(damaged)?;
     if format != FORMAT {
-        return Err(Error::UnsupportedVersion {
-            what: "data directory".into(),
-            found: format,
-            known: FORMAT,
-        });
+        let what = "data directory".into();
+        return Err(Error::UnsupportedVersion { what, found: format, known: FORMAT });
     }
     serde_json::from_slice(bytes).map_err(damaged)
 }
@@ -314,7 +297,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         // A chunkserver uses the directory, but has not written its identity yet.
         let file = File::create(dir.path().join(CHUNKSERVER_LOCK)).unwrap();
-        rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
+        flock(&file, FlockOperation::NonBlockingLockExclusive).unwrap();
         assert!(open(dir.path()).unwrap_err().to_string().contains("belongs to a chunkserver"));
         drop(file);
         fs::write(dir.path().join(CHUNKSERVER_IDENTITY), "gfs-chunkserver").unwrap();

@@ -27,13 +27,13 @@ async fn start(origin: StartMode) -> Master {
     let address = listener.local_address().unwrap().to_string();
     let directory = tempfile::tempdir().unwrap();
     let (config, stop) = (NodeConfig::new(directory.path(), address.clone()), CancellationToken::new());
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (announce, announced) = tokio::sync::oneshot::channel();
     let stopped = stop.clone();
     let running = tokio::spawn(async move {
-        let started = |node: &Node| drop(tell.send(node.clone()));
+        let started = |node: &Node| drop(announce.send(node.clone()));
         crate::run_node(config, &origin, Environment::real(), listener, stopped, started).await
     });
-    let node = tokio::time::timeout(PATIENCE, told).await.unwrap().unwrap();
+    let node = tokio::time::timeout(PATIENCE, announced).await.unwrap().unwrap();
     Master { node, address, stop, running, _directory: directory }
 }
 

@@ -7,9 +7,10 @@ use tracing::Instrument;
 
 /// Calls `tick` every `period` until `stop` is cancelled. Calls don't overlap. Errors are only logged: `tick` keeps no
 /// state, so the next call finds the same work again.
-pub async fn every<F, E>(name: &'static str, period: Duration, stop: CancellationToken, mut tick: F)
+pub async fn every<F, T, E>(name: &'static str, period: Duration, stop: CancellationToken, mut tick: F)
 where
-    F: AsyncFnMut() -> Result<(), E>,
+    F: FnMut() -> T,
+    T: Future<Output = Result<(), E>>,
     E: std::fmt::Display,
 {
     let mut interval = tokio::time::interval(period);

@@ -44,6 +44,13 @@ impl ServerProcesses {
     fn new(boot: BootId) -> Self {
         Self { boot, waiting: BTreeMap::new(), replaced: None, refused: BTreeSet::new() }
     }
+
+    fn refuse(&mut self, boot: BootId) {
+        if self.refused.len() >= OTHERS_MAX {
+            self.refused.clear();
+        }
+        self.refused.insert(boot);
+    }
 }
 
 impl Cluster {
@@ -99,15 +106,6 @@ impl Cluster {
     /// which the registered processes could not prove that they are alive.
     pub(super) fn restart_admission_waits(&mut self) {
         self.processes.values_mut().for_each(|processes| processes.waiting.clear());
-    }
-}
-
-impl ServerProcesses {
-    fn refuse(&mut self, boot: BootId) {
-        if self.refused.len() >= OTHERS_MAX {
-            self.refused.clear();
-        }
-        self.refused.insert(boot);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, Server};
+use super::{Cluster, ReportedReplica, Server};
 use crate::plan::health::{Health, ReplicaState, judge_health};
 use crate::state::{Chunk, View, read};
 
@@ -32,10 +32,10 @@ impl Cluster {
         let newest = self.version_newer_than_state(chunk);
         let is_whole = |(id, server): &(&ServerId, &Server)| {
             let replica = server.replicas.get(&chunk.handle).filter(|replica| replica.version >= newest);
-            let usable = server.is_alive(now) && !server.suspect && !avoid.contains(id);
-            usable
+            server.is_usable(now)
+                && !avoid.contains(id)
                 && !chunk.members.contains(id)
-                && replica.is_some_and(|replica| !replica.partial && !replica.corrupt)
+                && replica.is_some_and(ReportedReplica::is_intact)
         };
         self.servers.iter().filter(is_whole).map(|(id, server)| (*id, server.rack.clone())).collect()
     }
@@ -55,12 +55,8 @@ impl Cluster {
             if state == ReplicaState::Away && is_forgotten(id) {
                 state = ReplicaState::Missing;
             }
-            KnownReplica {
-                server: id,
-                member: chunk.members.contains(&id),
-                state,
-                version: version.unwrap_or_default(),
-            }
+            let member = chunk.members.contains(&id);
+            KnownReplica { server: id, member, state, version: version.unwrap_or_default() }
         };
         all.into_iter().map(known).collect()
     }

@@ -108,7 +108,7 @@ impl Cluster {
     }
     #[cfg(any(test, fuzzing))]
     pub(crate) fn count_alive_servers(&self, now: Moment) -> usize {
-        self.servers.values().filter(|server| server.is_alive(now) && !server.suspect).count()
+        self.servers.values().filter(|server| server.is_usable(now)).count()
     }
     /// The chunks whose replicas are in fewer racks than they could be.
     pub(crate) fn misplaced_chunks(&self) -> &BTreeMap<ChunkHandle, TooFewRacks> {
@@ -151,15 +151,13 @@ impl Cluster {
         space: DiskSpace,
         now: Moment,
     ) -> bool {
-        match self.servers.get_mut(&id) {
-            Some(server) if server.epoch == epoch => {
-                server.last_heard = now;
-                server.suspect = false;
-                server.space = space;
-                true
-            }
-            Some(_) | None => false,
-        }
+        let Some(server) = self.servers.get_mut(&id).filter(|server| server.epoch == epoch) else {
+            return false;
+        };
+        server.last_heard = now;
+        server.suspect = false;
+        server.space = space;
+        true
     }
 
     /// Notes that a server is stopping and serves no reads any more. Returns false if `epoch` is no longer
@@ -281,19 +279,14 @@ impl Cluster {
         now: Moment,
     ) -> Vec<(ServerId, String)> {
         let newest = self.version_newer_than_state(chunk);
-        let is_current = |replica: &ReportedReplica, id: ServerId| {
-            replica.version >= newest && replica.is_current(chunk, id)
+        let usable = |id: &ServerId| {
+            let server =
+                self.servers.get(id).filter(|server| server.is_usable(now) && !avoid.contains(id))?;
+            let is_current =
+                |replica: &ReportedReplica| replica.version >= newest && replica.is_current(chunk, *id);
+            server.replicas.get(&chunk.handle).is_none_or(is_current).then(|| (*id, server.rack.clone()))
         };
-        let usable = |id: &&ServerId| {
-            !avoid.contains(id)
-                && self.servers.get(id).is_some_and(|server| {
-                    server.is_alive(now)
-                        && !server.suspect
-                        && server.replicas.get(&chunk.handle).is_none_or(|replica| is_current(replica, **id))
-                })
-        };
-        let rack = |id: &ServerId| self.servers.get(id).map(|server| server.rack.clone()).unwrap_or_default();
-        chunk.members.iter().filter(usable).map(|id| (*id, rack(id))).collect()
+        chunk.members.iter().filter_map(usable).collect()
     }
 
     /// Confirmed members that a grant can start from: the current ones, and members that run on an older copy
@@ -309,10 +302,9 @@ impl Cluster {
             return base;
         }
         let restored = chunk.members.iter().filter_map(|id| {
-            let server = self.servers.get(id).filter(|server| server.is_alive(now) && !server.suspect)?;
-            let replica =
-                server.replicas.get(&chunk.handle).filter(|replica| replica.is_restored(chunk, *id));
-            replica.filter(|_| !avoid.contains(id)).map(|_| (*id, server.rack.clone()))
+            let server =
+                self.servers.get(id).filter(|server| server.is_usable(now) && !avoid.contains(id))?;
+            server.replicas.get(&chunk.handle)?.is_restored(chunk, *id).then(|| (*id, server.rack.clone()))
         });
         base.extend(restored);
         base
@@ -345,9 +337,8 @@ impl Cluster {
 
     /// Whether a server may hold a replica of the chunk: it has reported one, or has not sent its full report yet.
     pub(crate) fn may_have_replica(&self, id: ServerId, handle: ChunkHandle) -> bool {
-        self.servers
-            .get(&id)
-            .is_some_and(|server| server.replicas.contains_key(&handle) || !server.has_full_report())
+        let server = self.servers.get(&id);
+        server.is_some_and(|server| server.replicas.contains_key(&handle) || !server.has_full_report())
     }
 
     /// Live servers that may get a replica and have room for it, other than those in `avoid`.
@@ -359,7 +350,7 @@ impl Cluster {
     ) -> Vec<Candidate> {
         self.servers
             .iter()
-            .filter(|(id, server)| server.is_alive(now) && !server.suspect && !avoid.contains(id))
+            .filter(|(id, server)| server.is_usable(now) && !avoid.contains(id))
             .filter(|(id, server)| !self.is_draining(**id) && server.reach.unreachable_reason().is_none())
             .map(|(id, server)| Candidate { slow: self.is_slow(*id), ..server.to_candidate(*id) })
             .filter(|candidate| candidate.has_room(chunk_bytes))
@@ -403,18 +394,17 @@ impl Cluster {
         // All members have the same content, so they all have the greatest length that one of them reported.
         let length = members.iter().filter_map(known).max().unwrap_or_default();
         for id in members {
-            if let Some(server) = self.servers.get_mut(id) {
-                if server.lost.get(&handle).is_some_and(|lost| *lost >= since) {
-                    continue;
-                }
-                let mut replica = server.replicas.get(&handle).copied().unwrap_or_default();
-                if replica.version < version {
-                    replica = ReportedReplica { version, length, ..ReportedReplica::default() };
-                } else if replica.version == version && server.registered <= since {
-                    replica = ReportedReplica { partial: false, restored: false, length, ..replica };
-                }
-                server.record_replica(handle, replica);
+            let Some(server) = self.servers.get_mut(id) else { continue };
+            if server.lost.get(&handle).is_some_and(|lost| *lost >= since) {
+                continue;
             }
+            let mut replica = server.replicas.get(&handle).copied().unwrap_or_default();
+            if replica.version < version {
+                replica = ReportedReplica { version, length, ..ReportedReplica::default() };
+            } else if replica.version == version && server.registered <= since {
+                replica = ReportedReplica { partial: false, restored: false, length, ..replica };
+            }
+            server.record_replica(handle, replica);
         }
     }
 
@@ -442,12 +432,8 @@ impl Cluster {
         }
         let is_good = |(other, server): &(&ServerId, &Server)| {
             // Trap T22: a server counts only after its full report.
-            server.is_alive(now)
-                && server.has_full_report()
-                && server
-                    .replicas
-                    .get(&chunk.handle)
-                    .is_some_and(|replica| replica.is_current(chunk, **other))
+            let replica = server.replicas.get(&chunk.handle).filter(|_| server.has_full_report());
+            server.is_alive(now) && replica.is_some_and(|replica| replica.is_current(chunk, **other))
         };
         let good = self.servers.iter().filter(is_good).count();
         Membership::Outsider {

@@ -24,23 +24,16 @@ pub(crate) enum Reachability {
 impl Reachability {
     /// Why the server can't be reached; `None` if it can, or if that is not certain yet.
     pub(crate) fn unreachable_reason(&self) -> Option<&str> {
-        if let Self::Failed(tries, error) = self
-            && *tries >= TRIES
-        {
-            Some(error)
-        } else {
-            None
-        }
+        let Self::Failed(tries, error) = self else { return None };
+        (*tries >= TRIES).then_some(error)
     }
 }
 
 impl Cluster {
     /// Live servers that have not answered at their address yet, at most `limit`.
     pub(crate) fn servers_to_probe(&self, limit: usize, now: Moment) -> Vec<ServerId> {
-        let unproven = self
-            .servers
-            .iter()
-            .filter(|(_, server)| server.is_alive(now) && server.reach != Reachability::Proven);
+        let alive = self.servers.iter().filter(|(_, server)| server.is_alive(now));
+        let unproven = alive.filter(|(_, server)| server.reach != Reachability::Proven);
         unproven.map(|(id, _)| *id).take(limit).collect()
     }
 

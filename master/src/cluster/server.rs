@@ -31,11 +31,15 @@ pub(crate) struct ReportedReplica {
 }
 
 impl ReportedReplica {
+    pub(super) fn is_intact(&self) -> bool {
+        !self.partial && !self.corrupt
+    }
+
     /// Whether the replica is current: its server is a confirmed member, and it is whole.
     pub(crate) fn is_current(&self, chunk: &Chunk, server: ServerId) -> bool {
         // Guard current_by_version: a server that joined an unconfirmed grant has a high version, but is not
         // a confirmed member.
-        chunk.members.contains(&server) && self.version >= chunk.confirmed && !self.partial && !self.corrupt
+        chunk.members.contains(&server) && self.version >= chunk.confirmed && self.is_intact()
     }
 
     /// Whether the replica would be current if its data directory were not an older copy.
@@ -107,7 +111,7 @@ pub(crate) struct ReportPart {
 }
 
 /// One chunkserver as this master knows it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Server {
     pub(crate) address: String,
     /// The server's rack; servers without a rack share the empty name.
@@ -167,28 +171,8 @@ enum FullReport {
 
 impl Server {
     pub(super) fn new(registration: Registration, now: Moment) -> Self {
-        Self {
-            address: registration.address,
-            rack: registration.rack,
-            epoch: registration.epoch,
-            registered: now,
-            last_heard: now,
-            answered: None,
-            answered_before: None,
-            has_left: false,
-            suspect: false,
-            reach: Reachability::default(),
-            deletions_failing_since: None,
-            was_alive: true,
-            space: DiskSpace::default(),
-            release: String::new(),
-            recent: 0,
-            replicas: BTreeMap::new(),
-            replica_bytes: 0,
-            lost: BTreeMap::new(),
-            denied: BTreeSet::new(),
-            reports: ReportProgress::default(),
-        }
+        let Registration { address, rack, epoch } = registration;
+        Self { address, rack, epoch, registered: now, last_heard: now, was_alive: true, ..Self::default() }
     }
 
     /// Records a registration, which may begin a new epoch. The old reports stay until the full report of the new epoch
@@ -214,6 +198,11 @@ impl Server {
     /// Whether the server has sent a message recently.
     pub(crate) fn is_alive(&self, now: Moment) -> bool {
         !self.has_left && now.since(self.last_heard) < SILENCE
+    }
+
+    /// Whether the server is alive, and has not failed an order since its last heartbeat.
+    pub(crate) fn is_usable(&self, now: Moment) -> bool {
+        self.is_alive(now) && !self.suspect
     }
     /// Whether a full report of the server's epoch has arrived (trap T22).
     pub(crate) fn has_full_report(&self) -> bool {

@@ -68,10 +68,8 @@ impl Cluster {
     /// so all chunks are examined again.
     fn update_racks(&mut self, now: Moment) {
         // A rack doesn't count if all its servers are slow or being drained, because no replica should move there.
-        let usable = self
-            .servers
-            .iter()
-            .filter(|(id, server)| server.is_alive(now) && !self.is_slow_or_draining(**id));
+        let alive = self.servers.iter().filter(|(_, server)| server.is_alive(now));
+        let usable = alive.filter(|(id, _)| !self.is_slow_or_draining(**id));
         let racks: BTreeSet<String> = usable.map(|(_, server)| server.rack.clone()).collect();
         if racks != self.racks {
             self.racks = racks;

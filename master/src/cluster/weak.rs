@@ -29,12 +29,12 @@ pub(crate) struct Weakness {
 impl Weakness {
     /// Whether repair adds a replica, as soon as a server can take it.
     pub(crate) fn needs_repair(&self) -> bool {
-        self.rank().is_some()
+        self.repair_rank().is_some()
     }
 
     /// The chunk's place in the order of repairs; `None` if repair can't or needn't add a replica. Replicas
     /// that are away for maintenance are not replaced.
-    fn rank(&self) -> Option<RepairRank> {
+    fn repair_rank(&self) -> Option<RepairRank> {
         let is_short = self.live + self.in_maintenance < self.goal;
         RepairRank::new(self.live, self.goal, self.deleted).filter(|_| is_short)
     }
@@ -61,7 +61,7 @@ pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
 
 impl MiscountedChunks {
     fn set_weakness(&mut self, handle: ChunkHandle, weakness: Option<Weakness>) {
-        let place = |weakness: Weakness| weakness.rank().map(|rank| (rank, (weakness.since, handle)));
+        let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, (weakness.since, handle)));
         let before = match weakness {
             Some(weakness) => self.weak.insert(handle, weakness),
             None => self.weak.remove(&handle),
@@ -161,14 +161,8 @@ impl Cluster {
 
     /// Length of a chunk in bytes: the greatest that a member has reported.
     pub(crate) fn chunk_length(&self, chunk: &Chunk) -> u32 {
-        let replica = |id: &ServerId| self.servers.get(id)?.replicas.get(&chunk.handle);
-        chunk
-            .members
-            .iter()
-            .filter_map(replica)
-            .map(|replica: &ReportedReplica| replica.length)
-            .max()
-            .unwrap_or_default()
+        let length = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(&chunk.handle)?.length);
+        chunk.members.iter().filter_map(length).max().unwrap_or_default()
     }
 
     /// Whether one of these live servers has no usable replica of a chunk yet, so that it could take one.
@@ -177,8 +171,7 @@ impl Cluster {
         let holds = |id: &ServerId| {
             self.servers.get(id).is_some_and(|server: &Server| {
                 let replica = server.replicas.get(&handle);
-                replica.is_some_and(|replica| !replica.partial && !replica.corrupt)
-                    && !server.denied.contains(&handle)
+                replica.is_some_and(ReportedReplica::is_intact) && !server.denied.contains(&handle)
             })
         };
         // With more servers than replicas, at least one server has none. Then the replicas need not be checked.

@@ -7,30 +7,23 @@ use std::sync::Arc;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Error, Result, pb};
 
-use super::chunkservers::Chunkservers;
-use super::grants::{GRANT_PATIENCE, GRANTS_MAX, Grants};
+use super::context::Context;
+use super::grants::{GRANTS_MAX, Grants, wait_for_grant};
 use super::lengths::Lengths;
 use super::older::has_all_acknowledged_data;
 use super::options::GrantOptions;
-use super::seams::Log;
 use crate::cluster::Reign;
 use crate::state::{Chunk, read};
 
 pub(crate) struct OperatorDecisions {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
     lengths: Arc<Lengths>,
 }
 
 impl OperatorDecisions {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        servers: Arc<Chunkservers>,
-        grants: Arc<Grants>,
-        lengths: Arc<Lengths>,
-    ) -> Self {
-        Self { log, servers, grants, lengths }
+    pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>, lengths: Arc<Lengths>) -> Self {
+        Self { context, grants, lengths }
     }
 
     /// Checks that an operator may make one server's replica the chunk's content: no replica may be whole.
@@ -54,13 +47,14 @@ impl OperatorDecisions {
         if let Some(other) = given_up.iter().find(|other| !members.contains(other) || **other == server) {
             return refuse(format!("can't give up {other}: name a member of {handle} other than {server}"));
         }
-        let points = read::older_points(&*self.log.view(), handle)?;
+        let points = read::older_points(&*self.context.log.view(), handle)?;
         let mut older = false;
         let asked: BTreeSet<ServerId> = members.iter().copied().chain([server]).collect();
         let asked: Vec<ServerId> = asked.into_iter().collect();
-        let replies = self.servers.inspect_replicas(reign, handle, &asked).await;
-        let has_nothing =
-            |(other, reply): (&ServerId, &Result<_>)| *other == server && reply.as_ref().is_ok_and(is_absent);
+        let replies = self.context.servers.inspect_replicas(reign, handle, &asked).await;
+        let has_nothing = |(other, reply): (&ServerId, &Result<pb::InspectReplicaReply>)| {
+            *other == server && reply.as_ref().is_ok_and(|replica| !replica.present)
+        };
         if !members.contains(&server) && asked.iter().zip(&replies).any(has_nothing) {
             return refuse(format!("{server} has no replica of {handle}, whose members are {members:?}"));
         }
@@ -106,7 +100,7 @@ impl OperatorDecisions {
     ) -> Result<()> {
         let driving = async {
             for _ in 0..GRANTS_MAX {
-                let chunk = read::chunk(&*self.log.view(), handle)?;
+                let chunk = self.context.chunk(handle)?;
                 if chunk.confirmed >= version {
                     if let Err(error) = self.lengths.record_accepted_length(reign, handle).await {
                         tracing::debug!(%handle, %error, "chunk length not known yet");
@@ -124,12 +118,8 @@ impl OperatorDecisions {
             }
             Err(Error::GrantPending { handle })
         };
-        tokio::time::timeout(GRANT_PATIENCE, driving).await.unwrap_or(Err(Error::GrantPending { handle }))
+        wait_for_grant(handle, driving).await
     }
-}
-
-fn is_absent(replica: &pb::InspectReplicaReply) -> bool {
-    !replica.present
 }
 
 /// Whether a confirmed member holds everything that was acknowledged. If one does, no other replica can be accepted.

@@ -8,9 +8,8 @@ use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
-use super::duties::Duties;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
-use super::repair::{RepairJob, RepairPurpose, Repairs};
+use super::repair::{RepairJob, RepairPurpose, Repairer, Repairs};
 use crate::cluster::{Cluster, Drain, is_only_in_trash};
 use crate::plan::grant::ChosenMembers;
 use crate::plan::placement::{self, Candidate};
@@ -95,8 +94,7 @@ impl RepairPlanner<'_> {
             choice.joiners().is_empty()
                 || self.traffic.can_start_copy(choice.primary, Direction::Out, self.now)
         };
-        let is_leased =
-            chunk.lease.as_ref().is_some_and(|lease| !lease.expires_at.since(self.wall).is_zero());
+        let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > self.wall);
         if !can_send(&choice) && !is_leased {
             // The primary already sends as many copies as it may. No client has a lease that names this
             // primary, so another member can take its place and send the content.
@@ -181,7 +179,7 @@ fn next_chunks_to_drain(
 ) -> Vec<ChunkHandle> {
     let may_move = |handle: ChunkHandle, drain: &Drain| {
         let lease = read::chunk(view, handle).ok().and_then(|chunk| chunk.lease);
-        let is_leased = lease.is_some_and(|lease| !lease.expires_at.since(wall).is_zero());
+        let is_leased = lease.is_some_and(|lease| lease.expires_at > wall);
         !is_leased || repair::is_move_due(now.since(drain.since), true)
     };
     let chunks = cluster.drains().values().flat_map(|drain| drain.chunks.iter().map(move |at| (*at, drain)));
@@ -201,7 +199,7 @@ fn next_misplaced_chunks(
     is_eligible: impl Fn(ChunkHandle) -> bool,
 ) -> Vec<ChunkHandle> {
     let misplaced = cluster.misplaced_chunks().iter().take(SEARCHED_MAX).filter(|(handle, known)| {
-        let is_leased = known.leased_until.is_some_and(|end| !end.since(wall).is_zero());
+        let is_leased = known.leased_until.is_some_and(|end| end > wall);
         repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
     });
     misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
@@ -228,7 +226,7 @@ fn surplus_members(
 ) -> BTreeSet<ServerId> {
     let mut current = cluster.usable_current_members(chunk, &BTreeSet::new(), now);
     current.retain(|(server, _)| cluster.has_whole_replica(chunk, *server, now));
-    let lease = chunk.lease.as_ref().filter(|lease| !lease.expires_at.since(wall).is_zero());
+    let lease = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
     let primary = lease.map(|lease| lease.primary);
     placement::choose_surplus_members(&current, candidates, chunk.goal, primary, chunk.handle.raw())
 }
@@ -273,14 +271,14 @@ impl RepairPlanner<'_> {
     }
 }
 
-impl Duties {
+impl Repairer {
     /// Chooses the chunks to repair now and marks them as under way.
     pub(super) fn plan_and_reserve_repairs(&self) -> Result<Vec<(ChunkHandle, RepairJob)>> {
         let mut repairs = self.repairs.lock();
         if repairs.traffic.free_slots() == 0 {
             return Ok(Vec::new());
         }
-        let jobs = self.soft.with(|cluster, view, now| {
+        let jobs = self.context.soft.with(|cluster, view, now| {
             repairs.backoffs.retain(|handle| {
                 cluster.weak_chunks().contains_key(&handle)
                     || cluster.misplaced_chunks().contains_key(&handle)
@@ -301,30 +299,21 @@ impl Duties {
         now: Moment,
     ) -> Result<Vec<(ChunkHandle, RepairJob)>> {
         let Repairs { under_way, traffic, backoffs, searched, passed, balance, .. } = repairs;
-        let wall = self.clock.wall();
+        let wall = self.context.clock.wall();
         let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
         let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
         let servers: Vec<ServerId> = candidates.iter().map(|candidate| candidate.server).collect();
         let failures = |backoffs: &RepairBackoffs, handle: ChunkHandle| {
-            let is_eligible = !under_way.contains_key(&handle) && !self.parts.grants.is_running(handle);
+            let is_eligible = !under_way.contains_key(&handle) && !self.grants.is_running(handle);
             is_eligible.then(|| backoffs.failures_unless_paused(handle, now)).flatten()
         };
         let lost_after = Duration::from_millis(read::lost_after_ms(view)?);
-        let weak = next_weak_chunks_marking_trash(
-            cluster,
-            view,
-            lost_after,
-            now,
-            passed,
-            |cluster, rank, handle| {
-                let can_be_joined = cluster.any_can_take_replica(handle, rank.stage.live, &servers);
-                failures(backoffs, handle).filter(|_| can_be_joined)
-            },
-        );
+        let repair_failures = |cluster: &Cluster, rank: RepairRank, handle| {
+            let can_be_joined = cluster.any_can_take_replica(handle, rank.stage.live, &servers);
+            failures(backoffs, handle).filter(|_| can_be_joined)
+        };
+        let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
         let cluster = &*cluster;
-        let bytes_per_second = read::repair_rate(view)?;
-        let min_replicas = read::min_replicas(view)?;
-        let jobs = Vec::new();
         let mut planner = RepairPlanner {
             cluster,
             view,
@@ -332,37 +321,31 @@ impl Duties {
             wall,
             candidates,
             traffic,
-            bytes_per_second,
-            min_replicas,
-            jobs,
+            bytes_per_second: read::repair_rate(view)?,
+            min_replicas: read::min_replicas(view)?,
+            jobs: Vec::new(),
         };
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {
             let is_eligible = planner.traffic.free_slots() > 0 && failures(backoffs, handle).is_some();
             if is_eligible && is_restorable(cluster, view, handle, now) {
-                planner.add_job(
-                    handle,
-                    RepairJob {
-                        purpose: RepairPurpose::Restore,
-                        copy: PlannedCopy::default(),
-                        leaves: BTreeSet::new(),
-                        avoid_as_primary: None,
-                        began: now,
-                    },
-                );
+                let job = RepairJob {
+                    purpose: RepairPurpose::Restore,
+                    copy: PlannedCopy::default(),
+                    leaves: BTreeSet::new(),
+                    avoid_as_primary: None,
+                    began: now,
+                };
+                planner.add_job(handle, job);
             }
         }
         let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
         planner.plan_missing_replicas(weak, running.filter_map(|job| job.purpose.stage()).min(), backoffs)?;
         let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();
-        let surplus = cluster
-            .over_replicated_chunks()
-            .iter()
-            .copied()
-            .take(SEARCHED_MAX)
-            .filter(|handle| is_eligible(*handle));
-        let surplus: Vec<ChunkHandle> = surplus.take(repair::LOOKED_AT_MAX).collect();
+        let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
+        let surplus: Vec<_> =
+            surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
         let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);
         moved.extend(next_misplaced_chunks(cluster, now, wall, is_eligible));
         let moves = under_way.values().filter(|job| job.purpose == RepairPurpose::Balance).count();

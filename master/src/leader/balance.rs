@@ -10,7 +10,6 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
 use super::agenda::{PlanOutcome, RepairPlanner, RepairRequest};
-use super::duties::Duties;
 use super::repair::{RepairJob, RepairPurpose};
 use crate::cluster::{Cluster, Server};
 use crate::plan::balance::{Imbalance, ServerLoad};
@@ -112,7 +111,7 @@ impl Rebalancing {
     }
 
     /// How much data has to move; `None` if the servers are evenly filled.
-    fn rebalance_progress(&self, now: Moment) -> Option<RebalanceProgress> {
+    pub(super) fn progress(&self, now: Moment) -> Option<RebalanceProgress> {
         let MoveTotals { at, moved_bytes, left_bytes } = self.totals?;
         let took = now.since(at);
         let is_measured = took >= MEASURED_MIN && moved_bytes > 0;
@@ -138,7 +137,7 @@ fn server_load(id: ServerId, server: &Server) -> ServerLoad {
 
 /// Whether a replica may move now: its chunk needs no repair, and no client can be writing the chunk.
 fn may_move(cluster: &Cluster, chunk: &Chunk, from: ServerId, wall: UnixMs) -> bool {
-    let is_leased = chunk.lease.as_ref().is_some_and(|lease| !lease.expires_at.since(wall).is_zero());
+    let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
     let has_other_work = cluster.weak_chunks().contains_key(&chunk.handle)
         || cluster.misplaced_chunks().contains_key(&chunk.handle)
         || cluster.over_replicated_chunks().contains(&chunk.handle);
@@ -202,12 +201,5 @@ impl RepairPlanner<'_> {
             }
         }
         Ok(())
-    }
-}
-
-impl Duties {
-    /// How unevenly the chunkservers are filled; `None` if the difference is small.
-    pub(crate) fn rebalance_progress(&self) -> Option<RebalanceProgress> {
-        self.repairs.lock().balance.rebalance_progress(self.clock.moment())
     }
 }

@@ -109,9 +109,7 @@ impl Chunkservers {
 
     /// Whether a server sends heartbeats, and has not failed an order since the last one.
     pub(super) fn is_responsive(&self, server: ServerId) -> bool {
-        self.soft.with(|cluster, _, now| {
-            cluster.server(server).is_some_and(|known| known.is_alive(now) && !known.suspect)
-        })
+        self.soft.with(|cluster, _, now| cluster.server(server).is_some_and(|known| known.is_usable(now)))
     }
 
     /// Unlike `inspect_replicas`, doesn't ask for the file and index that a copied chunk was made for.
@@ -153,11 +151,8 @@ impl Chunkservers {
     ) -> BTreeSet<ServerId> {
         let others: Vec<ServerId> = members.iter().copied().filter(|server| *server != primary).collect();
         let replies = self.inspect_replicas(reign, handle, &others).await;
-        let is_good = |server: &ServerId, replica: &Result<pb::InspectReplicaReply>| match replica {
-            Ok(replica) => {
-                !base.contains(server) || (replica.present && !replica.partial && !replica.corrupt)
-            }
-            Err(_) => false,
+        let is_good = |server: &ServerId, replica: &Result<pb::InspectReplicaReply>| {
+            replica.as_ref().is_ok_and(|replica| !base.contains(server) || is_intact(replica))
         };
         let bad = others.iter().zip(&replies).filter(|(server, replica)| !is_good(server, replica));
         let bad: BTreeSet<ServerId> = bad.map(|(server, _)| *server).collect();
@@ -171,4 +166,9 @@ impl Chunkservers {
             others.into_iter().collect()
         }
     }
+}
+
+/// Whether a replica exists, and is neither partial nor damaged.
+pub(super) fn is_intact(replica: &pb::InspectReplicaReply) -> bool {
+    replica.present && !replica.partial && !replica.corrupt
 }

@@ -5,34 +5,35 @@
 //! readers, chunkservers and masters agree on a version.
 
 use gfs_proto::Result;
+use gfs_proto::id::ChunkHandle;
+use parking_lot::Mutex;
 
-use super::duties::Duties;
 use super::options::GrantOptions;
+use super::parts::LeaderParts;
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
-use crate::state::read;
 
 /// No further comparison starts while this many grants are under way.
 const RUNNING_MAX: usize = 64;
 
-impl Duties {
-    /// Starts the next grants that are needed because something was restored from an older copy: a member's
-    /// data directory, or the masters' state.
-    pub(super) fn start_grants_for_restored(&self, reign: &Reign) -> Result<()> {
-        let room = RUNNING_MAX.saturating_sub(self.parts.grants.running_count());
-        let from = *self.compared.lock();
-        let next: Vec<_> =
-            self.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());
-        // The comparison of a chunk can fail while a member is away. So the next tick continues with later chunks.
-        *self.compared.lock() = next.last().copied().filter(|_| next.len() == room).unwrap_or_default();
-        for handle in next {
-            if self.parts.grants.is_running(handle) {
-                continue;
-            }
-            let chunk = read::chunk(&*self.log.view(), handle)?;
-            let writer = chunk.lease.is_some() && is_file_writable(&*self.log, &chunk);
-            self.parts.grants.start_grant(reign, handle, GrantOptions::new(writer))?;
-        }
-        Ok(())
+/// Starts the next grants that are needed because something was restored from an older copy: a member's
+/// data directory, or the masters' state. `compared` is the last chunk whose replicas were compared.
+pub(super) fn start_grants_for_restored(
+    parts: &LeaderParts,
+    reign: &Reign,
+    compared: &Mutex<ChunkHandle>,
+) -> Result<()> {
+    let LeaderParts { context, grants, .. } = parts;
+    let room = RUNNING_MAX.saturating_sub(grants.running_count());
+    let from = *compared.lock();
+    let next: Vec<_> =
+        context.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());
+    // The comparison of a chunk can fail while a member is away. So the next tick continues with later chunks.
+    *compared.lock() = next.last().copied().filter(|_| next.len() == room).unwrap_or_default();
+    for handle in next.into_iter().filter(|handle| !grants.is_running(*handle)) {
+        let chunk = context.chunk(handle)?;
+        let writer = chunk.lease.is_some() && is_file_writable(&*context.log, &chunk);
+        grants.start_grant(reign, handle, GrantOptions::new(writer))?;
     }
+    Ok(())
 }

@@ -8,13 +8,12 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
-use tokio_util::task::TaskTracker;
 
 use super::busy_error;
-use super::chunkservers::Chunkservers;
+use super::context::Context;
 use super::grants::Grants;
 use super::options::GrantOptions;
-use super::seams::{Log, SoftState};
+use super::seams::Log;
 use super::snapshot::explain_if_frozen;
 use super::tasks::{OutcomeReceiver, SharedTasks, wait_for_outcome};
 use crate::cluster::Reign;
@@ -54,11 +53,8 @@ pub(super) fn chunk_at(log: &dyn Log, position: ChunkPosition) -> Result<Chunk> 
 }
 
 pub(crate) struct Copies {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
-    soft: Arc<SoftState>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
-    tasks: TaskTracker,
     running: SharedTasks<ChunkPosition, ()>,
     /// Handles whose replicas are not garbage although the state has no such chunk (trap T16).
     reserved: Mutex<BTreeSet<ChunkHandle>>,
@@ -67,24 +63,9 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        servers: Arc<Chunkservers>,
-        soft: Arc<SoftState>,
-        grants: Arc<Grants>,
-        tasks: TaskTracker,
-    ) -> Self {
-        let running = SharedTasks::new(tasks.clone());
-        Self {
-            log,
-            servers,
-            soft,
-            grants,
-            tasks,
-            running,
-            reserved: Mutex::default(),
-            attached: Mutex::default(),
-        }
+    pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Self {
+        let running = SharedTasks::new(context.tasks.clone());
+        Self { context, grants, running, reserved: Mutex::default(), attached: Mutex::default() }
     }
 
     /// Releases the handles that were reserved in earlier reigns. A new leader applies the log before its first
@@ -115,18 +96,18 @@ impl Copies {
     ) -> Result<ChunkHandle> {
         // The caller's handle may be old: a repeated request gets the stored answer from before a copy on
         // write. By now that old chunk may belong to the snapshot alone.
-        let present = chunk_at(&*self.log, position)?;
+        let present = chunk_at(&*self.context.log, position)?;
         if present.references < 2 {
             return Ok(present.handle);
         }
         // Fail early: check that the state would accept the copy.
         {
-            let view = self.log.view();
+            let view = self.context.log.view();
             build::check_not_frozen(&*view, position.file)
                 .map_err(|rejected| explain_if_frozen(&*view, rejected))?;
         }
         wait_for_outcome(self.start_copy(reign, position)?).await?;
-        let chunk = chunk_at(&*self.log, position)?;
+        let chunk = chunk_at(&*self.context.log, position)?;
         // By now, another snapshot may share the new chunk.
         if chunk.references < 2 { Ok(chunk.handle) } else { Err(Error::GrantPending { handle }) }
     }
@@ -147,13 +128,13 @@ impl Copies {
 
     /// Copies a shared chunk locally on each of its servers. In the file, the copy replaces the shared chunk.
     async fn copy_on_write(&self, reign: &Reign, position: ChunkPosition) -> Result<()> {
-        let mut shared = chunk_at(&*self.log, position)?;
+        let mut shared = chunk_at(&*self.context.log, position)?;
         if shared.references < 2 {
             return Ok(());
         }
         // This also waits for other grants of the chunk, as for a repair or for the copy of another file.
         self.grants.revoke_lease(reign, shared.handle).await?;
-        shared = read::chunk(&*self.log.view(), shared.handle)?;
+        shared = self.context.chunk(shared.handle)?;
         let copy = self.reserve_handle().await?;
         let proposed = self.copy_and_commit(reign, position, &shared, copy).await;
         // If the outcome of the command is unknown, the copy may still enter the state. So its handle stays reserved.
@@ -167,7 +148,7 @@ impl Copies {
 
     /// Reserves a handle before any server makes a copy, so that the sweep does not delete the copies as garbage.
     pub(super) async fn reserve_handle(&self) -> Result<ChunkHandle> {
-        let reserved = self.log.propose(Command::ReserveChunk {}).await??;
+        let reserved = self.context.log.propose(Command::ReserveChunk {}).await??;
         let Applied::Reserved { handle: copy } = reserved else { return Err(Error::internal(reserved)) };
         self.reserved.lock().insert(copy);
         fault::try_reach("leader::copy_reserved").await?;
@@ -183,6 +164,7 @@ impl Copies {
     ) -> Result<()> {
         // Trap T16: only confirmed members with a whole replica make a copy.
         let (holders, since) = self
+            .context
             .soft
             .with(|cluster, _, now| (cluster.usable_current_members(shared, &BTreeSet::new(), now), now));
         let holders: Vec<ServerId> = holders.into_iter().map(|(server, _)| server).collect();
@@ -192,7 +174,7 @@ impl Copies {
         let Chunk { handle: old, version, .. } = *shared;
         fault::try_reach("leader::copied").await?;
         let command = Command::CopyChunk { file, index, old, version, copy, members: members.clone() };
-        match self.log.propose(command).await? {
+        match self.context.log.propose(command).await? {
             // The chunk has changed since it was copied. The caller tries again with the new content.
             Err(
                 Rejected::Frozen { .. }
@@ -208,7 +190,7 @@ impl Copies {
 
     /// Tells the soft state which servers have made a copy. Otherwise the chunk would seem lost until they report it.
     pub(super) fn record_copy_holders(&self, copy: ChunkHandle, members: &[ServerId], since: Moment) {
-        self.soft.with(|cluster, view, now| {
+        self.context.soft.with(|cluster, view, now| {
             cluster.record_adoption(copy, ChunkVersion::NONE.next(), members, since);
             cluster.refresh_chunk(copy, view, now);
         });
@@ -235,7 +217,7 @@ impl Copies {
                 file: file.raw(),
                 index: index.raw(),
             };
-            self.servers.copy_replica(reign, *server, request)
+            self.context.servers.copy_replica(reign, *server, request)
         }))
         .await;
         let mut members = Vec::new();
@@ -253,7 +235,7 @@ impl Copies {
         }
         // The copy must be on enough disks (docs/decisions/0009). Servers that hold an older replica of the
         // chunk don't count, because they make no copy.
-        let enough = chunk.goal.min(read::min_replicas(&*self.log.view())?);
+        let enough = chunk.goal.min(read::min_replicas(&*self.context.log.view())?);
         let copies = u32::try_from(members.len()).unwrap_or(u32::MAX);
         if copies < enough {
             return Err(Error::NotEnoughServers { wanted: enough, alive: copies });
@@ -269,7 +251,7 @@ impl Copies {
     pub(super) fn start_detaching_copy(&self, reign: &Reign, copy: ChunkHandle) {
         let grants = self.grants.clone();
         let reign = reign.clone();
-        self.tasks.spawn(async move {
+        self.context.tasks.spawn(async move {
             let granted = grants.run_or_await_grant(&reign, copy, GrantOptions::read_only()).await;
             if let Err(error) = granted {
                 tracing::debug!(%copy, %error, "no grant for a chunk's copy: it still refers to the old chunk");
@@ -280,7 +262,7 @@ impl Copies {
     /// Starts a grant for each copy that already referred to its original at the last tick. Its first grant has
     /// failed, perhaps because servers were away.
     pub(super) fn detach_remaining_copies(&self, reign: &Reign) -> Result<()> {
-        let copies = read::copies_with_origin(&*self.log.view(), DETACHED_MAX)?;
+        let copies = read::copies_with_origin(&*self.context.log.view(), DETACHED_MAX)?;
         let before = std::mem::replace(&mut *self.attached.lock(), copies.clone());
         copies.intersection(&before).for_each(|copy| self.start_detaching_copy(reign, *copy));
         Ok(())

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
-use gfs_proto::time::{Clock, Moment};
+use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
-use super::seams::{Log, SoftState};
+use super::context::Context;
 use crate::cluster::Reign;
 use crate::state::{Applied, Command, DraftRange, read};
 
@@ -74,11 +74,9 @@ impl HandleRanges {
     /// Whether a file was published with this handle, as far as this leader knows. If the state has no such
     /// chunk, the file was deleted since.
     fn was_published(&self, handle: ChunkHandle) -> bool {
-        self.0
-            .lock()
-            .range(..=handle)
-            .next_back()
-            .is_some_and(|(_, range)| (handle.raw() < range.next) && !range.waiting.contains(&handle))
+        let ranges = self.0.lock();
+        let range = ranges.range(..=handle).next_back();
+        range.is_some_and(|(_, range)| handle.raw() < range.next && !range.waiting.contains(&handle))
     }
 
     /// Forgets the ranges of handles that are no longer needed, and returns the first handle of each. Ranges
@@ -97,17 +95,15 @@ impl HandleRanges {
 
 /// Gives out handles for drafts, and takes back those that nobody publishes.
 pub(crate) struct DraftHandles {
-    log: Arc<dyn Log>,
-    soft: Arc<SoftState>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     ranges: HandleRanges,
     /// Locked while a commit makes handles available, so that other callers wait for them.
     opening: tokio::sync::Mutex<()>,
 }
 
 impl DraftHandles {
-    pub(super) fn new(log: Arc<dyn Log>, soft: Arc<SoftState>, clock: Arc<dyn Clock>) -> Self {
-        Self { log, soft, clock, ranges: HandleRanges::default(), opening: tokio::sync::Mutex::default() }
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { context, ranges: HandleRanges::default(), opening: tokio::sync::Mutex::default() }
     }
 
     /// Forgets the handles of earlier reigns. They are given up after a while.
@@ -121,30 +117,31 @@ impl DraftHandles {
 
     /// Gives out handles for this many drafts, or fewer.
     pub(crate) async fn allocate_handles(&self, count: u32) -> Result<Vec<ChunkHandle>> {
-        let taken = self.ranges.take_handles(count, self.clock.moment());
+        let taken = self.ranges.take_handles(count, self.context.clock.moment());
         if !taken.is_empty() {
             return Ok(taken);
         }
         let _one_at_a_time = self.opening.lock().await;
-        let taken = self.ranges.take_handles(count, self.clock.moment());
+        let taken = self.ranges.take_handles(count, self.context.clock.moment());
         if !taken.is_empty() {
             return Ok(taken);
         }
-        let opened = self.log.propose(Command::OpenDrafts { count: OPENED, given_up: Vec::new() }).await??;
+        let opened =
+            self.context.log.propose(Command::OpenDrafts { count: OPENED, given_up: Vec::new() }).await??;
         let Applied::Reserved { handle } = opened else { return Err(Error::internal(opened)) };
         let next = handle.raw();
         let until = next + u64::from(OPENED);
-        let now = self.clock.moment();
+        let now = self.context.clock.moment();
         let range = HandleRange { next, until, waiting: BTreeSet::new(), opened: now, last_given: now };
         self.ranges.0.lock().insert(handle, range);
-        Ok(self.ranges.take_handles(count, self.clock.moment()))
+        Ok(self.ranges.take_handles(count, self.context.clock.moment()))
     }
 
     /// Notes that these servers have stored the content of a new file. Otherwise the chunk would seem lost
     /// until the servers report it.
     pub(crate) fn record_published(&self, handle: ChunkHandle, members: &[ServerId]) {
         let Some(stored_after) = self.ranges.mark_published(handle) else { return };
-        self.soft.with(|cluster, view, now| {
+        self.context.soft.with(|cluster, view, now| {
             // The client may have repeated its request late, when the file was already deleted.
             if read::chunk(view, handle).is_ok() {
                 cluster.record_adoption(handle, ChunkVersion::NONE.next(), members, stored_after);
@@ -155,13 +152,10 @@ impl DraftHandles {
 
     /// Gives up drafts that nobody will publish. Their replicas on chunkservers are garbage from then on.
     pub(super) async fn give_up_expired_drafts(&self, reign: &Reign) -> Result<()> {
-        let open = read::draft_ranges(&*self.log.view())?;
-        if open.is_empty() {
-            return Ok(());
-        }
-        let given_up = self.ranges.remove_expired(&open, reign, self.clock.moment());
+        let open = read::draft_ranges(&*self.context.log.view())?;
+        let given_up = self.ranges.remove_expired(&open, reign, self.context.clock.moment());
         if !given_up.is_empty() {
-            self.log.propose(Command::OpenDrafts { count: 0, given_up }).await??;
+            self.context.log.propose(Command::OpenDrafts { count: 0, given_up }).await??;
         }
         Ok(())
     }

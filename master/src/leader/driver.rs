@@ -6,18 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
-use gfs_proto::time::{Clock, Moment};
+use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 
-use super::chunkservers::Chunkservers;
+use super::context::Context;
 use super::fence::wait_for_exclusions;
 use super::freeze::FreezeGates;
 use super::level::check_level;
 use super::older::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
-use super::seams::{Log, SoftState};
-use crate::cluster::{Cluster, Reign};
+use crate::cluster::Reign;
 use crate::plan::grant::ChosenMembers;
 use crate::raft::level::BEFORE_FILES;
 use crate::state::{Applied, Chunk, Command, PendingGrant, Point, Rejected, read};
@@ -39,14 +38,12 @@ enum Setback {
     /// This primary has reported all other members as failed, but they work: prepare anew with them and
     /// without this primary.
     CutOff(ServerId, Error),
-    /// The chunk has a newer version: read it again.
+    /// The chunk has a newer version, or the primary restarted after the confirm: read the chunk again, and
+    /// prepare a new grant. The members are still good.
     Overtaken(Error),
     /// The primary restarted after it had stored the version. It is still a good member, but only a new
     /// version can make it the primary again.
     Restarted(Error),
-    /// The primary restarted after the reconciliation. It is still a good member. The grant is confirmed, so
-    /// the next attempt prepares a new one.
-    RestartedAfterConfirm(Error),
     /// This driver gives up.
     End(Error),
 }
@@ -71,10 +68,7 @@ impl From<Rejected> for Setback {
 }
 
 pub(super) struct GrantDriver {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
-    soft: Arc<SoftState>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     gates: Arc<FreezeGates>,
     older: OlderReplicas,
     /// For each chunk, the last grant that allows no writes, and its primary. Such a grant is not repeated
@@ -83,15 +77,9 @@ pub(super) struct GrantDriver {
 }
 
 impl GrantDriver {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        servers: Arc<Chunkservers>,
-        soft: Arc<SoftState>,
-        clock: Arc<dyn Clock>,
-        gates: Arc<FreezeGates>,
-    ) -> Self {
-        let older = OlderReplicas::new(log.clone(), servers.clone(), soft.clone());
-        Self { log, servers, soft, clock, gates, older, read_only_grants: Mutex::default() }
+    pub(super) fn new(context: Arc<Context>, gates: Arc<FreezeGates>) -> Self {
+        let older = OlderReplicas::new(context.clone());
+        Self { context, gates, older, read_only_grants: Mutex::default() }
     }
 
     /// Makes a grant. If members fail, tries again without them.
@@ -105,12 +93,9 @@ impl GrantDriver {
         let mut last_error = Error::NoReplica { handle };
         for attempt in 0..ATTEMPTS_MAX {
             tokio::time::sleep(PAUSE * u32::try_from(attempt).unwrap_or(u32::MAX)).await;
-            let chunk = read::chunk(&*self.log.view(), handle)?;
+            let chunk = self.context.chunk(handle)?;
             let pending = chunk.pending.as_ref().map(|pending| pending.version);
-            let setback = match self.attempt_grant(reign, chunk, options, &past).await {
-                Ok(()) => return Ok(()),
-                Err(setback) => setback,
-            };
+            let Err(setback) = self.attempt_grant(reign, chunk, options, &past).await else { return Ok(()) };
             match setback {
                 Setback::Members(failed) => {
                     for (server, error) in failed {
@@ -127,7 +112,7 @@ impl GrantDriver {
                     past.unusable_version = pending;
                     last_error = error;
                 }
-                Setback::Overtaken(error) | Setback::RestartedAfterConfirm(error) => last_error = error,
+                Setback::Overtaken(error) => last_error = error,
                 Setback::End(error) => return Err(error),
             }
         }
@@ -166,22 +151,21 @@ impl GrantDriver {
 
     /// Whether the pending grant suits the caller and can be resumed. A new leader finds such grants in the log.
     fn can_resume(&self, chunk: &Chunk, options: &GrantOptions, past: &EarlierAttempts) -> bool {
-        chunk.pending.as_ref().is_some_and(|pending| {
-            let usable = |cluster: &Cluster, now| {
-                let mut members = pending.members.iter();
-                members.all(|server| !past.avoid.contains(server) && cluster.is_alive(*server, now))
-            };
-            let is_new = past.unusable_version != Some(pending.version);
-            is_new
-                && (pending.writer || !options.writer)
-                && self.soft.with(|cluster, _, now| usable(cluster, now))
-        })
+        let Some(pending) = &chunk.pending else { return false };
+        past.unusable_version != Some(pending.version)
+            && (pending.writer || !options.writer)
+            && self.context.soft.with(|cluster, _, now| {
+                pending
+                    .members
+                    .iter()
+                    .all(|server| !past.avoid.contains(server) && cluster.is_alive(*server, now))
+            })
     }
 
     /// Whether the chunk has an active primary, which can tell readers what is committed.
     async fn has_active_primary(&self, reign: &Reign, chunk: &Chunk) -> bool {
         let Some(primary) = self.last_activated_primary(chunk) else { return false };
-        self.servers.activate_primary(reign, primary, chunk.handle, chunk.confirmed).await.is_ok()
+        self.context.servers.activate_primary(reign, primary, chunk.handle, chunk.confirmed).await.is_ok()
     }
 
     /// The server that was activated last as the primary of a chunk, if no new grant is pending.
@@ -206,7 +190,7 @@ impl GrantDriver {
     ) -> Result<(), Setback> {
         let fresh = chunk.confirmed == ChunkVersion::NONE;
         let writer = options.writer && older.is_empty();
-        let choice = self.soft.with(|cluster, view, now| {
+        let choice = self.context.soft.with(|cluster, view, now| {
             let mut candidates =
                 cluster.placement_candidates(read::settings(view)?.chunk_bytes.raw(), avoid, now);
             if let Some(joiners) = &options.joiners {
@@ -231,14 +215,17 @@ impl GrantDriver {
             Command::PrepareOlder { handle, expected_version, members, base, primary }
         };
         fault::try_reach("grant::before_prepare").await?;
-        match self.log.propose(command).await? {
-            Ok(applied) => {
-                fault::try_reach("grant::prepared").await?;
-                tracing::debug!(handle = %chunk.handle, %applied, "grant prepared");
-                Ok(())
-            }
+        let applied = self.commit_step(command).await?;
+        fault::try_reach("grant::prepared").await?;
+        tracing::debug!(%handle, %applied, "grant prepared");
+        Ok(())
+    }
+
+    /// Commits a command that the state accepts only at one version of the chunk.
+    async fn commit_step(&self, command: Command) -> Result<Applied, Setback> {
+        match self.context.log.propose(command).await? {
             Err(rejected @ Rejected::VersionMismatch { .. }) => Err(Setback::Overtaken(rejected.into())),
-            Err(rejected) => Err(Setback::End(rejected.into())),
+            decided => Ok(decided?),
         }
     }
 
@@ -251,7 +238,7 @@ impl GrantDriver {
     ) -> Result<(), Setback> {
         // From here on, our heartbeat answers deny the chunk to the servers that are left out: the prepare
         // has been applied, and `update_chunk` runs under the lock that these answers take.
-        let (chunk, denied_since) = self.soft.with(|cluster, view, now| {
+        let (chunk, denied_since) = self.context.soft.with(|cluster, view, now| {
             let chunk = read::chunk(view, handle)?;
             cluster.update_chunk(handle, Some(&chunk), now);
             Ok::<_, Error>((chunk, now))
@@ -264,8 +251,7 @@ impl GrantDriver {
         let mut sources = Vec::new();
         if !pending.fresh {
             let fences = async {
-                let Self { servers, soft, clock, .. } = self;
-                wait_for_exclusions(servers, soft, &**clock, reign, &chunk, &pending, denied_since).await;
+                wait_for_exclusions(&self.context, reign, &chunk, &pending, denied_since).await;
                 Ok(())
             };
             sources = futures::try_join!(self.reconcile_members(reign, &chunk, &pending), fences)?.0;
@@ -310,11 +296,11 @@ impl GrantDriver {
         servers: &[ServerId],
     ) -> Result<(), Setback> {
         let members: Vec<pb::Replica> =
-            pending.members.iter().map(|server| self.soft.describe_server(*server)).collect();
-        let chunk_bytes = read::settings(&*self.log.view())?.chunk_bytes.raw();
+            pending.members.iter().map(|server| self.context.soft.describe_server(*server)).collect();
+        let chunk_bytes = read::settings(&*self.context.log.view())?.chunk_bytes.raw();
         // An operator may have decided to accept a partial replica. The decision holds only for one version,
         // on one server.
-        let accepted = read::accepted_replica(&*self.log.view(), chunk.handle)?;
+        let accepted = read::accepted_replica(&*self.context.log.view(), chunk.handle)?;
         let accepted = accepted.filter(|it| it.version == pending.version).map(|it| it.server);
         let replies = futures::future::join_all(servers.iter().map(|server| {
             let request = pb::StoreVersionRequest {
@@ -329,14 +315,14 @@ impl GrantDriver {
                 chunk_bytes,
                 accepted: accepted == Some(*server),
             };
-            self.servers.store_version(reign, *server, request)
+            self.context.servers.store_version(reign, *server, request)
         }))
         .await;
         // A replica from an older copy of a data directory may be in the base if another member is whole, or
         // if all members have only such replicas.
         let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !reply.partial));
-        let may_compare =
-            has_whole || self.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
+        let may_compare = has_whole
+            || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
         let mut failed = Vec::new();
         for (server, reply) in servers.iter().zip(replies) {
             match reply {
@@ -381,7 +367,7 @@ impl GrantDriver {
             copy_bytes_per_second: self.copy_rate(pending)?,
         };
         let answer = tokio::select! {
-            answer = self.servers.reconcile(reign, pending.primary, request) => answer,
+            answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
             () = self.wait_until_silent(pending.primary) => Err(Error::unavailable("the primary sends no heartbeats")),
         };
         match answer {
@@ -395,7 +381,7 @@ impl GrantDriver {
     /// How many bytes per second the members of a grant may copy; 0 means no limit. Only grants that
     /// allow no writes are limited, because no client waits for them.
     fn copy_rate(&self, pending: &PendingGrant) -> Result<u64> {
-        let rate = read::repair_rate(&*self.log.view())?;
+        let rate = read::repair_rate(&*self.context.log.view())?;
         Ok(if pending.writer { 0 } else { rate })
     }
 
@@ -409,24 +395,20 @@ impl GrantDriver {
         sources: Vec<Point>,
     ) -> Result<(), Setback> {
         fault::try_reach("grant::before_confirm").await?;
-        let lease_expires_at = self.clock.wall().plus(LEASE);
+        let lease_expires_at = self.context.clock.wall().plus(LEASE);
         // Guard confirm_not_cas: the state refuses the confirm unless this version is still the pending one.
         let version = pending.version;
-        let command = if sources.is_empty() || check_level(&*self.log, BEFORE_FILES).is_err() {
+        let command = if sources.is_empty() || check_level(&*self.context.log, BEFORE_FILES).is_err() {
             Command::ConfirmGrant { handle, version, lease_expires_at }
         } else {
             Command::ConfirmUnasked { handle, version, lease_expires_at, sources }
         };
-        match self.log.propose(command).await? {
-            Ok(Applied::Confirmed { version }) if version == pending.version => {}
-            Ok(applied) => return Err(Setback::End(Error::internal(applied))),
-            Err(rejected @ Rejected::VersionMismatch { .. }) => {
-                return Err(Setback::Overtaken(rejected.into()));
-            }
-            Err(rejected) => return Err(Setback::End(rejected.into())),
+        let applied = self.commit_step(command).await?;
+        if applied != (Applied::Confirmed { version }) {
+            return Err(Setback::End(Error::internal(applied)));
         }
         fault::try_reach("grant::confirmed").await?;
-        self.soft.with(|cluster, view, now| {
+        self.context.soft.with(|cluster, view, now| {
             cluster.record_adoption(handle, pending.version, &pending.members, since);
             cluster.refresh_chunk(handle, view, now);
         });
@@ -444,9 +426,11 @@ impl GrantDriver {
     ) -> Result<(), Setback> {
         let handle = chunk.handle;
         let primary = pending.primary;
-        if let Err(error) = self.servers.activate_primary(reign, primary, handle, pending.version).await {
+        if let Err(error) =
+            self.context.servers.activate_primary(reign, primary, handle, pending.version).await
+        {
             return Err(match error {
-                Error::NotPrimary { .. } => Setback::RestartedAfterConfirm(error),
+                Error::NotPrimary { .. } => Setback::Overtaken(error),
                 _ => self.blame_server(reign, chunk, pending, error).await,
             });
         }
@@ -468,7 +452,7 @@ impl GrantDriver {
         match error {
             Error::StaleTerm { .. } => Err(Setback::End(Error::NotLeader { leader: None })),
             error @ (Error::Unavailable { .. } | Error::WrongServer { .. } | Error::DiskFull { .. }) => {
-                self.soft.with(|cluster, _, _| cluster.mark_suspect(server));
+                self.context.soft.with(|cluster, _, _| cluster.mark_suspect(server));
                 Ok(error)
             }
             error => Ok(error),
@@ -487,7 +471,8 @@ impl GrantDriver {
         let primary = pending.primary;
         if matches!(error, Error::CutOff { .. }) {
             let PendingGrant { members, base, .. } = pending;
-            let failed = self.servers.find_cut_off_servers(reign, chunk.handle, members, base, primary).await;
+            let failed =
+                self.context.servers.find_cut_off_servers(reign, chunk.handle, members, base, primary).await;
             return Setback::Members(failed.into_iter().map(|server| (server, error.clone())).collect());
         }
         if let Error::MemberFailed { server, .. } = error
@@ -498,8 +483,11 @@ impl GrantDriver {
             let is_last = pending.base.iter().all(|member| *member == primary || *member == server);
             if is_last && server != primary && chunk.members.len() > 2 {
                 let Chunk { handle, members, .. } = chunk;
-                let failed =
-                    self.servers.find_cut_off_servers(reign, *handle, members, members, primary).await;
+                let failed = self
+                    .context
+                    .servers
+                    .find_cut_off_servers(reign, *handle, members, members, primary)
+                    .await;
                 if failed == BTreeSet::from([primary]) {
                     return Setback::CutOff(primary, error);
                 }
@@ -514,7 +502,7 @@ impl GrantDriver {
 
     /// Waits until a server has sent no heartbeat for so long that it counts as dead.
     async fn wait_until_silent(&self, server: ServerId) {
-        while self.soft.with(|cluster, _, now| cluster.is_alive(server, now)) {
+        while self.context.soft.with(|cluster, _, now| cluster.is_alive(server, now)) {
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }

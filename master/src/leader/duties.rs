@@ -11,12 +11,16 @@ use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
 
+use super::compare::start_grants_for_restored;
 use super::driver::LEASE;
 use super::level::raise_level;
+use super::lost::replace_lost_chunks;
 use super::options::GrantOptions;
 use super::parts::LeaderParts;
-use super::repair::Repairs;
+use super::reach::probe_server_addresses;
+use super::repair::Repairer;
 use super::seams::{Log, SoftState};
+use super::sweep::Sweeper;
 use super::trash::TrashSize;
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
@@ -71,21 +75,18 @@ pub(crate) fn lease_extension_threshold() -> Duration {
 
 type FailureReports = BTreeMap<(ChunkHandle, ChunkVersion, ServerId), BTreeSet<ServerId>>;
 
-/// The background work of a leader. All clones share one state.
-#[derive(Clone)]
+/// Runs the ticks of a leader, and those of them that need no part of their own.
 pub(crate) struct Duties {
-    pub(super) log: Arc<dyn Log>,
-    pub(super) soft: Arc<SoftState>,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) parts: Arc<LeaderParts>,
-    inbox: Arc<Mutex<HeartbeatRequests>>,
-    /// Where the next sweep of each server starts.
-    pub(super) swept: Arc<Mutex<BTreeMap<ServerId, ChunkHandle>>>,
-    pub(super) repairs: Arc<Mutex<Repairs>>,
-    positions: Arc<Mutex<SearchPositions>>,
-    /// The last chunk whose restored replicas were compared.
-    pub(super) compared: Arc<Mutex<ChunkHandle>>,
-    pub(super) trash: Arc<Mutex<TrashSize>>,
+    log: Arc<dyn Log>,
+    soft: Arc<SoftState>,
+    clock: Arc<dyn Clock>,
+    parts: Arc<LeaderParts>,
+    pub(super) sweeper: Sweeper,
+    pub(super) repairer: Arc<Repairer>,
+    inbox: Mutex<HeartbeatRequests>,
+    positions: Mutex<SearchPositions>,
+    pub(super) compared: Mutex<ChunkHandle>,
+    pub(super) trash: TrashSize,
 }
 
 #[derive(Default)]
@@ -103,24 +104,29 @@ struct HeartbeatRequests {
 }
 
 impl Duties {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        soft: Arc<SoftState>,
-        clock: Arc<dyn Clock>,
-        parts: Arc<LeaderParts>,
-    ) -> Self {
-        Self {
-            log,
-            soft,
-            clock,
+    pub(super) fn new(parts: Arc<LeaderParts>) -> Arc<Self> {
+        Arc::new(Self {
+            log: parts.context.log.clone(),
+            soft: parts.context.soft.clone(),
+            clock: parts.context.clock.clone(),
+            sweeper: Sweeper::new(parts.clone()),
+            repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
             parts,
-            inbox: Arc::default(),
-            swept: Arc::default(),
-            repairs: Arc::default(),
-            positions: Arc::default(),
-            compared: Arc::default(),
-            trash: Arc::default(),
-        }
+            inbox: Mutex::default(),
+            positions: Mutex::default(),
+            compared: Mutex::default(),
+            trash: TrashSize::default(),
+        })
+    }
+
+    /// Total length of the files in the trash; `None` until the leader has added them up.
+    pub(crate) fn trash_bytes(&self) -> Option<u64> {
+        self.trash.bytes()
+    }
+
+    /// How unevenly the chunkservers are filled; `None` if the difference is small.
+    pub(crate) fn rebalance_progress(&self) -> Option<super::balance::RebalanceProgress> {
+        self.repairer.repairs.lock().balance.progress(self.clock.moment())
     }
 
     /// Requests the extension of a lease in use. If the list is full, the next heartbeat requests it again.
@@ -146,57 +152,40 @@ impl Duties {
     }
 
     /// Works until the reign is over.
-    pub(super) async fn run(self, node: Node, reign: Reign) {
+    pub(super) async fn run(self: Arc<Self>, node: Node, reign: Reign) {
         self.begin_reign();
-        // Each tick owns its data, because a spawned future can't borrow.
+        let (duties, parts, node, reign) = (&*self, &*self.parts, &node, &reign);
         macro_rules! ticking {
-            ($name:literal, $period:expr, |$duties:ident, $reign:pat_param, $node:pat_param| $tick:expr) => {{
-                let owned = (self.clone(), reign.clone(), node.clone());
-                every($name, $period, reign.over.clone(), move || {
-                    let ($duties, $reign, $node) = owned.clone();
-                    async move { $tick }
-                })
-            }};
+            ($name:literal, $period:expr, $tick:expr) => {
+                every($name, $period, reign.over.clone(), move || async move { $tick })
+            };
         }
         tokio::join!(
-            ticking!("leases", LEASES_PERIOD, |duties, reign, _| duties
-                .handle_heartbeat_requests(&reign)
-                .await),
-            ticking!("care", STALLED_PERIOD, |duties, reign, _| duties
-                .resume_grants_and_fix_primaries(&reign)),
-            ticking!("compare", STALLED_PERIOD, |duties, reign, _| duties.start_grants_for_restored(&reign)),
-            ticking!("reach", REACH_PERIOD, |duties, reign, _| duties.probe_server_addresses(&reign).await),
-            ticking!("repair", REPAIR_PERIOD, |duties, reign, _| duties.start_due_repairs(&reign)),
-            ticking!("sweep", SWEEP_PERIOD, |duties, reign, node| duties.sweep_garbage(&node, &reign).await),
-            ticking!("build", BUILD_PERIOD, |duties, reign, _| {
-                duties.parts.snapshots.continue_large_snapshot(&reign).await
-            }),
-            ticking!("expiry", EXPIRY_PERIOD, |duties, _, _| duties.expire_trash_sessions_and_plans().await),
-            ticking!("writes", WRITES_PERIOD, |duties, _, _| {
-                duties.parts.lengths.record_reported_writes().await
-            }),
-            ticking!("lengths", WRITES_PERIOD, |duties, reign, _| {
-                duties.parts.lengths.record_final_lengths_or_revoke(&reign).await
-            }),
-            ticking!("lost", LOST_PERIOD, |duties, reign, _| duties.replace_lost_chunks(&reign).await),
-            ticking!("trash", TRASH_PERIOD, |duties, _, _| duties.add_up_next_trash_page()),
-            ticking!("files", FILES_PERIOD, |duties, _, _| duties.advance_file_updates().await),
-            ticking!("drafts", EXPIRY_PERIOD, |duties, reign, _| {
-                duties.parts.drafts.give_up_expired_drafts(&reign).await
-            }),
-            ticking!("copies", COPIES_PERIOD, |duties, reign, _| {
-                duties.parts.copies.detach_remaining_copies(&reign)
-            }),
-            ticking!("level", EXPIRY_PERIOD, |duties, _, _| raise_level(&*duties.log).await),
+            ticking!("leases", LEASES_PERIOD, duties.handle_heartbeat_requests(reign).await),
+            ticking!("care", STALLED_PERIOD, duties.resume_grants_and_fix_primaries(reign)),
+            ticking!("compare", STALLED_PERIOD, start_grants_for_restored(parts, reign, &duties.compared)),
+            ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
+            ticking!("repair", REPAIR_PERIOD, duties.repairer.start_due_repairs(reign)),
+            ticking!("sweep", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
+            ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
+            ticking!("expiry", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
+            ticking!("writes", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
+            ticking!("lengths", WRITES_PERIOD, parts.lengths.record_final_lengths_or_revoke(reign).await),
+            ticking!("lost", LOST_PERIOD, replace_lost_chunks(&parts.context, reign).await),
+            ticking!("trash", TRASH_PERIOD, duties.trash.add_up_next_page(&parts.context)),
+            ticking!("files", FILES_PERIOD, duties.advance_file_updates().await),
+            ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
+            ticking!("copies", COPIES_PERIOD, parts.copies.detach_remaining_copies(reign)),
+            ticking!("level", EXPIRY_PERIOD, raise_level(&*duties.log).await),
         );
     }
 
     /// Forgets requests, failures and reports from an earlier reign: another master may have led since.
     pub(super) fn begin_reign(&self) {
         *self.inbox.lock() = HeartbeatRequests::default();
-        self.repairs.lock().forget_failures();
+        self.repairer.repairs.lock().forget_failures();
         self.parts.snapshots.begin_reign();
-        *self.trash.lock() = TrashSize::default();
+        self.trash.forget();
         self.parts.lengths.begin_reign();
     }
 
@@ -209,7 +198,7 @@ impl Duties {
             }
             let primaries = self.parts.primaries.clone();
             let reign = reign.clone();
-            self.parts.tasks.spawn(async move {
+            self.parts.context.tasks.spawn(async move {
                 let handled =
                     primaries.handle_failure_report(&reign, reporter, handle, version, accused).await;
                 if let Err(error) = handled {
@@ -274,7 +263,7 @@ impl Duties {
             if !self.parts.grants.is_running(handle) {
                 let primaries = self.parts.primaries.clone();
                 let reign = reign.clone();
-                self.parts.tasks.spawn(async move {
+                self.parts.context.tasks.spawn(async move {
                     if let Err(error) = primaries.replace_primary(&reign, handle, BTreeSet::new()).await {
                         tracing::debug!(%handle, %error, "silent primary not replaced yet");
                     }
@@ -289,10 +278,10 @@ impl Duties {
         let wall = self.clock.wall();
         let mut positions = self.positions.lock();
         self.soft.with(|cluster, view, now| {
-            let in_use = cluster.weak_chunks().range(positions.weak..).filter(|(_, weakness)| {
-                weakness.live > 0
-                    && weakness.leased_until.is_some_and(|expires_at| !expires_at.since(wall).is_zero())
-            });
+            let in_use = cluster
+                .weak_chunks()
+                .range(positions.weak..)
+                .filter(|(_, weak)| weak.live > 0 && weak.leased_until.is_some_and(|end| end > wall));
             let looked_at: Vec<ChunkHandle> = in_use.map(|(handle, _)| *handle).take(SWEEP_BATCH).collect();
             let last = looked_at.last().filter(|_| looked_at.len() == SWEEP_BATCH);
             let mut next = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));

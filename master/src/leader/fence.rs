@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use gfs_proto::fault;
 use gfs_proto::id::ServerId;
-use gfs_proto::time::{Clock, Moment};
+use gfs_proto::time::Moment;
 
-use super::chunkservers::Chunkservers;
+use super::context::Context;
 use super::seams::SoftState;
 use crate::cluster::{Reign, fence_end};
 use crate::state::{Chunk, PendingGrant};
@@ -19,14 +19,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// `denied_since` is when this leader's heartbeat answers began to deny the chunk to these members.
 // Guard no_fence_wait: without this wait an excluded server would go on answering reads with old bytes.
 pub(super) async fn wait_for_exclusions(
-    servers: &Chunkservers,
-    soft: &SoftState,
-    clock: &dyn Clock,
+    context: &Context,
     reign: &Reign,
     chunk: &Chunk,
     pending: &PendingGrant,
     denied_since: Moment,
 ) {
+    let Context { servers, soft, clock, .. } = context;
     let handle = chunk.handle;
     let exclude = |server: ServerId| async move {
         loop {

@@ -188,7 +188,7 @@ pub(crate) fn answers(data: &[u8]) {
             stage.clock.clone(),
             CLUSTER,
         );
-        let duties = Duties::new(stage.log.clone(), stage.soft.clone(), stage.clock.clone(), parts.clone());
+        let duties = Duties::new(parts.clone());
         let first = stage.add_chunk(0);
         for number in 0..STEPS_MAX {
             if *servers.used.lock() == data.len() {
@@ -260,7 +260,7 @@ async fn step(
                 .handle_failure_report(reign, server, handle, version, BTreeSet::from([server]))
                 .await,
         ),
-        7 => drop(duties.delete_garbage(reign, &[(server, handle, version)]).await),
+        7 => drop(duties.sweeper.delete_garbage(reign, &[(server, handle, version)]).await),
         8 => {
             duties.request_extension(handle, version);
             duties.add_failure_report(server, handle, version, ServerId::from_raw(1));
@@ -269,7 +269,7 @@ async fn step(
         }
         _ => {
             tokio::time::sleep(Duration::from_secs(11)).await;
-            drop(duties.start_due_repairs(reign));
+            drop(duties.repairer.start_due_repairs(reign));
         }
     }
 }

@@ -7,13 +7,12 @@ use std::time::Duration;
 use futures::StreamExt;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::{Error, Result};
-use tokio_util::task::TaskTracker;
 
 use super::busy_error;
+use super::context::Context;
 use super::driver::GrantDriver;
 use super::freeze::{FreezeGate, FreezeGates, FrozenChunks};
 use super::options::GrantOptions;
-use super::seams::Log;
 use super::tasks::{OutcomeReceiver, SharedTasks, wait_for_outcome};
 use crate::cluster::Reign;
 use crate::state::snapshot::is_read_only;
@@ -34,21 +33,27 @@ const REVOCATIONS_MAX: usize = 64;
 /// are under way.
 const ROUNDS_MAX: usize = 4;
 
+/// Runs `work`, which waits for a grant, for at most [`GRANT_PATIENCE`]. After that the grant continues, and the
+/// caller finds its result at the next attempt.
+pub(super) async fn wait_for_grant<T>(
+    handle: ChunkHandle,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::time::timeout(GRANT_PATIENCE, work).await.unwrap_or(Err(Error::GrantPending { handle }))
+}
+
 pub(crate) struct Grants {
-    log: Arc<dyn Log>,
+    context: Arc<Context>,
     driver: GrantDriver,
     gates: Arc<FreezeGates>,
     running: SharedTasks<ChunkHandle, ()>,
 }
 
 impl Grants {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        driver: GrantDriver,
-        gates: Arc<FreezeGates>,
-        tasks: TaskTracker,
-    ) -> Self {
-        Self { log, driver, gates, running: SharedTasks::new(tasks) }
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        let gates = Arc::new(FreezeGates::default());
+        let driver = GrantDriver::new(context.clone(), gates.clone());
+        Self { running: SharedTasks::new(context.tasks.clone()), context, driver, gates }
     }
 
     pub(super) fn running_count(&self) -> usize {
@@ -115,7 +120,7 @@ impl Grants {
     pub(super) async fn revoke_lease(self: &Arc<Self>, reign: &Reign, handle: ChunkHandle) -> Result<()> {
         for _ in 0..ROUNDS_MAX {
             let is_read_only = {
-                let view = self.log.view();
+                let view = self.context.log.view();
                 is_read_only(&*view, &read::chunk(&*view, handle)?)?
             };
             // Wait also for a grant that is under way but not prepared yet.
@@ -138,7 +143,7 @@ impl Grants {
         writer: bool,
     ) -> Result<()> {
         let bump = {
-            let view = self.log.view();
+            let view = self.context.log.view();
             let origin = read::copy_origin(&*view, handle)?;
             let old =
                 origin.map(|origin| Ok::<_, Error>((read::chunk(&*view, origin.handle)?, origin.version)));

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
-use gfs_proto::time::{Clock, Moment, UnixMs};
+use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
-use super::chunkservers::Chunkservers;
+use super::context::Context;
 use super::copy::{ChunkPosition, Copies, chunk_at};
 use super::driver::LEASE;
-use super::grants::{GRANT_PATIENCE, GRANTS_MAX, Grants};
+use super::grants::{GRANTS_MAX, Grants, wait_for_grant};
 use super::options::GrantOptions;
 use super::primaries::Primaries;
-use super::seams::Log;
 use super::writers::Writers;
 use crate::cluster::Reign;
 use crate::state::command::ATTRIBUTES_LEVEL;
@@ -57,12 +56,7 @@ struct Complaint {
 
 impl PrimaryComplaints {
     /// Returns whether clients have been unable to reach the primary of this version for [`COMPLAINT_MIN`].
-    fn add_complaint_and_check_due(
-        &mut self,
-        handle: ChunkHandle,
-        version: ChunkVersion,
-        now: Moment,
-    ) -> bool {
+    fn add_and_check_due(&mut self, handle: ChunkHandle, version: ChunkVersion, now: Moment) -> bool {
         if self.0.len() >= COMPLAINTS_MAX && !self.0.contains_key(&handle) {
             self.0.clear();
         }
@@ -92,9 +86,7 @@ pub(crate) struct ClientLease {
 
 /// Finds or makes the leases that clients ask for.
 pub(crate) struct Leases {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
     primaries: Arc<Primaries>,
     copies: Arc<Copies>,
@@ -104,15 +96,13 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(super) fn new(
-        log: Arc<dyn Log>,
-        servers: Arc<Chunkservers>,
-        clock: Arc<dyn Clock>,
+        context: Arc<Context>,
         grants: Arc<Grants>,
         primaries: Arc<Primaries>,
         copies: Arc<Copies>,
         writers: Arc<Writers>,
     ) -> Self {
-        Self { log, servers, clock, grants, primaries, copies, writers, complaints: Mutex::default() }
+        Self { context, grants, primaries, copies, writers, complaints: Mutex::default() }
     }
 
     /// Like [`Self::unshare_and_lease_chunk`], without looking at the file.
@@ -123,11 +113,7 @@ impl Leases {
         handle: ChunkHandle,
         hint: Option<FailureHint>,
     ) -> Result<ClientLease> {
-        match tokio::time::timeout(GRANT_PATIENCE, self.find_or_grant_lease(reign, handle, hint)).await {
-            Ok(leased) => leased,
-            // The grant continues; the caller finds its lease at the next attempt.
-            Err(_) => Err(Error::GrantPending { handle }),
-        }
+        wait_for_grant(handle, self.find_or_grant_lease(reign, handle, hint)).await
     }
 
     /// The lease of a file's chunk. A chunk that is shared with a snapshot is copied first (GFS §3.4).
@@ -152,17 +138,13 @@ impl Leases {
             // Guard leased_behind_a_copy: during the wait a snapshot may have been taken, and another writer
             // may have got a copy. Then this chunk belongs to the snapshot alone, and the file would not show
             // what is written to the chunk.
-            let present = chunk_at(&*self.log, position)?;
+            let present = chunk_at(&*self.context.log, position)?;
             if present.handle != own || present.references > 1 {
                 return Err(Error::GrantPending { handle });
             }
             Ok(leased)
         };
-        match tokio::time::timeout(GRANT_PATIENCE, finding).await {
-            Ok(leased) => leased,
-            // Copy and grant continue; the caller finds their result at the next attempt.
-            Err(_) => Err(Error::GrantPending { handle }),
-        }
+        wait_for_grant(handle, finding).await
     }
 
     /// Checks that a client may get a lease on this file: it must not be deleted, nor blocked for a snapshot,
@@ -173,7 +155,7 @@ impl Leases {
             return Err(Error::GrantPending { handle });
         }
         // Guard T17: no write to a deleted file is acknowledged.
-        if read::has_path_or_is_held(&*self.log.view(), file)? {
+        if read::has_path_or_is_held(&*self.context.log.view(), file)? {
             return Ok(());
         }
         Err(Rejected::NoSuchEntry { entry: file }.into())
@@ -183,13 +165,13 @@ impl Leases {
     // Guard told_before_forgotten: otherwise an older replica could replace one that has acknowledged writes.
     async fn invalidate_older_replicas(&self, leased: &ClientLease) -> Result<()> {
         let ClientLease { handle, version, .. } = *leased;
-        if read::older_points(&*self.log.view(), handle)?.is_empty() {
+        if read::older_points(&*self.context.log.view(), handle)?.is_empty() {
             return Ok(());
         }
         let leases = vec![(handle, version)];
-        let expires_at = self.clock.wall().plus(LEASE);
+        let expires_at = self.context.clock.wall().plus(LEASE);
         let applied =
-            self.log.propose(Command::ExtendLeases { leases: leases.clone(), expires_at }).await??;
+            self.context.log.propose(Command::ExtendLeases { leases: leases.clone(), expires_at }).await??;
         if applied == (Applied::Extended { leases }) { Ok(()) } else { Err(Error::GrantPending { handle }) }
     }
 
@@ -198,11 +180,11 @@ impl Leases {
     async fn expect_writes(&self, position: ChunkPosition, handle: ChunkHandle) -> Result<()> {
         let ChunkPosition { file, index } = position;
         let is_expected = {
-            let view = self.log.view();
+            let view = self.context.log.view();
             read::cluster_level(&*view)? < ATTRIBUTES_LEVEL || writes::expects_writes(&*view, handle, file)?
         };
         if !is_expected {
-            self.log.propose(Command::ExpectWrites { file, index, handle }).await??;
+            self.context.log.propose(Command::ExpectWrites { file, index, handle }).await??;
         }
         Ok(())
     }
@@ -215,18 +197,16 @@ impl Leases {
     ) -> Result<ClientLease> {
         let mut avoid = BTreeSet::new();
         let mut avoid_as_primary = None;
-        if let Some(hint) = hint
-            && let Some(leased) = self.running_lease(handle)?
-            && leased.version == hint.version
-        {
+        if let Some(leased) = self.running_lease(handle)? {
+            let Some(hint) = hint.filter(|hint| hint.version == leased.version) else { return Ok(leased) };
             match self.verify_failure_hint(reign, &leased, hint.server).await {
                 Some(failed) => avoid = failed,
                 None if hint.server == Some(leased.primary)
                     && leased.members.len() > 1
-                    && self.complaints.lock().add_complaint_and_check_due(
+                    && self.complaints.lock().add_and_check_due(
                         handle,
-                        leased.version,
-                        self.clock.moment(),
+                        hint.version,
+                        self.context.clock.moment(),
                     ) =>
                 {
                     tracing::info!(%handle, primary = %leased.primary, "clients can't reach the primary: choosing another");
@@ -234,16 +214,16 @@ impl Leases {
                 }
                 None => return Ok(leased),
             }
-        } else if let Some(leased) = self.running_lease(handle)? {
-            return Ok(leased);
         }
         if let Some(leased) = self.renew_expired_lease(reign, handle, &mut avoid).await? {
             return Ok(leased);
         }
         for _ in 0..GRANTS_MAX {
             let options = GrantOptions {
+                avoid: avoid.clone(),
+                for_client: true,
                 avoid_as_primary,
-                ..GrantOptions::writable().avoiding(avoid.clone()).for_client()
+                ..GrantOptions::writable()
             };
             self.grants.run_or_await_grant(reign, handle, options).await?;
             if let Some(leased) = self.running_lease(handle)? {
@@ -255,9 +235,9 @@ impl Leases {
 
     /// The running lease, if its primary is alive.
     fn running_lease(&self, handle: ChunkHandle) -> Result<Option<ClientLease>> {
-        let chunk = read::chunk(&*self.log.view(), handle)?;
-        Ok(confirmed_lease(&chunk, self.clock.wall()).filter(|leased| {
-            leased.remaining >= LEASE_LEFT_MIN && self.servers.is_responsive(leased.primary)
+        let chunk = self.context.chunk(handle)?;
+        Ok(confirmed_lease(&chunk, self.context.clock.wall()).filter(|leased| {
+            leased.remaining >= LEASE_LEFT_MIN && self.context.servers.is_responsive(leased.primary)
         }))
     }
 
@@ -270,18 +250,22 @@ impl Leases {
         handle: ChunkHandle,
         avoid: &mut BTreeSet<ServerId>,
     ) -> Result<Option<ClientLease>> {
-        let chunk = read::chunk(&*self.log.view(), handle)?;
-        let expired = confirmed_lease(&chunk, self.clock.wall())
-            .filter(|leased| leased.remaining < LEASE_LEFT_MIN && self.servers.is_responsive(leased.primary));
+        let chunk = self.context.chunk(handle)?;
+        let expired = confirmed_lease(&chunk, self.context.clock.wall()).filter(|leased| {
+            leased.remaining < LEASE_LEFT_MIN && self.context.servers.is_responsive(leased.primary)
+        });
         let Some(ClientLease { version, primary, .. }) = expired else { return Ok(None) };
-        if let Err(error) = self.servers.activate_primary(reign, primary, handle, version).await {
+        if let Err(error) = self.context.servers.activate_primary(reign, primary, handle, version).await {
             if matches!(error, Error::MemberFailed { .. } | Error::CutOff { .. }) {
                 avoid.append(&mut self.primaries.servers_to_leave_out(reign, handle, primary, error).await);
             }
             return Ok(None);
         }
-        let expires_at = self.clock.wall().plus(LEASE);
-        self.log.propose(Command::ExtendLeases { leases: vec![(handle, version)], expires_at }).await??;
+        let expires_at = self.context.clock.wall().plus(LEASE);
+        self.context
+            .log
+            .propose(Command::ExtendLeases { leases: vec![(handle, version)], expires_at })
+            .await??;
         self.running_lease(handle)
     }
 
@@ -298,7 +282,11 @@ impl Leases {
             return Some(failed);
         }
         let accused = accused.filter(|server| *server != primary && leased.members.contains(server))?;
-        if self.servers.answers_probe(reign, accused).await { None } else { Some(BTreeSet::from([accused])) }
+        if self.context.servers.answers_probe(reign, accused).await {
+            None
+        } else {
+            Some(BTreeSet::from([accused]))
+        }
     }
 
     /// Time left of the lease that `primary` uses; `None` if this server has no lease. Guard T43: nothing is
@@ -311,7 +299,7 @@ impl Leases {
         version: ChunkVersion,
     ) -> Option<Duration> {
         let chunk = read::chunk(view, handle).ok()?;
-        let leased = confirmed_lease(&chunk, self.clock.wall())?;
+        let leased = confirmed_lease(&chunk, self.context.clock.wall())?;
         let is_same = leased.primary == primary && leased.version == version;
         (is_same && !leased.remaining.is_zero()).then_some(leased.remaining)
     }

@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::chunkservers::is_intact;
 use futures::{StreamExt, TryStreamExt};
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 
-use super::chunkservers::Chunkservers;
+use super::context::Context;
 use super::grants::{GRANT_PATIENCE, Grants};
 use super::options::GrantOptions;
 use super::primaries::Primaries;
-use super::seams::{Log, SoftState};
 use super::writers::Writers;
 use crate::cluster::Reign;
 use crate::state::command::{ATTRIBUTES_LEVEL, WriteReport};
@@ -46,9 +46,7 @@ struct WriteReports {
 
 /// Learns from chunkservers what clients have written, and records it in the state.
 pub(crate) struct Lengths {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
-    soft: Arc<SoftState>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
     primaries: Arc<Primaries>,
     writers: Arc<Writers>,
@@ -57,14 +55,12 @@ pub(crate) struct Lengths {
 
 impl Lengths {
     pub(super) fn new(
-        log: Arc<dyn Log>,
-        servers: Arc<Chunkservers>,
-        soft: Arc<SoftState>,
+        context: Arc<Context>,
         grants: Arc<Grants>,
         primaries: Arc<Primaries>,
         writers: Arc<Writers>,
     ) -> Self {
-        Self { log, servers, soft, grants, primaries, writers, reports: Mutex::default() }
+        Self { context, grants, primaries, writers, reports: Mutex::default() }
     }
 
     pub(super) fn begin_reign(&self) {
@@ -84,7 +80,7 @@ impl Lengths {
         let Err(error) = answer else { return answer };
         tracing::debug!(handle = %chunk.handle, %error, "the primary can't tell the committed length");
         self.primaries.ensure_active_primary(reign, chunk.handle).await?;
-        let chunk = read::chunk(&*self.log.view(), chunk.handle)?;
+        let chunk = self.context.chunk(chunk.handle)?;
         self.ask_committed_length(reign, &chunk).await
     }
 
@@ -131,21 +127,15 @@ impl Lengths {
         let handle = chunk.handle;
         let server: Option<ServerId> = match &chunk.lease {
             Some(lease) => Some(lease.primary),
-            None => self.soft.with(|cluster, _, now| {
-                cluster
-                    .usable_current_members(chunk, &BTreeSet::new(), now)
-                    .first()
-                    .map(|(server, _)| *server)
+            None => self.context.soft.with(|cluster, _, now| {
+                let current = cluster.usable_current_members(chunk, &BTreeSet::new(), now);
+                current.first().map(|(server, _)| *server)
             }),
         };
         let server = server.ok_or(Error::NoReplica { handle })?;
-        let replica = self.servers.inspect_replica(reign, server, handle).await?;
-        let is_whole = replica.present && !replica.partial && !replica.corrupt;
-        if is_whole && replica.adopted >= chunk.confirmed.raw() {
-            Ok(replica)
-        } else {
-            Err(Error::NoReplica { handle })
-        }
+        let replica = self.context.servers.inspect_replica(reign, server, handle).await?;
+        let is_current = is_intact(&replica) && replica.adopted >= chunk.confirmed.raw();
+        if is_current { Ok(replica) } else { Err(Error::NoReplica { handle }) }
     }
 
     /// Makes the recorded length of a file exact. The caller blocks the file, so that no client gets a lease meanwhile.
@@ -158,31 +148,28 @@ impl Lengths {
         self.grants.revoke_leases(reign, handles).await.map_err(|(_, error)| error)?;
         let mut writes = Vec::new();
         for Chunk { handle, .. } in uncertain {
-            let chunk = read::chunk(&*self.log.view(), handle)?;
+            let chunk = self.context.chunk(handle)?;
             writes.push(self.ask_final_length(reign, &chunk).await?.ok_or(Error::GrantPending { handle })?);
         }
-        self.log.propose(Command::NoteWrites { writes, is_final: true }).await??;
+        self.context.log.propose(Command::NoteWrites { writes, is_final: true }).await??;
         Ok(())
     }
 
     /// Records the length of a chunk after an operator's decision. The file may have become shorter. Without
     /// the new length, readers would wait for the missing bytes. After a failure, the next tick asks again.
     pub(super) async fn record_accepted_length(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
-        let chunk = {
-            let view = self.log.view();
-            if read::cluster_level(&*view)? < ATTRIBUTES_LEVEL {
-                return Ok(());
-            }
-            read::chunk(&*view, handle)?
-        };
+        if !self.are_lengths_tracked()? {
+            return Ok(());
+        }
+        let chunk = self.context.chunk(handle)?;
         let written = self.ask_final_length(reign, &chunk).await?.ok_or(Error::GrantPending { handle })?;
-        self.log.propose(Command::NoteWrites { writes: vec![written], is_final: true }).await??;
+        self.context.log.propose(Command::NoteWrites { writes: vec![written], is_final: true }).await??;
         Ok(())
     }
 
     /// The last chunks of a file, without those whose exact length is recorded.
     fn last_chunks_with_uncertain_length(&self, file: EntryId) -> Result<Vec<Chunk>> {
-        let view = self.log.view();
+        let view = self.context.log.view();
         let entry = read::file_by_id(&*view, file)?;
         let from = ChunkIndex::from_raw(entry.chunk_count.saturating_sub(LAST_CHUNKS));
         let chunks = read::file_chunks(&*view, file, from, LAST_CHUNKS as usize)?.into_iter();
@@ -199,7 +186,7 @@ impl Lengths {
     /// half a second late. But a condition that a file has not changed must count these writes too: a replacement
     /// of the file would lose them. Costs nothing if no client has written the file lately.
     pub(crate) async fn record_latest_writes(&self, reign: &Reign, file: EntryId) -> Result<()> {
-        let noted = writes::watched_chunks_of(&*self.log.view(), file)?;
+        let noted = writes::watched_chunks_of(&*self.context.log.view(), file)?;
         let recording = async {
             // Each batch is recorded at once, so that the next attempt of a request that took too long has less to do.
             for chunks in noted.chunks(ASKED_AT_ONCE) {
@@ -208,7 +195,7 @@ impl Lengths {
                 let written: Vec<Option<WriteReport>> = written.try_collect().await?;
                 let writes: Vec<WriteReport> = written.into_iter().flatten().collect();
                 if !writes.is_empty() {
-                    self.log.propose(Command::NoteWrites { writes, is_final: false }).await??;
+                    self.context.log.propose(Command::NoteWrites { writes, is_final: false }).await??;
                 }
             }
             Ok(())
@@ -230,8 +217,7 @@ impl Lengths {
         handle: ChunkHandle,
         recorded: Point,
     ) -> Result<Option<WriteReport>> {
-        let found = read::chunk(&*self.log.view(), handle);
-        let chunk = match found {
+        let chunk = match self.context.chunk(handle) {
             // The file was truncated, or has its own copy of a shared chunk by now.
             Err(Rejected::NoSuchChunk { .. }) => return Ok(None),
             found => found?,
@@ -251,7 +237,7 @@ impl Lengths {
     }
 
     fn are_lengths_tracked(&self) -> Result<bool> {
-        Ok(read::cluster_level(&*self.log.view())? >= ATTRIBUTES_LEVEL)
+        Ok(read::cluster_level(&*self.context.log.view())? >= ATTRIBUTES_LEVEL)
     }
 
     /// Records what primaries have reported since the last tick.
@@ -263,7 +249,10 @@ impl Lengths {
         fault::try_reach("leader::before_note_writes").await?;
         let reported: Vec<WriteReport> = reported.into_values().collect();
         for writes in reported.chunks(WRITES_MAX) {
-            self.log.propose(Command::NoteWrites { writes: writes.to_vec(), is_final: false }).await??;
+            self.context
+                .log
+                .propose(Command::NoteWrites { writes: writes.to_vec(), is_final: false })
+                .await??;
             let mut known = self.reports.lock();
             if known.recorded.len() >= WRITTEN_MAX {
                 known.recorded.clear();
@@ -302,7 +291,10 @@ impl Lengths {
         writes.sort_by_key(|written| written.handle);
         for writes in writes.chunks(WRITES_MAX) {
             fault::try_reach("leader::before_settle").await?;
-            self.log.propose(Command::NoteWrites { writes: writes.to_vec(), is_final: true }).await??;
+            self.context
+                .log
+                .propose(Command::NoteWrites { writes: writes.to_vec(), is_final: true })
+                .await??;
         }
         Ok(())
     }
@@ -310,7 +302,7 @@ impl Lengths {
     /// The next chunks whose final length is not recorded and that no client can write any more.
     fn next_chunks_with_ended_lease(&self, reign: &Reign) -> Result<Vec<Chunk>> {
         let from = self.reports.lock().searched;
-        let view = self.log.view();
+        let view = self.context.log.view();
         let page = writes::watched_chunks(&*view, from, ASKED_MAX)?;
         let next = page.items.last().filter(|_| page.more).map(|last| last.raw().saturating_add(1));
         self.reports.lock().searched = ChunkHandle::from_raw(next.unwrap_or_default());

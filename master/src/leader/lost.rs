@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt;
+use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, ServerId};
-use gfs_proto::{Error, Result};
 
-use super::duties::Duties;
+use super::chunkservers::is_intact;
+use super::context::Context;
 use crate::cluster::{Reign, chunk_health};
 use crate::plan::health::Health;
 use crate::state::command::COPIES_LEVEL;
@@ -31,84 +32,70 @@ struct OrphanedCopy {
     members: Vec<ServerId>,
 }
 
-impl Duties {
-    /// Replaces each lost chunk with the newest orphan that was copied for the same place in the file, if there is one.
-    pub(super) async fn replace_lost_chunks(&self, reign: &Reign) -> Result<()> {
-        let soft = &self.soft;
-        let is_lost = soft.with(|cluster, _, _| !cluster.unreadable_chunks().is_empty());
-        if !is_lost || read::cluster_level(&*self.log.view())? < COPIES_LEVEL || !soft.has_all_reports()? {
-            return Ok(());
-        }
-        let orphans =
-            soft.with(|cluster, view, _| cluster.find_orphans(view, ChunkHandle::default(), ORPHANS_MAX))?;
-        let ask = |(handle, servers)| self.inspect_orphan(reign, handle, servers);
-        let copies: Vec<Option<OrphanedCopy>> =
-            futures::stream::iter(orphans).map(ask).buffered(ASKED_AT_ONCE).collect().await;
-        // Later copies have higher handles.
-        let latest: BTreeMap<_, _> =
-            copies.into_iter().flatten().map(|copy| ((copy.file, copy.index), copy)).collect();
-        for copy in latest.into_values() {
-            self.replace_if_lost(copy).await?;
-        }
-        Ok(())
+/// Replaces each lost chunk with the newest orphan that was copied for the same place in the file, if there is one.
+pub(super) async fn replace_lost_chunks(context: &Context, reign: &Reign) -> Result<()> {
+    let Context { soft, log, .. } = context;
+    let is_lost = soft.with(|cluster, _, _| !cluster.unreadable_chunks().is_empty());
+    if !is_lost || read::cluster_level(&*log.view())? < COPIES_LEVEL || !soft.has_all_reports()? {
+        return Ok(());
     }
+    let orphans =
+        soft.with(|cluster, view, _| cluster.find_orphans(view, ChunkHandle::default(), ORPHANS_MAX))?;
+    let ask = |(handle, servers)| inspect_orphan(context, reign, handle, servers);
+    let copies: Vec<Option<OrphanedCopy>> =
+        futures::stream::iter(orphans).map(ask).buffered(ASKED_AT_ONCE).collect().await;
+    // Later copies have higher handles.
+    let latest: BTreeMap<_, _> =
+        copies.into_iter().flatten().map(|copy| ((copy.file, copy.index), copy)).collect();
+    for copy in latest.into_values() {
+        replace_if_lost(context, copy).await?;
+    }
+    Ok(())
+}
 
-    /// Asks chunkservers about an orphan. `None` if the orphan was not copied from another chunk, or no replica is
-    /// whole.
-    async fn inspect_orphan(
-        &self,
-        reign: &Reign,
-        handle: ChunkHandle,
-        servers: Vec<ServerId>,
-    ) -> Option<OrphanedCopy> {
-        let replies = self.parts.servers.inspect_replicas(reign, handle, &servers).await;
-        let whole =
-            servers.into_iter().zip(replies).filter_map(|(server, replica)| Some((server, replica.ok()?)));
-        let whole: Vec<_> = whole
-            .filter(|(_, replica)| {
-                replica.present && !replica.partial && !replica.corrupt && replica.file != 0
-            })
-            .collect();
-        let newest = whole.iter().map(|(_, replica)| replica.adopted).max()?;
-        let (_, replica) = whole.iter().find(|(_, replica)| replica.adopted == newest)?;
-        Some(OrphanedCopy {
-            file: EntryId::from_raw(replica.file),
-            index: ChunkIndex::from_raw(replica.index),
-            handle,
-            members: whole
-                .iter()
-                .filter(|(_, replica)| replica.adopted == newest)
-                .map(|(server, _)| *server)
-                .collect(),
-        })
-    }
+/// Asks chunkservers about an orphan. `None` if the orphan was not copied from another chunk, or no replica is
+/// whole.
+async fn inspect_orphan(
+    context: &Context,
+    reign: &Reign,
+    handle: ChunkHandle,
+    servers: Vec<ServerId>,
+) -> Option<OrphanedCopy> {
+    let replies = context.servers.inspect_replicas(reign, handle, &servers).await;
+    let answered =
+        servers.into_iter().zip(replies).filter_map(|(server, replica)| Some((server, replica.ok()?)));
+    let mut whole: Vec<_> = answered.filter(|(_, replica)| is_intact(replica) && replica.file != 0).collect();
+    let newest = whole.iter().map(|(_, replica)| replica.adopted).max()?;
+    whole.retain(|(_, replica)| replica.adopted == newest);
+    let (_, replica) = whole.first()?;
+    Some(OrphanedCopy {
+        file: EntryId::from_raw(replica.file),
+        index: ChunkIndex::from_raw(replica.index),
+        handle,
+        members: whole.iter().map(|(server, _)| *server).collect(),
+    })
+}
 
-    /// Replaces the chunk at the copy's position if that chunk is lost.
-    async fn replace_if_lost(&self, copy: OrphanedCopy) -> Result<()> {
-        let OrphanedCopy { file, index, handle, members } = copy;
-        let chunks = {
-            let view = self.log.view();
-            match read::file_chunks(&*view, file, index, TAIL_CHUNKS_MAX as usize) {
-                Ok(chunks) => chunks,
-                // The file was deleted, or made after the backup.
-                Err(_) => return Ok(()),
-            }
-        };
-        let Some(((_, lost), later)) = chunks.split_first() else { return Ok(()) };
-        if !self.is_lost(lost) {
-            return Ok(());
-        }
-        let is_last = later.iter().all(|(_, chunk)| self.is_lost(chunk));
-        let lost = lost.handle;
-        let command = Command::ReplaceLost { file, index, lost, copy: handle, members, is_last };
-        self.log.propose(command).await?.map_err(Error::from)?;
-        tracing::warn!(%file, %index, %lost, copy = %handle, "the masters' state is older than this chunk: using its later copy");
-        Ok(())
+/// Replaces the chunk at the copy's position if that chunk is lost.
+async fn replace_if_lost(context: &Context, copy: OrphanedCopy) -> Result<()> {
+    let OrphanedCopy { file, index, handle, members } = copy;
+    // The file may have been deleted, or made after the backup.
+    let chunks =
+        read::file_chunks(&*context.log.view(), file, index, TAIL_CHUNKS_MAX as usize).unwrap_or_default();
+    let Some(((_, lost), later)) = chunks.split_first() else { return Ok(()) };
+    if !is_lost(context, lost) {
+        return Ok(());
     }
+    let is_last = later.iter().all(|(_, chunk)| is_lost(context, chunk));
+    let lost = lost.handle;
+    let command = Command::ReplaceLost { file, index, lost, copy: handle, members, is_last };
+    context.log.propose(command).await??;
+    tracing::warn!(%file, %index, %lost, copy = %handle, "the masters' state is older than this chunk: using its later copy");
+    Ok(())
+}
 
-    fn is_lost(&self, chunk: &Chunk) -> bool {
-        self.soft.with(|cluster, view, now| {
-            chunk_health(chunk, &cluster.known_replicas(chunk, view, now)) == Health::Lost
-        })
-    }
+fn is_lost(context: &Context, chunk: &Chunk) -> bool {
+    context.soft.with(|cluster, view, now| {
+        chunk_health(chunk, &cluster.known_replicas(chunk, view, now)) == Health::Lost
+    })
 }

@@ -6,6 +6,7 @@ mod agenda;
 pub(crate) mod balance;
 mod chunkservers;
 mod compare;
+mod context;
 mod copy;
 mod drafts;
 mod driver;
@@ -66,11 +67,9 @@ pub(crate) fn busy_error(subject: impl Display, reason: &str) -> Error {
 /// Runs the leader's work while this master leads, and keeps the soft state up to date at all times.
 pub(crate) struct Leader {
     node: Node,
-    environment: Environment,
     pub(crate) soft: Arc<SoftState>,
-    log: Arc<dyn seams::Log>,
     pub(crate) parts: Arc<LeaderParts>,
-    duties: Duties,
+    duties: Arc<Duties>,
     reign: watch::Sender<Option<Reign>>,
 }
 
@@ -80,10 +79,9 @@ impl Leader {
         let log = Arc::new(seams::RaftLog { node: node.clone() });
         let soft = Arc::new(SoftState::new(log.clone(), clock.clone()));
         let orders = Arc::new(orders::GrpcOrders::new(environment.net.clone()));
-        let parts = LeaderParts::new(log.clone(), orders, soft.clone(), clock.clone(), node.cluster());
-        let duties = Duties::new(log.clone(), soft.clone(), clock, parts.clone());
-        let reign = watch::Sender::new(None);
-        Arc::new(Self { node, environment: environment.clone(), soft, log, parts, duties, reign })
+        let parts = LeaderParts::new(log, orders, soft.clone(), clock, node.cluster());
+        let duties = Duties::new(parts.clone());
+        Arc::new(Self { node, soft, parts, duties, reign: watch::Sender::new(None) })
     }
 
     /// The background work. Heartbeat handlers pass it the leases to extend and the failures to check.
@@ -104,12 +102,12 @@ impl Leader {
 
     /// Fails unless all masters know the commands of this cluster version.
     pub(crate) fn check_level(&self, version: u32) -> Result<()> {
-        level::check_level(&*self.log, version)
+        level::check_level(&*self.parts.context.log, version)
     }
 
     /// Like [`Self::check_level`], but first raises the cluster version if all masters allow that.
     pub(crate) async fn raise_and_check_level(&self, version: u32) -> Result<()> {
-        level::raise_and_check_level(&*self.log, version).await
+        level::raise_and_check_level(&*self.parts.context.log, version).await
     }
 
     /// Sets the reign without starting its background work.
@@ -164,7 +162,7 @@ impl Leader {
         }
         if now.leading {
             // Guard no_term_start: the clock is read after the term began, so the moment is never too early.
-            let started = self.environment.clock.moment();
+            let started = self.parts.context.clock.moment();
             let reign = Reign { term: now.term, started, over: stop.child_token() };
             tracing::info!(term = %reign.term, "leadership began");
             self.parts.copies.begin_reign();

@@ -8,10 +8,10 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::{Result, pb};
 use parking_lot::Mutex;
 
-use super::chunkservers::Chunkservers;
+use super::chunkservers::is_intact;
+use super::context::Context;
 use super::level::check_level;
 use super::options::GrantOptions;
-use super::seams::{Log, SoftState};
 use crate::cluster::Reign;
 use crate::plan::grant::WantedMembers;
 use crate::raft::level::BEFORE_FILES;
@@ -23,17 +23,15 @@ const ORIGINS_MAX: usize = 10_000;
 
 /// Finds older replicas that have all data, and tracks what such a replica must have reached.
 pub(super) struct OlderReplicas {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
-    soft: Arc<SoftState>,
+    context: Arc<Context>,
     /// By chunk: the last version that the members have adopted, and the points at which older replicas have
     /// its content. If a grant is abandoned before the confirm, the next grant takes its content from this version.
     origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
 }
 
 impl OlderReplicas {
-    pub(super) fn new(log: Arc<dyn Log>, servers: Arc<Chunkservers>, soft: Arc<SoftState>) -> Self {
-        Self { log, servers, soft, origins: Mutex::default() }
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        Self { context, origins: Mutex::default() }
     }
 
     /// The points from which the members of a grant took their content. An older replica that has reached one of these
@@ -76,22 +74,22 @@ impl OlderReplicas {
         options: &GrantOptions,
         avoid: &BTreeSet<ServerId>,
     ) -> Result<Vec<(ServerId, String)>> {
-        if check_level(&*self.log, BEFORE_FILES).is_err() {
+        if check_level(&*self.context.log, BEFORE_FILES).is_err() {
             return Ok(Vec::new());
         }
-        let points = read::older_points(&*self.log.view(), chunk.handle)?;
-        let is_lost = self.soft.with(|cluster, _, _| cluster.has_version_newer_than_state(chunk));
+        let points = read::older_points(&*self.context.log.view(), chunk.handle)?;
+        let is_lost = self.context.soft.with(|cluster, _, _| cluster.has_version_newer_than_state(chunk));
         let has_none = points.is_empty() && chunk.version == chunk.confirmed && !is_lost;
         if has_none || chunk.confirmed == ChunkVersion::NONE {
             return Ok(Vec::new());
         }
-        let mut candidates = self.soft.with(|cluster, _, now| {
+        let mut candidates = self.context.soft.with(|cluster, _, now| {
             let is_enough = options.wanted_members == WantedMembers::Survivors
                 && !cluster.usable_current_members(chunk, avoid, now).is_empty();
             if is_enough { Vec::new() } else { cluster.non_members_with_whole_replica(chunk, avoid, now) }
         });
         let servers: Vec<ServerId> = candidates.iter().map(|(server, _)| *server).collect();
-        let replies = self.servers.inspect_replicas(reign, chunk.handle, &servers).await;
+        let replies = self.context.servers.inspect_replicas(reign, chunk.handle, &servers).await;
         let mut replies = replies.into_iter();
         candidates.retain(|_| {
             replies.next().is_some_and(|replica| {
@@ -113,5 +111,5 @@ pub(super) fn has_all_acknowledged_data(
     // Content that was adopted after the last confirm comes from a current replica, and no client could write
     // since then.
     let is_newer = replica.adopted > chunk.confirmed.raw();
-    replica.present && !replica.partial && !replica.corrupt && (is_newer || points.iter().any(is_at))
+    is_intact(replica) && (is_newer || points.iter().any(is_at))
 }

@@ -49,10 +49,6 @@ impl GrantOptions {
     pub(crate) fn writable() -> Self {
         Self::new(true)
     }
-    pub(super) fn for_client(mut self) -> Self {
-        self.for_client = true;
-        self
-    }
 
     pub(crate) fn avoiding(mut self, avoid: BTreeSet<ServerId>) -> Self {
         self.avoid = avoid;

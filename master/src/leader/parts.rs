@@ -8,10 +8,9 @@ use tokio_util::task::TaskTracker;
 
 use super::accept::OperatorDecisions;
 use super::chunkservers::Chunkservers;
+use super::context::Context;
 use super::copy::Copies;
 use super::drafts::DraftHandles;
-use super::driver::GrantDriver;
-use super::freeze::FreezeGates;
 use super::grants::Grants;
 use super::lease::Leases;
 use super::lengths::Lengths;
@@ -24,6 +23,7 @@ use super::writers::Writers;
 
 /// The parts that handlers and background work call.
 pub(crate) struct LeaderParts {
+    pub(super) context: Arc<Context>,
     pub(crate) servers: Arc<Chunkservers>,
     pub(crate) grants: Arc<Grants>,
     pub(crate) writers: Arc<Writers>,
@@ -36,8 +36,6 @@ pub(crate) struct LeaderParts {
     pub(crate) unlinks: Unlinks,
     pub(crate) drafts: DraftHandles,
     pub(crate) decisions: OperatorDecisions,
-    /// All tasks that go on without their callers.
-    pub(super) tasks: TaskTracker,
 }
 
 impl LeaderParts {
@@ -48,68 +46,43 @@ impl LeaderParts {
         clock: Arc<dyn Clock>,
         cluster: ClusterId,
     ) -> Arc<Self> {
-        let tasks = TaskTracker::new();
-        let gates = Arc::new(FreezeGates::default());
         let servers = Arc::new(Chunkservers::new(orders, soft.clone(), cluster));
-        let driver =
-            GrantDriver::new(log.clone(), servers.clone(), soft.clone(), clock.clone(), gates.clone());
-        let grants = Arc::new(Grants::new(log.clone(), driver, gates, tasks.clone()));
-        let writers = Arc::new(Writers::new(clock.clone(), grants.clone()));
-        let primaries = Arc::new(Primaries::new(
-            log.clone(),
-            servers.clone(),
-            soft.clone(),
-            clock.clone(),
-            grants.clone(),
-        ));
-        let copies =
-            Arc::new(Copies::new(log.clone(), servers.clone(), soft.clone(), grants.clone(), tasks.clone()));
-        let lengths = Arc::new(Lengths::new(
-            log.clone(),
-            servers.clone(),
-            soft.clone(),
-            grants.clone(),
-            primaries.clone(),
-            writers.clone(),
-        ));
-        let leases = Leases::new(
-            log.clone(),
-            servers.clone(),
-            clock.clone(),
-            grants.clone(),
-            primaries.clone(),
-            copies.clone(),
-            writers.clone(),
-        );
-        let truncations = Arc::new(Truncations::new(
-            log.clone(),
-            clock.clone(),
-            grants.clone(),
-            copies.clone(),
-            lengths.clone(),
-            writers.clone(),
-            tasks.clone(),
-        ));
+        let context =
+            Arc::new(Context { log, soft, clock, servers: servers.clone(), tasks: TaskTracker::new() });
+        let context = || context.clone();
+        let grants = Arc::new(Grants::new(context()));
+        let writers = Arc::new(Writers::new(context().clock.clone(), grants.clone()));
+        let primaries = Arc::new(Primaries::new(context(), grants.clone()));
+        let copies = Arc::new(Copies::new(context(), grants.clone()));
+        let lengths = Arc::new(Lengths::new(context(), grants.clone(), primaries.clone(), writers.clone()));
+        let truncations =
+            Truncations::new(context(), grants.clone(), copies.clone(), lengths.clone(), writers.clone());
         Arc::new(Self {
-            snapshots: Snapshots::new(log.clone(), clock.clone(), grants.clone(), writers.clone()),
-            unlinks: Unlinks::new(log.clone(), clock.clone(), grants.clone(), writers.clone()),
-            decisions: OperatorDecisions::new(log.clone(), servers.clone(), grants.clone(), lengths.clone()),
-            drafts: DraftHandles::new(log, soft, clock),
+            leases: Leases::new(
+                context(),
+                grants.clone(),
+                primaries.clone(),
+                copies.clone(),
+                writers.clone(),
+            ),
+            truncations: Arc::new(truncations),
+            snapshots: Snapshots::new(context(), grants.clone(), writers.clone()),
+            unlinks: Unlinks::new(context(), grants.clone(), writers.clone()),
+            decisions: OperatorDecisions::new(context(), grants.clone(), lengths.clone()),
+            drafts: DraftHandles::new(context()),
+            context: context(),
             servers,
             grants,
             writers,
             primaries,
             copies,
             lengths,
-            leases,
-            truncations,
-            tasks,
         })
     }
 
     /// Waits until every grant, copy and truncation has ended.
     pub(super) async fn wait_for_tasks(&self) {
-        self.tasks.close();
-        self.tasks.wait().await;
+        self.context.tasks.close();
+        self.context.tasks.wait().await;
     }
 }

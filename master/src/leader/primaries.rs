@@ -4,42 +4,31 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
-use gfs_proto::time::Clock;
 use gfs_proto::{Error, Result};
 
-use super::chunkservers::Chunkservers;
-use super::grants::{GRANT_PATIENCE, Grants};
+use super::context::Context;
+use super::grants::{Grants, wait_for_grant};
 use super::options::GrantOptions;
-use super::seams::{Log, SoftState};
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
 use crate::state::read;
 
 /// Keeps a working primary for the chunks that need one.
 pub(crate) struct Primaries {
-    log: Arc<dyn Log>,
-    servers: Arc<Chunkservers>,
-    soft: Arc<SoftState>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
 }
 
 impl Primaries {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        servers: Arc<Chunkservers>,
-        soft: Arc<SoftState>,
-        clock: Arc<dyn Clock>,
-        grants: Arc<Grants>,
-    ) -> Self {
-        Self { log, servers, soft, clock, grants }
+    pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Self {
+        Self { context, grants }
     }
 
     /// Makes sure that a chunk has an active primary, for readers that need to know what is committed. They
     /// get no lease, so that older replicas stay current.
     pub(crate) async fn ensure_active_primary(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
         let finding = async {
-            let chunk = read::chunk(&*self.log.view(), handle)?;
+            let chunk = self.context.chunk(handle)?;
             let mut failed = BTreeSet::new();
             if let Some(primary) = self.grants.last_activated_primary(&chunk) {
                 match self.check_primary(reign, primary, handle, chunk.confirmed).await {
@@ -49,7 +38,7 @@ impl Primaries {
             }
             self.replace_primary(reign, handle, failed).await
         };
-        tokio::time::timeout(GRANT_PATIENCE, finding).await.unwrap_or(Err(Error::GrantPending { handle }))
+        wait_for_grant(handle, finding).await
     }
 
     /// Checks that a server is the active primary of a version and still orders mutations. If not, returns
@@ -64,7 +53,7 @@ impl Primaries {
     ) -> Result<(), BTreeSet<ServerId>> {
         // Activating an active primary changes nothing. A primary that has restarted, or has a failed member,
         // answers with an error.
-        match self.servers.activate_primary(reign, server, handle, version).await {
+        match self.context.servers.activate_primary(reign, server, handle, version).await {
             Ok(()) => Ok(()),
             Err(error) => Err(self.servers_to_leave_out(reign, handle, server, error).await),
         }
@@ -86,9 +75,9 @@ impl Primaries {
             Error::Unavailable { .. } | Error::WrongServer { .. } => BTreeSet::from([server]),
             Error::MemberFailed { server: failed, .. } => self.leave_out_unless_last(handle, failed),
             Error::CutOff { .. } => {
-                let chunk = read::chunk(&*self.log.view(), handle);
+                let chunk = self.context.chunk(handle);
                 let members = chunk.map(|chunk| chunk.members).unwrap_or_default();
-                self.servers.find_cut_off_servers(reign, handle, &members, &members, server).await
+                self.context.servers.find_cut_off_servers(reign, handle, &members, &members, server).await
             }
             _ => BTreeSet::new(),
         }
@@ -98,7 +87,7 @@ impl Primaries {
     /// must keep the failed member: perhaps its disk was only slow for a while.
     fn leave_out_unless_last(&self, handle: ChunkHandle, failed: ServerId) -> BTreeSet<ServerId> {
         let failed = BTreeSet::from([failed]);
-        let others = self.soft.with(|cluster, view, now| {
+        let others = self.context.soft.with(|cluster, view, now| {
             read::chunk(view, handle)
                 .is_ok_and(|chunk| !cluster.usable_current_members(&chunk, &failed, now).is_empty())
         });
@@ -114,7 +103,7 @@ impl Primaries {
         version: ChunkVersion,
         accused: BTreeSet<ServerId>,
     ) -> Result<()> {
-        let chunk = read::chunk(&*self.log.view(), handle)?;
+        let chunk = self.context.chunk(handle)?;
         if chunk.confirmed != version || chunk.pending.is_some() || !chunk.members.contains(&reporter) {
             return Ok(());
         }
@@ -131,13 +120,10 @@ impl Primaries {
             return self.replace_primary(reign, handle, BTreeSet::new()).await;
         }
         if primary.is_none_or(|primary| accused.contains(&primary)) || accused.contains(&reporter) {
-            let failed = match doubted {
-                Some(server) => match self.check_primary(reign, server, handle, version).await {
-                    Ok(()) => return Ok(()),
-                    Err(failed) => failed,
-                },
-                None => BTreeSet::new(),
+            let Some(server) = doubted else {
+                return self.replace_primary(reign, handle, BTreeSet::new()).await;
             };
+            let Err(failed) = self.check_primary(reign, server, handle, version).await else { return Ok(()) };
             return self.replace_primary(reign, handle, failed).await;
         }
         let avoid: BTreeSet<ServerId> =
@@ -156,10 +142,10 @@ impl Primaries {
         handle: ChunkHandle,
         avoid: BTreeSet<ServerId>,
     ) -> Result<()> {
-        let chunk = read::chunk(&*self.log.view(), handle)?;
-        let wall = self.clock.wall();
-        let writer = chunk.lease.as_ref().is_some_and(|lease| !lease.expires_at.since(wall).is_zero());
-        let writer = writer && is_file_writable(&*self.log, &chunk);
+        let chunk = self.context.chunk(handle)?;
+        let wall = self.context.clock.wall();
+        let writer = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
+        let writer = writer && is_file_writable(&*self.context.log, &chunk);
         self.grants.run_or_await_grant(reign, handle, GrantOptions::new(writer).avoiding(avoid)).await
     }
 }

@@ -2,21 +2,30 @@
 //! without a replica of the chunk, or to an emptier server. `agenda.rs` decides what comes next.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
 
 use super::balance::Rebalancing;
-use super::duties::Duties;
+use super::context::Context;
+use super::grants::Grants;
 use super::options::GrantOptions;
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
 use crate::plan::grant::WantedMembers;
 use crate::plan::repair::{RepairBackoffs, RepairStage};
 use crate::plan::traffic::{CopyTraffic, PlannedCopy};
-use crate::state::{Chunk, read};
+use crate::state::Chunk;
+
+pub(super) struct Repairer {
+    pub(super) context: Arc<Context>,
+    pub(super) grants: Arc<Grants>,
+    pub(super) repairs: Mutex<Repairs>,
+}
 
 #[derive(Default)]
 pub(super) struct Repairs {
@@ -143,36 +152,40 @@ impl Repairs {
     }
 }
 
-impl Duties {
-    pub(super) fn start_due_repairs(&self, reign: &Reign) -> Result<()> {
-        if !self.soft.servers_had_time_to_report() {
+impl Repairer {
+    pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Arc<Self> {
+        Arc::new(Self { context, grants, repairs: Mutex::default() })
+    }
+
+    pub(super) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+        if !self.context.soft.servers_had_time_to_report() {
             return Ok(());
         }
-        self.repairs.lock().finished.log_if_due(self.clock.moment());
+        self.repairs.lock().finished.log_if_due(self.context.clock.moment());
         for (handle, job) in self.plan_and_reserve_repairs()? {
-            let duties = self.clone();
+            let repairer = self.clone();
             let reign = reign.clone();
-            self.parts.tasks.spawn(async move {
-                let outcome = duties.run_repair(&reign, handle, &job).await;
+            self.context.tasks.spawn(async move {
+                let outcome = repairer.run_repair(&reign, handle, &job).await;
                 if let Err(error) = &outcome {
                     tracing::debug!(%handle, %error, "chunk not repaired yet");
                 }
                 // A repair that was stopped by the end of the reign does not count as failed.
                 let failed = outcome.is_err() && !reign.over.is_cancelled();
-                duties.repairs.lock().finish_repair(handle, failed, duties.clock.moment());
+                repairer.repairs.lock().finish_repair(handle, failed, repairer.context.clock.moment());
             });
         }
         Ok(())
     }
 
     fn repair_options(&self, chunk: &Chunk, job: &RepairJob) -> GrantOptions {
-        let wall = self.clock.wall();
+        let wall = self.context.clock.wall();
         // If the chunk's lease has not expired, a client may still be writing, so the new grant allows writes, too.
-        let writer = chunk.lease.as_ref().is_some_and(|lease| !lease.expires_at.since(wall).is_zero());
+        let writer = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
         // Only the planned servers may join, because bandwidth is reserved only for them.
         let joiners = (job.purpose != RepairPurpose::Restore).then(|| job.copy.to.iter().copied().collect());
         GrantOptions {
-            writer: writer && is_file_writable(&*self.log, chunk),
+            writer: writer && is_file_writable(&*self.context.log, chunk),
             wanted_members: job.purpose.wanted_members(),
             leaves: job.leaves.clone(),
             joiners,
@@ -183,13 +196,13 @@ impl Duties {
 
     /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
     async fn run_repair(&self, reign: &Reign, handle: ChunkHandle, job: &RepairJob) -> Result<()> {
-        let before = read::chunk(&*self.log.view(), handle)?;
-        self.parts.grants.run_or_await_grant(reign, handle, self.repair_options(&before, job)).await?;
-        let mut after = read::chunk(&*self.log.view(), handle)?;
+        let before = self.context.chunk(handle)?;
+        self.grants.run_or_await_grant(reign, handle, self.repair_options(&before, job)).await?;
+        let mut after = self.context.chunk(handle)?;
         // If a chunk has only one replica, a second grant removes the old replica after the new one is whole.
         if job.purpose == RepairPurpose::Balance && after.members.len() > before.members.len() {
-            self.parts.grants.run_or_await_grant(reign, handle, self.repair_options(&after, job)).await?;
-            after = read::chunk(&*self.log.view(), handle)?;
+            self.grants.run_or_await_grant(reign, handle, self.repair_options(&after, job)).await?;
+            after = self.context.chunk(handle)?;
         }
         // The grant also succeeds if the new replica has failed. Then the chunk still lacks one.
         if !job.is_done(&before, &after) {

@@ -137,13 +137,8 @@ struct TrackedCluster {
 impl SoftState {
     pub(crate) fn new(log: Arc<dyn Log>, clock: Arc<dyn Clock>) -> Self {
         let touched = log.subscribe_to_changed_chunks();
-        let started = clock.moment();
-        Self {
-            log,
-            clock,
-            started,
-            inner: Mutex::new(TrackedCluster { cluster: Cluster::default(), touched }),
-        }
+        let inner = Mutex::new(TrackedCluster { cluster: Cluster::default(), touched });
+        Self { started: clock.moment(), log, clock, inner }
     }
 
     /// Whether the chunkservers have had time to register here and to report. Before that no replica counts

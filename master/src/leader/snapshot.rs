@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, EntryId};
 use gfs_proto::path::FilePath;
-use gfs_proto::time::{Clock, Moment};
+use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
+use super::context::Context;
 use super::grants::{Grants, REVOKE_PATIENCE};
-use super::seams::Log;
 use super::writers::{LeaseBlock, Writers};
 use crate::cluster::Reign;
 use crate::state::build::{BUILD_ROWS_MAX, writable_chunks_ahead};
@@ -41,8 +41,7 @@ pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
 
 /// Prepares snapshots, and builds the large ones.
 pub(crate) struct Snapshots {
-    log: Arc<dyn Log>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
     writers: Arc<Writers>,
     /// The root of the large snapshot under way, if it makes no progress, and since when.
@@ -50,13 +49,8 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        clock: Arc<dyn Clock>,
-        grants: Arc<Grants>,
-        writers: Arc<Writers>,
-    ) -> Self {
-        Self { log, clock, grants, writers, stuck: Mutex::default() }
+    pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>, writers: Arc<Writers>) -> Self {
+        Self { context, grants, writers, stuck: Mutex::default() }
     }
 
     pub(super) fn begin_reign(&self) {
@@ -72,7 +66,7 @@ impl Snapshots {
         source: &FilePath,
     ) -> Result<LeaseBlock> {
         let (files, chunks) = {
-            let view = self.log.view();
+            let view = self.context.log.view();
             let covered = list_snapshot_content(&*view, read::stat(&*view, source)?)?;
             let mut writable = BTreeSet::new();
             for (_, chunk) in &covered.chunks {
@@ -93,9 +87,9 @@ impl Snapshots {
 
     /// Continues the unfinished snapshot, if there is one.
     pub(super) async fn continue_large_snapshot(&self, reign: &Reign) -> Result<()> {
-        let begun = self.clock.moment();
-        while !reign.over.is_cancelled() && self.clock.moment().since(begun) < TURN {
-            let Some(build) = read::running_snapshot(&*self.log.view())? else { return Ok(()) };
+        let begun = self.context.clock.moment();
+        while !reign.over.is_cancelled() && self.context.clock.moment().since(begun) < TURN {
+            let Some(build) = read::running_snapshot(&*self.context.log.view())? else { return Ok(()) };
             if !self.build_next_step(reign, &build).await? {
                 return Ok(());
             }
@@ -105,12 +99,12 @@ impl Snapshots {
 
     /// Takes one step of a snapshot. Returns whether another step may follow.
     async fn build_next_step(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
-        if let Err(error) = self.log.check_room_to_grow() {
+        if let Err(error) = self.context.log.check_room_to_grow() {
             // Fail early: don't revoke leases for a step that would be refused.
             tracing::debug!(%error, "snapshot waits for room on the masters' disks");
             return self.abandon_if_stuck(build, ChunkHandle::default()).await;
         }
-        let ahead = writable_chunks_ahead(&*self.log.view(), build)?;
+        let ahead = writable_chunks_ahead(&*self.context.log.view(), build)?;
         let (files, chunks) = ahead.iter().copied().unzip();
         // Guard snapshot_under_lease: clients get no lease on these files until the step is taken.
         let block = self.writers.block_leases(files);
@@ -120,7 +114,7 @@ impl Snapshots {
             return self.abandon_if_stuck(build, handle).await;
         }
         let command = Command::BuildSnapshot { root: build.root, limit: BUILD_ROWS_MAX };
-        let applied = match self.log.propose(command).await? {
+        let applied = match self.context.log.propose(command).await? {
             Ok(applied) => applied,
             // The snapshot has ended meanwhile.
             Err(Rejected::NoSuchEntry { .. }) => return Ok(false),
@@ -134,16 +128,11 @@ impl Snapshots {
     }
 
     async fn abandon_if_stuck(&self, build: &SnapshotBuild, handle: ChunkHandle) -> Result<bool> {
-        let now = self.clock.moment();
+        let now = self.context.clock.moment();
         let since = {
             let mut stuck = self.stuck.lock();
-            match *stuck {
-                Some((root, since)) if root == build.root => since,
-                Some(_) | None => {
-                    *stuck = Some((build.root, now));
-                    now
-                }
-            }
+            stuck.take_if(|(root, _)| *root != build.root);
+            stuck.get_or_insert((build.root, now)).1
         };
         if now.since(since) >= STUCK_MAX {
             let source = &build.source_path;
@@ -152,7 +141,7 @@ impl Snapshots {
             } else {
                 tracing::info!(%source, %handle, "snapshot abandoned: can't revoke the lease of this chunk");
             }
-            self.log.propose(Command::AbandonSnapshot { root: build.root, handle }).await??;
+            self.context.log.propose(Command::AbandonSnapshot { root: build.root, handle }).await??;
         }
         Ok(false)
     }

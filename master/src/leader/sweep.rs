@@ -1,12 +1,17 @@
 //! Deletes garbage: stale replicas, and replicas of deleted chunks (GFS §4.4, §4.5).
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault};
+use parking_lot::Mutex;
 
-use super::duties::{Duties, SWEEP_BATCH, SWEEP_PERIOD};
+use super::context::Context;
+use super::duties::{SWEEP_BATCH, SWEEP_PERIOD};
+use super::parts::LeaderParts;
 use crate::cluster::{Cluster, Reign};
 use crate::plan::sweep::{KeepReason, keep_reason_from_membership};
 use crate::raft::Node;
@@ -34,7 +39,18 @@ struct SweepInputs<'a> {
     drafts: Vec<DraftRange>,
 }
 
-impl Duties {
+pub(super) struct Sweeper {
+    context: Arc<Context>,
+    parts: Arc<LeaderParts>,
+    /// Where the next sweep of each server starts.
+    swept: Mutex<BTreeMap<ServerId, ChunkHandle>>,
+}
+
+impl Sweeper {
+    pub(super) fn new(parts: Arc<LeaderParts>) -> Self {
+        Self { context: parts.context.clone(), parts, swept: Mutex::default() }
+    }
+
     pub(super) async fn sweep_garbage(&self, node: &Node, reign: &Reign) -> Result<()> {
         // Trap T23: only a leader that has applied every entry up to its own term may decide that a replica is garbage.
         let index = node.leader_read_index().await?;
@@ -50,11 +66,11 @@ impl Duties {
     /// Deletes garbage on all servers in parallel. On each server, deleting stops when a deletion fails or
     /// the next step is due. `garbage` is sorted by server.
     pub(super) async fn delete_garbage(&self, reign: &Reign, garbage: &[GarbageReplica]) -> Result<()> {
-        let begun = self.clock.moment();
+        let begun = self.context.clock.moment();
         let deleted = &AtomicU64::new(0);
         let deleting = garbage.chunk_by(|one, other| one.0 == other.0).map(|garbage| async move {
             for (server, handle, version) in garbage.iter().copied() {
-                let is_over = self.clock.moment().since(begun) >= SWEEP_PERIOD;
+                let is_over = self.context.clock.moment().since(begun) >= SWEEP_PERIOD;
                 if is_over || reign.over.is_cancelled() {
                     break;
                 }
@@ -79,12 +95,12 @@ impl Duties {
     /// The next garbage to delete, starting where the last step ended.
     pub(super) fn find_garbage(&self) -> Result<Vec<GarbageReplica>> {
         let mut swept = self.swept.lock();
-        self.soft.with(|cluster, view, now| {
+        self.context.soft.with(|cluster, view, now| {
             let next_handle = read::next_chunk_handle(view)?;
             let inputs = SweepInputs { cluster, view, now, next_handle, drafts: read::draft_ranges(view)? };
             let mut garbage = Vec::new();
             for (id, server) in cluster.servers() {
-                if !server.is_alive(now) || server.suspect || !server.has_full_report() {
+                if !server.is_usable(now) || !server.has_full_report() {
                     continue;
                 }
                 let from = swept.remove(id).unwrap_or_default();
@@ -142,7 +158,7 @@ impl Duties {
     ) -> Result<DeletionOutcome> {
         fault::try_reach("leader::before_delete").await?;
         let answer = self.parts.servers.delete_replica(reign, server, handle, version).await;
-        self.soft.with(|cluster, _, now| {
+        self.context.soft.with(|cluster, _, now| {
             cluster.record_deletion_outcome(server, answer.is_ok(), now);
             if answer == Ok(true) {
                 cluster.record_deleted_replica(server, handle, version);

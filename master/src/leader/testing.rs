@@ -313,8 +313,8 @@ impl Stage {
     }
 
     /// Background work that has done nothing yet.
-    pub(super) fn duties(&self) -> Duties {
-        Duties::new(self.log.clone(), self.soft.clone(), self.clock.clone(), self.parts.clone())
+    pub(super) fn duties(&self) -> Arc<Duties> {
+        Duties::new(self.parts.clone())
     }
 
     pub(super) fn view(&self) -> Box<dyn View + '_> {

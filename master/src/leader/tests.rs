@@ -374,7 +374,7 @@ async fn stale_replica_is_garbage_only_after_the_repair() {
     let duties = stage.duties();
     stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[3])).await.unwrap();
     // Guard T21: only two other replicas are good, and the goal is three, so the stale one is kept.
-    assert_eq!(duties.find_garbage().unwrap(), []);
+    assert_eq!(duties.sweeper.find_garbage().unwrap(), []);
     stage.servers.trace();
     let options = GrantOptions { wanted_members: WantedMembers::Goal, ..without(&[3]) };
     stage.parts.grants.run_or_await_grant(&stage.reign, handle, options).await.unwrap();
@@ -387,7 +387,7 @@ async fn stale_replica_is_garbage_only_after_the_repair() {
         s1: reconcile v3
         s1: activate v3"#]],
     );
-    assert_eq!(duties.find_garbage().unwrap(), [(server(3), handle, ChunkVersion::from_raw(1))]);
+    assert_eq!(duties.sweeper.find_garbage().unwrap(), [(server(3), handle, ChunkVersion::from_raw(1))]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -399,13 +399,13 @@ async fn repair_waits_until_a_silent_server_counts_as_lost() {
     for _ in 0..30 {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     assert_eq!(stage.chunk(handle).version.raw(), 1, "after 7.5 s, server 3 may still return");
     for _ in 0..40 {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     expect!["c1 v2 confirmed v2 on [s1, s2, s4], leased to s1 until 0"].assert_eq(&show(&stage, handle));
     assert!(stage.soft.with(|cluster, _, _| cluster.weak_chunks().is_empty()));
@@ -509,7 +509,7 @@ async fn repair_waits_until_servers_had_time_to_return() {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
         duties.resume_grants_and_fix_primaries(&stage.reign).unwrap();
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     assert_eq!(stage.chunk(handle).version.raw(), 1);
 }

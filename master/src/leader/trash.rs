@@ -5,8 +5,9 @@ use gfs_proto::Result;
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
+use parking_lot::Mutex;
 
-use super::duties::Duties;
+use super::context::Context;
 use crate::state::command::ATTRIBUTES_LEVEL;
 use crate::state::read;
 
@@ -15,7 +16,10 @@ const STEP_ENTRIES: usize = 1000;
 
 /// The total length of the deleted files that can still be restored.
 #[derive(Default)]
-pub(super) struct TrashSize {
+pub(super) struct TrashSize(Mutex<TrashSums>);
+
+#[derive(Default)]
+struct TrashSums {
     /// The sum, once all entries were added up in this reign.
     bytes: Option<u64>,
     /// The sum of the entries before `next`.
@@ -23,28 +27,30 @@ pub(super) struct TrashSize {
     next: Option<(UnixMs, EntryId)>,
 }
 
-impl Duties {
-    /// Total length of the files in the trash; `None` until the leader has added them up.
-    pub(crate) fn trash_bytes(&self) -> Option<u64> {
-        self.trash.lock().bytes
+impl TrashSize {
+    pub(super) fn bytes(&self) -> Option<u64> {
+        self.0.lock().bytes
     }
 
-    /// Adds up the next deleted entries.
-    pub(super) fn add_up_next_trash_page(&self) -> Result<()> {
-        let view = self.log.view();
+    pub(super) fn forget(&self) {
+        *self.0.lock() = TrashSums::default();
+    }
+
+    pub(super) fn add_up_next_page(&self, context: &Context) -> Result<()> {
+        let view = context.log.view();
         // The masters don't know the lengths of all files yet.
         if read::cluster_level(&*view)? < ATTRIBUTES_LEVEL || read::uncounted_entries(&*view)?.is_some() {
             return Ok(());
         }
-        let after = self.trash.lock().next;
-        let now = self.clock.wall();
+        let after = self.0.lock().next;
+        let now = context.clock.wall();
         let page = read::restorable_entries(&*view, now, &FilePath::root(), after, STEP_ENTRIES)?;
         let mut bytes: u64 = 0;
         for (_, entry) in &page.items {
             let below = if entry.is_directory() { read::directory_sums(&*view, entry.id)?.bytes } else { 0 };
             bytes = bytes.saturating_add(entry.own_sums().bytes).saturating_add(below);
         }
-        let mut size = self.trash.lock();
+        let mut size = self.0.lock();
         size.part = size.part.saturating_add(bytes);
         size.next = page.next;
         if size.next.is_none() {

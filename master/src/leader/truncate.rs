@@ -7,16 +7,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, RequestId, ServerId};
-use gfs_proto::time::Clock;
 use gfs_proto::{Error, Result, fault};
-use tokio_util::task::TaskTracker;
 
 use super::busy_error;
+use super::context::Context;
 use super::copy::{ChunkPosition, Copies, CopySource};
 use super::freeze::FrozenChunks;
 use super::grants::{GRANT_PATIENCE, Grants};
 use super::lengths::Lengths;
-use super::seams::{ClientRequest, CommandOutcome, Log};
+use super::seams::{ClientRequest, CommandOutcome};
 use super::tasks::{SharedTasks, wait_for_outcome};
 use super::writers::Writers;
 use crate::cluster::Reign;
@@ -38,8 +37,7 @@ pub(crate) struct Truncation {
 }
 
 pub(crate) struct Truncations {
-    log: Arc<dyn Log>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
     copies: Arc<Copies>,
     lengths: Arc<Lengths>,
@@ -50,15 +48,13 @@ pub(crate) struct Truncations {
 
 impl Truncations {
     pub(super) fn new(
-        log: Arc<dyn Log>,
-        clock: Arc<dyn Clock>,
+        context: Arc<Context>,
         grants: Arc<Grants>,
         copies: Arc<Copies>,
         lengths: Arc<Lengths>,
         writers: Arc<Writers>,
-        tasks: TaskTracker,
     ) -> Self {
-        Self { log, clock, grants, copies, lengths, writers, running: SharedTasks::new(tasks) }
+        Self { running: SharedTasks::new(context.tasks.clone()), context, grants, copies, lengths, writers }
     }
 
     /// Makes a file shorter, and returns the answer of the state. If that takes long, fails with [`Error::Busy`]. The
@@ -87,23 +83,23 @@ impl Truncations {
         let Truncation { request, file, length } = truncation;
         let uncut = Command::Truncate { file, length, cut: None };
         // A late repeat of the request must not cut off newer data, so it gets the stored answer.
-        if read::stored_reply(&*self.log.view(), request.id.client, request.id.sequence)?.is_some() {
-            return self.log.propose_request(request, uncut).await;
+        if read::stored_reply(&*self.context.log.view(), request.id.client, request.id.sequence)?.is_some() {
+            return self.context.log.propose_request(request, uncut).await;
         }
         let _block = self.writers.block_leases(BTreeSet::from([file]));
-        if length > 0 || read::file_by_id(&*self.log.view(), file)?.length().is_none() {
+        if length > 0 || read::file_by_id(&*self.context.log.view(), file)?.length().is_none() {
             self.lengths.revoke_and_record_exact_length(reign, file).await?;
         }
-        let chunk_bytes = read::settings(&*self.log.view())?.chunk_bytes.raw();
+        let chunk_bytes = read::settings(&*self.context.log.view())?.chunk_bytes.raw();
         loop {
-            let entry = read::file_by_id(&*self.log.view(), file)?;
+            let entry = read::file_by_id(&*self.context.log.view(), file)?;
             let Some(step) = TruncationStep::next(&entry, length, chunk_bytes) else {
                 // There is nothing to cut off: the state answers the request.
-                return self.log.propose_request(request, uncut).await;
+                return self.context.log.propose_request(request, uncut).await;
             };
             let from = ChunkIndex::from_raw(step.kept - u32::from(step.rest > 0));
             let count = entry.chunk_count.saturating_sub(from.raw()) as usize;
-            let chunks = read::file_chunks(&*self.log.view(), file, from, count)?;
+            let chunks = read::file_chunks(&*self.context.log.view(), file, from, count)?;
             let frozen =
                 self.grants.freeze_chunks(reign, chunks.iter().map(|(_, chunk)| chunk.handle)).await?;
             let cut = match chunks.first().filter(|_| step.rest > 0) {
@@ -115,12 +111,12 @@ impl Truncations {
             };
             fault::try_reach("leader::before_truncate").await?;
             let is_last = step.length == length;
-            let since = self.clock.moment();
+            let since = self.context.clock.moment();
             let command = Command::Truncate { file, length: step.length, cut: cut.clone() };
             let decided = if is_last {
-                self.log.propose_request(request, command).await
+                self.context.log.propose_request(request, command).await
             } else {
-                self.log.propose(command).await.map(|applied| (Default::default(), applied))
+                self.context.log.propose(command).await.map(|applied| (Default::default(), applied))
             };
             // If the outcome of the command is unknown, the copy may still enter the state. So its handle
             // stays reserved.
@@ -147,7 +143,7 @@ impl Truncations {
     ) -> Result<TruncatedCopy> {
         let version = frozen.chunks.get(&old).and_then(|gate| *gate.arrived.borrow());
         let version = version.ok_or(Error::NoReplica { handle: old })?;
-        let chunk = read::chunk(&*self.log.view(), old)?;
+        let chunk = self.context.chunk(old)?;
         let pending = chunk.pending.as_ref().filter(|pending| pending.version == version);
         let pending = pending.ok_or(Error::GrantPending { handle: old })?;
         let holders = pending.members.iter().copied().filter(|server| chunk.members.contains(server));

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
-use gfs_proto::time::{Clock, Moment};
+use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 
+use super::context::Context;
 use super::driver::LEASE;
 use super::grants::{Grants, REVOKE_PATIENCE};
-use super::seams::Log;
 use super::writers::{LEASE_GRACE, LeaseBlock, Writers};
 use crate::cluster::Reign;
 use crate::state::{Rejected, read};
@@ -23,8 +23,7 @@ const WAITED_MAX: usize = 10_000;
 const CHUNKS_PAGE: usize = 1000;
 
 pub(crate) struct Unlinks {
-    log: Arc<dyn Log>,
-    clock: Arc<dyn Clock>,
+    context: Arc<Context>,
     grants: Arc<Grants>,
     writers: Arc<Writers>,
     /// Files whose deletion waits for unreachable servers, and since when.
@@ -32,13 +31,8 @@ pub(crate) struct Unlinks {
 }
 
 impl Unlinks {
-    pub(super) fn new(
-        log: Arc<dyn Log>,
-        clock: Arc<dyn Clock>,
-        grants: Arc<Grants>,
-        writers: Arc<Writers>,
-    ) -> Self {
-        Self { log, clock, grants, writers, waited: Mutex::default() }
+    pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>, writers: Arc<Writers>) -> Self {
+        Self { context, grants, writers, waited: Mutex::default() }
     }
 
     /// Another leader may have given leases to clients since the waits began, so they start again.
@@ -65,22 +59,19 @@ impl Unlinks {
             self.waited.lock().remove(&file);
             return Ok(block);
         };
-        if self.start_or_check_lease_wait(file, &left) {
-            Ok(block)
-        } else {
-            Err(Error::GrantPending { handle })
-        }
+        let has_ended = self.start_or_check_lease_wait(file, &left);
+        if has_ended { Ok(block) } else { Err(Error::GrantPending { handle }) }
     }
 
     fn was_confirmed(&self, handle: ChunkHandle) -> bool {
-        read::chunk(&*self.log.view(), handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
+        self.context.chunk(handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
     }
 
     /// Whether every lease on these chunks has certainly ended. That takes the duration of a lease, from the
     /// first attempt to delete the file or from the last lease that a client got, whichever is later. Clients
     /// may have got leases after the first attempt, if the deletion was given up.
     fn start_or_check_lease_wait(&self, file: EntryId, in_use: &BTreeSet<ChunkHandle>) -> bool {
-        let now = self.clock.moment();
+        let now = self.context.clock.moment();
         let leased_at = self.writers.last_lease_time(in_use);
         let mut waited = self.waited.lock();
         if waited.len() >= WAITED_MAX {
@@ -93,7 +84,7 @@ impl Unlinks {
     /// The chunks of a file that a client may be writing or may be about to write. Chunks with a pending
     /// grant count, because the previous primary may not know of the grant yet.
     fn chunks_in_use(&self, reign: &Reign, file: EntryId) -> Result<BTreeSet<ChunkHandle>> {
-        let view = self.log.view();
+        let view = self.context.log.view();
         let mut found = BTreeSet::new();
         let mut from = 0;
         loop {

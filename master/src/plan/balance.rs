@@ -1,6 +1,8 @@
 //! Decides which chunkservers give replicas to others (GFS §4.3). A server's share of all bytes depends on
 //! its size, so that all disks become equally full.
 
+use std::collections::BTreeSet;
+
 use gfs_proto::id::ServerId;
 
 /// A server's load may differ from its share by 1/`TOLERANCE_PARTS` of the share. If this holds for all
@@ -95,12 +97,7 @@ impl Imbalance {
         let excess =
             self.servers.iter().find(|entry| entry.load.server == from).map(ServerShare::excess_bytes);
         let excess = excess.filter(|excess| *excess > 0)?;
-        let count = |racks: &mut dyn Iterator<Item = &str>| {
-            let mut racks: Vec<&str> = racks.collect();
-            racks.sort_unstable();
-            racks.dedup();
-            racks.len()
-        };
+        let count = |racks: &mut dyn Iterator<Item = &str>| racks.collect::<BTreeSet<_>>().len();
         let before = count(&mut members.iter().map(|(_, rack)| rack.as_str()));
         let fits = |entry: &&ServerShare| {
             let is_member = members.iter().any(|(server, _)| *server == entry.load.server);
@@ -111,12 +108,8 @@ impl Imbalance {
                 && bytes < excess.saturating_add(entry.missing_bytes())
                 && after >= before
         };
-        let taker = self
-            .servers
-            .iter()
-            .filter(fits)
-            .max_by_key(|entry| (entry.missing_bytes(), entry.load.server))?;
-        Some(taker.load.server)
+        let fitting = self.servers.iter().filter(fits);
+        Some(fitting.max_by_key(|entry| (entry.missing_bytes(), entry.load.server))?.load.server)
     }
 
     /// Counts a move as done when it begins.

@@ -14,6 +14,7 @@ use gfs_proto::time::{Clock, Moment, UnixMs};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::restart::is_leader;
 use super::types::Raft;
 
 /// A reported time is ignored after this long. The limit allows for requests that are delayed by seconds.
@@ -82,8 +83,7 @@ pub(super) fn voter_source(raft: Raft) -> VoterSource {
         use openraft::async_runtime::WatchReceiver as _;
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let leads = metrics.state.is_leader() && metrics.current_leader == Some(metrics.id);
-        leads.then(|| metrics.membership_config.voter_ids().map(MasterId::from_raw).collect())
+        is_leader(&metrics).then(|| metrics.membership_config.voter_ids().map(MasterId::from_raw).collect())
     })
 }
 
@@ -114,7 +114,9 @@ impl GroupClock {
     pub(super) fn record_report(&self, master: MasterId, wall: UnixMs, group: Option<UnixMs>) {
         let Some(voters) = (self.voters)() else { return };
         let now = self.own.moment();
-        self.store_reading(master, Reading { at: now, wall }, &voters);
+        store_bounded_report(&mut self.readings.lock().others, master, Reading { at: now, wall }, || {
+            voters.clone()
+        });
         if let Some(group) = group.filter(|_| !*self.known.borrow()) {
             self.set_common_time(group);
         }
@@ -126,11 +128,6 @@ impl GroupClock {
             self.log_clock_status_change(master, wall, median);
             self.log_clock_status_change(self.id, self.own.wall(), median);
         }
-    }
-
-    fn store_reading(&self, master: MasterId, reading: Reading, voters: &[MasterId]) {
-        let mut readings = self.readings.lock();
-        store_bounded_report(&mut readings.others, master, reading, || voters.to_vec());
     }
 
     /// Logs once that a master's clock is wrong, and once that it is right again.
@@ -165,10 +162,8 @@ impl GroupClock {
             if *voter == self.id {
                 return Some(self.own.wall());
             }
-            let reading = readings.others.get(voter);
-            reading
-                .filter(|reading| reading.is_younger_than(READING_AGE_MAX, now))
-                .map(|reading| reading.wall_time_at(now))
+            let reading = readings.others.get(voter)?;
+            reading.is_younger_than(READING_AGE_MAX, now).then(|| reading.wall_time_at(now))
         };
         let mut clocks: Vec<UnixMs> = voters.iter().filter_map(shown).collect();
         clocks.sort_unstable();

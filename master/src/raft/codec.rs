@@ -11,7 +11,9 @@ use std::io;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use prost::Message;
+use rocksdb::DB;
 
+use super::store::column_family;
 use super::types::{
     EncodedProposal, Entry, LeaderId, LogId, LogLeader, MasterNode, Membership, SnapshotMeta,
     StoredMembership, Vote,
@@ -36,6 +38,12 @@ pub(crate) fn from_disk<M: Message + Default>(bytes: impl Into<Bytes>) -> io::Re
         ))),
         None => Err(invalid_data("a stored row is empty")),
     }
+}
+
+/// Reads a row of a column family, if it exists.
+pub(crate) fn load_row<M: Message + Default>(db: &DB, family: &str, key: &[u8]) -> io::Result<Option<M>> {
+    let bytes = db.get_cf(column_family(db, family)?, key).map_err(io::Error::other)?;
+    bytes.map(from_disk).transpose()
 }
 
 pub(crate) fn invalid_data(what: &str) -> io::Error {
@@ -128,11 +136,8 @@ impl MembershipRow {
     fn into_membership(self) -> io::Result<Membership> {
         let voters: Vec<BTreeSet<u64>> =
             self.voters.into_iter().map(|set| set.ids.into_iter().collect()).collect();
-        let nodes: BTreeMap<u64, MasterNode> = self
-            .nodes
-            .into_iter()
-            .map(|node| (node.id, MasterNode { address: node.address, shadow: node.shadow }))
-            .collect();
+        let node = |node: NodeRow| (node.id, MasterNode { address: node.address, shadow: node.shadow });
+        let nodes: BTreeMap<u64, MasterNode> = self.nodes.into_iter().map(node).collect();
         if voters.is_empty() && nodes.is_empty() {
             return Ok(Membership::default());
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -54,22 +54,16 @@ impl<T: Clone + Send + 'static> RequestCoalescer<T> {
 
 /// Returns a round for [`RequestCoalescer::join_next_round`] that asks the leader. The leader is looked up when the
 /// round starts, because the one known earlier may be dead by then.
-pub(crate) fn make_round_asking_leader<T: 'static, F>(
+pub(crate) fn make_round_asking_leader<T: Send + 'static, F>(
     leadership: watch::Receiver<Leadership>,
     ask: impl Fn(String) -> F + Send + 'static,
 ) -> impl Fn() -> BoxFuture<'static, Result<T>> + Send + 'static
 where
     F: Future<Output = Result<T>> + Send + 'static,
 {
-    move || -> BoxFuture<'static, Result<T>> {
-        let leader = leadership.borrow().leader.clone();
-        let asking = leader.map(|(_, address)| ask(address));
-        Box::pin(async move {
-            match asking {
-                Some(asking) => asking.await,
-                None => Err(Error::NotLeader { leader: None }),
-            }
-        })
+    move || match leadership.borrow().leader.clone() {
+        Some((_, address)) => ask(address).boxed(),
+        None => Box::pin(std::future::ready(Err(Error::NotLeader { leader: None }))),
     }
 }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 use gfs_proto::id::MasterId;
 use gfs_proto::{Error, Result};
 
-use super::members::{Members, PROMOTE_LAG_MAX, list_members, replication_lags, times_since_answer};
+use super::members::{
+    Members, PROMOTE_LAG_MAX, last_voter_error, list_members, replication_lags, times_since_answer,
+};
 use super::node::HAND_OVER_TIMEOUT;
 use super::types::Metrics;
 use super::{Leadership, Member, Node};
@@ -39,9 +41,7 @@ impl GroupHealth {
         let others: Vec<&Member> =
             self.members.iter().filter(|member| member.voter && member.id != id).collect();
         if others.is_empty() {
-            return Err(Error::bad_argument(format!(
-                "{id} is the only master that votes: start another one with --join first"
-            )));
+            return Err(last_voter_error(id));
         }
         let silent = others.iter().filter(|member| !self.answering.contains(&member.id));
         let silent: Vec<String> =
@@ -179,20 +179,18 @@ impl Node {
     /// `id` can't lead; [`Error::Unavailable`] if it did not take over in time.
     pub async fn transfer_leadership_to(&self, id: MasterId) -> Result<String> {
         let mut leadership = self.leadership();
-        let now = leadership.borrow().clone();
-        if !now.leading {
-            return Err(Error::NotLeader { leader: now.leader.map(|(_, address)| address) });
-        }
+        self.check_leading()?;
         if id != self.id() {
             self.inner.members.check_successor(id).await?;
             self.request_leadership_transfer(id).await?;
         }
         let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|(leader, _)| *leader == id);
         let taken = tokio::time::timeout(HAND_OVER_TIMEOUT, leadership.wait_for(leads)).await;
-        let leader = taken.ok().and_then(Result::ok).and_then(|now| now.leader.clone());
-        leader
-            .map(|(_, address)| address)
-            .ok_or_else(|| Error::unavailable(format!("master {id} did not become the leader in time")))
+        let (_, address) = taken
+            .ok()
+            .and_then(|now| now.ok()?.leader.clone())
+            .ok_or_else(|| Error::unavailable(format!("master {id} did not become the leader in time")))?;
+        Ok(address)
     }
 }
 

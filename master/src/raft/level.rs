@@ -121,12 +121,8 @@ pub(super) fn version_too_low_error(version: u32, masters: &[(Member, Option<Ver
     let mut is_certain = false;
     let mut reasons = Vec::new();
     for (member, report) in masters {
-        let master = format!(
-            "{} {} at {}",
-            if member.shadow { "shadow" } else { "master" },
-            member.id,
-            member.address
-        );
+        let role = if member.shadow { "shadow" } else { "master" };
+        let master = format!("{role} {} at {}", member.id, member.address);
         match report {
             Some(report) if report.level >= version => {}
             Some(report) if report.holds => {

@@ -143,6 +143,12 @@ fn db_options(if_missing: IfMissing) -> Options {
     options
 }
 
+fn synced_write() -> rocksdb::WriteOptions {
+    let mut options = rocksdb::WriteOptions::default();
+    options.set_sync(true);
+    options
+}
+
 fn table_options() -> Options {
     let mut block = BlockBasedOptions::default();
     block.set_block_cache(&rocksdb::Cache::new_lru_cache(BLOCK_CACHE_BYTES));
@@ -196,9 +202,7 @@ impl LogStore {
         let mut batch = rocksdb::WriteBatch::default();
         batch.put_cf(column_family(&db, META)?, KEY_OWNER, owner);
         batch.put_cf(column_family(&db, META)?, KEY_VOTE, codec::to_disk(&VoteRow::from(vote)));
-        let mut sync = rocksdb::WriteOptions::default();
-        sync.set_sync(true);
-        db.write_opt(batch, &sync).map_err(io::Error::other)
+        db.write_opt(batch, &synced_write()).map_err(io::Error::other)
     }
 
     /// The owner of the log in `dir`. Fails with [`io::ErrorKind::NotFound`] if there is no log.
@@ -276,11 +280,8 @@ impl SharedLog {
         if let Some(has) = self.tail.read().has_durable_entry(id) {
             return Ok(has);
         }
-        let row = blocking(|| {
-            self.db
-                .get_cf(column_family(&self.db, ENTRIES)?, id.index.to_be_bytes())
-                .map_err(io::Error::other)
-        });
+        let read = |entries| self.db.get_cf(entries, id.index.to_be_bytes()).map_err(io::Error::other);
+        let row = blocking(|| column_family(&self.db, ENTRIES).and_then(read));
         match self.poison.record_if_error(row)? {
             Some(row) => Ok(codec::from_disk::<EntryRow>(row)?.into_entry()?.log_id == id),
             None => Ok(false),
@@ -307,25 +308,13 @@ fn check_or_store_owner(db: &DB, owner: &str, if_missing: IfMissing) -> io::Resu
         // The owner is written before the first vote, so a log without an owner contains no votes. If this
         // member has started before, its votes are lost.
         None if if_missing == IfMissing::Refuse => Err(lost_log_error()),
-        None => {
-            let mut sync = rocksdb::WriteOptions::default();
-            sync.set_sync(true);
-            db.put_cf_opt(meta, KEY_OWNER, owner, &sync).map_err(io::Error::other)
-        }
+        None => db.put_cf_opt(meta, KEY_OWNER, owner, &synced_write()).map_err(io::Error::other),
     }
 }
 
 fn load_vote_and_tail(db: &DB) -> io::Result<(Option<Vote>, Option<LogId>, LogTail)> {
-    let meta = column_family(db, META)?;
-    let row = |key| db.get_cf(meta, key).map_err(io::Error::other);
-    let id = |key| match row(key)? {
-        None => Ok(None),
-        Some(bytes) => codec::from_disk::<LogIdRow>(bytes).map(|row| Some(row.into())),
-    };
-    let vote = match row(KEY_VOTE)? {
-        None => None,
-        Some(bytes) => Some(codec::from_disk::<VoteRow>(bytes)?.into()),
-    };
+    let id = |key| codec::load_row::<LogIdRow>(db, META, key).map(|row| row.map(LogId::from));
+    let vote = codec::load_row::<VoteRow>(db, META, KEY_VOTE)?.map(Vote::from);
     let purged: Option<LogId> = id(KEY_PURGED)?;
     let mut last = purged;
     if let Some(row) = db.iterator_cf(column_family(db, ENTRIES)?, IteratorMode::End).next() {
@@ -388,10 +377,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.poison.check()?;
         fault::try_at("raft::log::before_append")?;
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let rows = entries
-            .iter()
-            .map(|entry| (entry.log_id.index, codec::to_disk(&EntryRow::from(entry))))
-            .collect();
+        let row = |entry: &Entry| (entry.log_id.index, codec::to_disk(&EntryRow::from(entry)));
+        let rows = entries.iter().map(row).collect();
         let generation = self.shared.tail.write().append(entries)?;
         self.send(LogCommand::Append { rows, generation, callback }).await
     }

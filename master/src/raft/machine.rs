@@ -145,15 +145,14 @@ impl StateMachine {
     ) -> io::Result<state::Outcome> {
         // An entry that can't be decoded is damaged or from a later version. Stop the node: if it skipped the
         // entry, its state would differ from the other masters'.
-        let proposal = Proposal::decode(&operation.0).map_err(|error| {
-            self.store.poison.record_failure(format!("can't decode log entry {index}: {error}"))
-        })?;
+        let poison = &self.store.poison;
+        let proposal = Proposal::decode(&operation.0)
+            .map_err(|error| poison.record_failure(format!("can't decode log entry {index}: {error}")))?;
         let mut outcome = state::apply(overlay, index, &proposal);
         if outcome.is_damaged() {
-            return Err(self
-                .store
-                .poison
-                .record_failure(format!("log entry {index} ({proposal}): the state is damaged")));
+            return Err(
+                poison.record_failure(format!("log entry {index} ({proposal}): the state is damaged"))
+            );
         }
         assert!(outcome.reply.is_ok() || outcome.touched.is_empty(), "a refused command changed a chunk");
         overlay.merge_writes(std::mem::take(&mut outcome.writes));

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::clock::GroupClock;
 use super::network::Network;
 use super::node::{not_leading_error, propose, stopped_error};
+use super::restart::is_leader;
 use super::types::{MasterNode, Metrics, Raft, StoredMembership, TypeConfig};
 use super::{Member, StartMode};
 use crate::state::{Applied, Command, Proposal};
@@ -49,9 +50,9 @@ pub(super) struct Members {
     /// Whether a leader has ever sent a message to this process.
     has_followed: AtomicBool,
     /// Cancelled if the group removed this master before this process started.
-    removed_before_start: CancellationToken,
+    pub(super) removed_before_start: CancellationToken,
     /// Cancelled if the group removed this master while this process ran.
-    removed_while_running: CancellationToken,
+    pub(super) removed_while_running: CancellationToken,
 }
 
 /// What the last runs of `Members::check_and_repair_membership` have seen.
@@ -101,6 +102,10 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
     }
 }
 
+pub(super) fn last_voter_error(id: MasterId) -> Error {
+    Error::bad_argument(format!("{id} is the only master that votes: start another one with --join first"))
+}
+
 pub(super) fn list_members(metrics: &Metrics) -> Vec<Member> {
     members_of(&metrics.membership_config)
 }
@@ -141,11 +146,8 @@ pub(super) fn times_since_answer(metrics: &Metrics) -> Vec<(MasterId, Duration)>
 
 /// The members that have answered this leader within [`SILENCE_MAX`]. Empty unless this node leads.
 fn answering_members(metrics: &Metrics) -> BTreeSet<MasterId> {
-    times_since_answer(metrics)
-        .into_iter()
-        .filter(|(_, silence)| *silence < SILENCE_MAX)
-        .map(|(id, _)| id)
-        .collect()
+    let recent = times_since_answer(metrics).into_iter().filter(|(_, silence)| *silence < SILENCE_MAX);
+    recent.map(|(id, _)| id).collect()
 }
 
 impl Members {
@@ -177,10 +179,6 @@ impl Members {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    fn find(&self, id: MasterId) -> Option<Member> {
-        list_members(&self.metrics()).into_iter().find(|member| member.id == id)
-    }
-
     async fn change_membership(&self, change: ChangeMembers<u64, MasterNode>, retain: bool) -> Result<()> {
         let _changing = self.changing.lock().await;
         match tokio::time::timeout(CHANGE_TIMEOUT, self.raft.change_membership(change, retain)).await {
@@ -201,18 +199,12 @@ impl Members {
     }
 
     pub(super) async fn add_learner(&self, id: MasterId, address: &str, shadow: bool) -> Result<()> {
-        let node = MasterNode { address: address.to_owned(), shadow };
-        match self.find(id) {
+        let nodes = BTreeMap::from([(id.raw(), MasterNode { address: address.to_owned(), shadow })]);
+        match list_members(&self.metrics()).into_iter().find(|member| member.id == id) {
             Some(member) if member.address == address && member.shadow == shadow => Ok(()),
             // The member has a new address, or has changed from a master to a shadow or back.
-            Some(_) => {
-                self.change_membership(ChangeMembers::SetNodes(BTreeMap::from([(id.raw(), node)])), true)
-                    .await
-            }
-            None => {
-                self.change_membership(ChangeMembers::AddNodes(BTreeMap::from([(id.raw(), node)])), true)
-                    .await
-            }
+            Some(_) => self.change_membership(ChangeMembers::SetNodes(nodes), true).await,
+            None => self.change_membership(ChangeMembers::AddNodes(nodes), true).await,
         }
     }
 
@@ -225,17 +217,14 @@ impl Members {
         let Some(member) = members.iter().find(|member| member.id == id) else {
             return Err(Error::NotFound { what: id.to_string() });
         };
+        let ids = BTreeSet::from([id.raw()]);
         if !member.voter {
-            return self
-                .change_membership(ChangeMembers::RemoveNodes(BTreeSet::from([id.raw()])), false)
-                .await;
+            return self.change_membership(ChangeMembers::RemoveNodes(ids), false).await;
         }
         if members.iter().filter(|member| member.voter).count() == 1 {
-            return Err(Error::bad_argument(format!(
-                "{id} is the only master that votes: start another one with --join first"
-            )));
+            return Err(last_voter_error(id));
         }
-        self.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([id.raw()])), false).await
+        self.change_membership(ChangeMembers::RemoveVoters(ids), false).await
     }
 
     /// Called regularly. The leader finishes membership changes that a dead leader left unfinished, promotes
@@ -253,7 +242,7 @@ impl Members {
             self.stop_as_removed();
             return Ok(());
         }
-        if metrics.current_leader != Some(metrics.id) || !metrics.state.is_leader() {
+        if !is_leader(&metrics) {
             (observations.caught_up, observations.joint_runs) = (BTreeMap::new(), 0);
             let is_contacted = self.has_new_message.swap(false, Ordering::Relaxed);
             observations.silent_runs = if is_contacted { 0 } else { observations.silent_runs + 1 };
@@ -330,12 +319,10 @@ impl Members {
         observations: &mut MembershipObservations,
     ) -> Result<()> {
         match self.network.join(master, self.uuid, &self.own_address, shadow).await {
+            Ok(Some(_)) => {}
+            Ok(None) => self.stop_as_removed(),
             Err(Error::NotLeader { leader }) => observations.leader = leader,
-            answer => {
-                if answer?.is_none() {
-                    self.stop_as_removed();
-                }
-            }
+            Err(error) => return Err(error),
         }
         Ok(())
     }
@@ -387,11 +374,8 @@ impl Members {
 
     /// Stops this master. A removal while the master runs is an operator's decision, so it is no failure.
     fn stop_as_removed(&self) {
-        let removed = if self.has_followed.load(Ordering::Relaxed) {
-            &self.removed_while_running
-        } else {
-            &self.removed_before_start
-        };
+        let has_followed = self.has_followed.load(Ordering::Relaxed);
+        let removed = if has_followed { &self.removed_while_running } else { &self.removed_before_start };
         removed.cancel();
     }
 
@@ -406,15 +390,6 @@ impl Members {
         if !restart.ids_are_safe() && self.metrics().last_log_index.map_or(0, |last| last + 1) >= next {
             restart.mark_ids_safe();
         }
-    }
-
-    /// Waits until a leader says that this master was removed before this process started.
-    pub(super) async fn until_removed_before_start(&self) {
-        self.removed_before_start.cancelled().await;
-    }
-    /// Waits until a leader says that this master was removed while this process ran.
-    pub(super) async fn until_removed_while_running(&self) {
-        self.removed_while_running.cancelled().await;
     }
 
     async fn correct_own_address(&self, metrics: &Metrics) -> Result<()> {

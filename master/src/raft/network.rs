@@ -29,6 +29,7 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use pb::peer_client::PeerClient;
 use pb::raft_client::RaftClient;
+use tokio::time::sleep;
 use tonic::transport::Channel;
 
 use super::addresses::Addresses;
@@ -165,12 +166,9 @@ impl Network {
             "m{member} has lost entries that it had acknowledged: its disk lost synced data, or its directory was replaced by \
              an older copy; start it with an empty directory and --join"
         );
-        let known = self
-            .acknowledged
-            .lock()
-            .get_mut(&member)
-            .map(|known| std::mem::replace(&mut known.has_logged_loss, true));
-        if known == Some(false) {
+        if let Some(known) = self.acknowledged.lock().get_mut(&member)
+            && !std::mem::replace(&mut known.has_logged_loss, true)
+        {
             tracing::error!("{lost}");
         }
         Error::unavailable(lost)
@@ -337,6 +335,8 @@ type AppendAnswers<'s> = BoxFuture<
     Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
 >;
 
+type Client = RaftClient<Channel>;
+
 #[derive(Clone)]
 pub(crate) struct ClientFactory(pub(crate) Arc<Network>);
 
@@ -370,12 +370,12 @@ pub(crate) struct PeerConnection {
 }
 
 /// Tells openraft that the peer can't be reached, so that openraft waits before it tries again.
-fn unreachable_error(error: &Error) -> RPCError<TypeConfig> {
-    RPCError::Unreachable(Unreachable::from_string(error))
+fn unreachable_error(error: Error) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(&error))
 }
 
-fn malformed_reply_error(error: &io::Error) -> RPCError<TypeConfig> {
-    unreachable_error(&Error::internal(error))
+fn malformed_reply_error(error: io::Error) -> RPCError<TypeConfig> {
+    unreachable_error(Error::internal(error))
 }
 
 impl PeerConnection {
@@ -383,7 +383,7 @@ impl PeerConnection {
         self.network.addresses.address_of(self.target).unwrap_or_else(|| self.address.clone())
     }
 
-    fn client(&self) -> gfs_proto::Result<RaftClient<Channel>> {
+    fn client(&self) -> gfs_proto::Result<Client> {
         let channel = self.network.channel(&self.address(), self.purpose)?;
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -405,24 +405,21 @@ impl PeerConnection {
         &self,
         limit: impl Future<Output = ()>,
         body: &impl prost::Message,
-        call: impl AsyncFnOnce(
-            RaftClient<Channel>,
-            pb::RaftMessage,
-        ) -> Result<tonic::Response<pb::RaftMessage>, tonic::Status>,
+        call: impl AsyncFnOnce(Client, pb::RaftMessage) -> Result<tonic::Response<pb::RaftMessage>, tonic::Status>,
     ) -> Result<Reply, RPCError<TypeConfig>> {
-        let client = self.client().map_err(|error| unreachable_error(&error))?;
+        let client = self.client().map_err(unreachable_error)?;
         let answer = tokio::select! {
             answer = call(client, self.wrap_in_envelope(body)) => {
-                answer.map_err(|status| unreachable_error(&self.note_refusal_and_convert(status)))?.into_inner()
+                answer.map_err(|status| unreachable_error(self.note_refusal_and_convert(status)))?.into_inner()
             }
             () = limit => {
                 // Drop the connection: it may hang forever if packets are lost. The next call opens a new one.
                 self.network.drop_connection(&self.address(), self.purpose);
                 let silent = format!("{} did not answer in time", self.address());
-                return Err(unreachable_error(&Error::unavailable(silent)));
+                return Err(unreachable_error(Error::unavailable(silent)));
             }
         };
-        message::decode_body(&answer).map_err(|error| malformed_reply_error(&error))
+        message::decode_body(&answer).map_err(malformed_reply_error)
     }
 
     /// Waits until the member has been silent for too long, or this message has taken too long.
@@ -435,19 +432,17 @@ impl PeerConnection {
             if left.is_zero() {
                 return;
             }
-            tokio::time::sleep(left).await;
+            sleep(left).await;
         }
     }
 
     fn note_refusal_and_convert(&self, status: tonic::Status) -> Error {
         let error = Error::from(status);
-        if matches!(
-            error,
-            Error::WrongCluster { .. } | Error::WrongServer { .. } | Error::UnsupportedVersion { .. }
-        ) {
-            if matches!(error, Error::WrongServer { .. }) {
-                *self.network.replaced.lock() = Some(self.address());
-            }
+        let is_replaced = matches!(error, Error::WrongServer { .. });
+        if is_replaced {
+            *self.network.replaced.lock() = Some(self.address());
+        }
+        if is_replaced || matches!(error, Error::WrongCluster { .. } | Error::UnsupportedVersion { .. }) {
             tracing::warn!(target = self.target, address = self.address(), %error, "another master refuses this master's messages");
         }
         error
@@ -469,27 +464,23 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         #[cfg(test)]
         if !request.entries.is_empty() {
             let slowness = *self.network.slowness.lock();
-            tokio::time::sleep(slowness).await;
+            sleep(slowness).await;
         }
         let term = request.vote.leader_id.term;
         let previous = request.prev_log_id;
         let is_left_behind =
             previous.map_or(0, |previous| previous.index) < self.network.left_behind.load(Ordering::Relaxed);
         if is_left_behind && !request.entries.is_empty() {
-            return Err(unreachable_error(&Error::unavailable(
-                "sending a checkpoint instead of entries that are being purged",
-            )));
+            let why = "sending a checkpoint instead of entries that are being purged";
+            return Err(unreachable_error(Error::unavailable(why)));
         }
         let acknowledged = self.network.last_acknowledged(self.target, term);
         // openraft has no timeout for messages with entries, so `until_silent_or_timed_out` provides one.
         let body = AppendBody::from(&request).with_ids_safe(self.network.restart.ids_are_safe());
-        let reply: AppendReply = self
-            .send_request(self.until_silent_or_timed_out(), &body, async |mut client, message| {
-                client.append(message).await
-            })
-            .await?;
+        let call = async |mut client: Client, message| client.append(message).await;
+        let reply: AppendReply = self.send_request(self.until_silent_or_timed_out(), &body, call).await?;
         self.network.answered.lock().insert(self.target, self.network.environment.clock.moment());
-        let response = reply.into_response().map_err(|error| malformed_reply_error(&error))?;
+        let response = reply.into_response().map_err(malformed_reply_error)?;
         match &response {
             AppendEntriesResponse::Success => {
                 let last = request.entries.last().map(|entry| entry.log_id).or(previous);
@@ -498,7 +489,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             // No other leader can have replaced the acknowledged entries in this term, so the member has lost
             // them. Return an error: otherwise openraft would send them again and again without a pause.
             AppendEntriesResponse::Conflict if previous <= acknowledged => {
-                return Err(unreachable_error(&self.network.log_and_make_lost_entries_error(self.target)));
+                return Err(unreachable_error(self.network.log_and_make_lost_entries_error(self.target)));
             }
             AppendEntriesResponse::Conflict
             | AppendEntriesResponse::PartialSuccess(_)
@@ -521,12 +512,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = VoteBody::from(&request);
-        let reply: VoteReply = self
-            .send_request(tokio::time::sleep(option.hard_ttl()), &body, async |mut client, message| {
-                client.vote(message).await
-            })
-            .await?;
-        reply.into_response().map_err(|error| malformed_reply_error(&error))
+        let call = async |mut client: Client, message| client.vote(message).await;
+        let reply: VoteReply = self.send_request(sleep(option.hard_ttl()), &body, call).await?;
+        reply.into_response().map_err(malformed_reply_error)
     }
 
     async fn pre_vote(
@@ -535,12 +523,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = VoteBody::from(&request);
-        let reply: VoteReply = self
-            .send_request(tokio::time::sleep(option.hard_ttl()), &body, async |mut client, message| {
-                client.pre_vote(message).await
-            })
-            .await?;
-        reply.into_response().map_err(|error| malformed_reply_error(&error))
+        let call = async |mut client: Client, message| client.pre_vote(message).await;
+        let reply: VoteReply = self.send_request(sleep(option.hard_ttl()), &body, call).await?;
+        reply.into_response().map_err(malformed_reply_error)
     }
 
     async fn full_snapshot(
@@ -552,23 +537,19 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         // The whole transfer has no timeout. It is aborted when it makes no progress.
         let start = self.wrap_in_envelope(&message::SnapshotStart::new(&vote, &snapshot.meta));
-        let sending = async {
-            let client = self.client()?;
-            transfer::send_checkpoint(client, start, &snapshot.snapshot).await
-        };
+        let sending = async { transfer::send_checkpoint(self.client()?, start, &snapshot.snapshot).await };
         let answer = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             answer = sending => answer,
         };
-        let reply: Result<SnapshotReply, RPCError<TypeConfig>> = match answer {
-            Ok(answer) => message::decode_body(&answer).map_err(|error| malformed_reply_error(&error)),
-            Err(error) => {
-                tracing::warn!(target = self.target, %error, "sending a checkpoint failed");
-                self.network.drop_connection(&self.address(), self.purpose);
-                Err(unreachable_error(&error))
-            }
-        };
-        Ok(reply?.into_response().map_err(|error| malformed_reply_error(&error))?)
+        let answer = answer.map_err(|error| {
+            tracing::warn!(target = self.target, %error, "sending a checkpoint failed");
+            self.network.drop_connection(&self.address(), self.purpose);
+            unreachable_error(error)
+        })?;
+        Ok(message::decode_body(&answer)
+            .and_then(SnapshotReply::into_response)
+            .map_err(malformed_reply_error)?)
     }
 
     async fn transfer_leader(
@@ -577,11 +558,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = TransferBody::from(&request);
-        let reply: TransferReply = self
-            .send_request(tokio::time::sleep(option.hard_ttl()), &body, async |mut client, message| {
-                client.transfer_leader(message).await
-            })
-            .await?;
-        reply.into_response().map_err(|error| malformed_reply_error(&error))
+        let call = async |mut client: Client, message| client.transfer_leader(message).await;
+        let reply: TransferReply = self.send_request(sleep(option.hard_ttl()), &body, call).await?;
+        reply.into_response().map_err(malformed_reply_error)
     }
 }

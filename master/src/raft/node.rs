@@ -90,7 +90,7 @@ impl NodeInner {
             what = self.log_poison.until_failed() => what,
             what = self.store.poison.until_failed() => what,
             what = fatal => what,
-            () = self.members.until_removed_before_start() => return self.data_dir.removed_member_error(),
+            () = self.members.removed_before_start.cancelled() => return self.data_dir.removed_member_error(),
         };
         Error::unavailable(format!("this master has failed: {what}"))
     }
@@ -190,11 +190,8 @@ impl Node {
     /// [`Error::TooLarge`] mean that the command was not appended. After [`Error::Unavailable`] the command
     /// may have been applied: repeat the call with the same request id.
     pub async fn propose(&self, proposal: Proposal) -> Result<(LogIndex, Result<Applied, Rejected>)> {
-        let _permit = self
-            .inner
-            .admission
-            .try_acquire()
-            .map_err(|_| Error::Busy { what: "the queue of commands".into() })?;
+        let busy = |_| Error::Busy { what: "the queue of commands".into() };
+        let _permit = self.inner.admission.try_acquire().map_err(busy)?;
         if proposal.command.grows_state() {
             self.check_room_to_grow()?;
         }
@@ -315,15 +312,15 @@ impl Node {
         let report =
             VersionReport { release: request.release.clone(), level: request.level, holds: request.holds };
         self.inner.levels.record(MasterId::from_raw(request.master), report);
-        let confirmed = self.leader_read_index().await?;
+        let ReadIndex { term, leader, index } = self.leader_read_index().await?;
+        let group_ms = self.inner.clock.common_time().map(UnixMs::raw);
+        let stranger = !self.wait_and_check_member(MasterId::from_raw(request.master), index).await?;
         Ok(pb::ReadIndexReply {
-            term: confirmed.term.raw(),
-            leader: confirmed.leader.raw(),
-            index: confirmed.index.raw(),
-            group_ms: self.inner.clock.common_time().map(UnixMs::raw),
-            stranger: !self
-                .wait_and_check_member(MasterId::from_raw(request.master), confirmed.index)
-                .await?,
+            term: term.raw(),
+            leader: leader.raw(),
+            index: index.raw(),
+            group_ms,
+            stranger,
         })
     }
 
@@ -367,9 +364,8 @@ impl Node {
 
     /// On the leader: why the cluster version is below `version`, and what to do about it.
     pub fn version_too_low_error(&self, version: u32) -> Error {
-        let report = |member: Member| (self.version_report_of(member.id), member);
-        let masters: Vec<_> =
-            self.membership().into_iter().map(report).map(|(report, member)| (member, report)).collect();
+        let with_report = |member: Member| (member.clone(), self.version_report_of(member.id));
+        let masters: Vec<_> = self.membership().into_iter().map(with_report).collect();
         level::version_too_low_error(version, &masters)
     }
 
@@ -411,7 +407,7 @@ impl Node {
     }
 
     pub(super) fn metrics(&self) -> Metrics {
-        self.inner.raft.metrics().borrow_watched().clone()
+        self.inner.members.metrics()
     }
 
     pub fn membership(&self) -> Vec<Member> {
@@ -451,11 +447,14 @@ impl Node {
 
     /// Asks this leader to hand over to another voter, without waiting. [`Node::leadership`] shows the result.
     pub async fn request_leadership_transfer(&self, id: MasterId) -> Result<()> {
-        let leadership = self.inner.leadership.borrow().clone();
-        if !leadership.leading {
-            return Err(Error::NotLeader { leader: leadership.leader.map(|(_, address)| address) });
-        }
+        self.check_leading()?;
         self.inner.raft.trigger().transfer_leader(id.raw()).await.map_err(Error::unavailable)
+    }
+
+    /// Fails with [`Error::NotLeader`] unless this node believes that it leads.
+    pub(super) fn check_leading(&self) -> Result<()> {
+        let Leadership { leader, leading, .. } = self.inner.leadership.borrow().clone();
+        if leading { Ok(()) } else { Err(Error::NotLeader { leader: leader.map(|(_, address)| address) }) }
     }
 
     /// Requests a checkpoint outside of the schedule.
@@ -465,61 +464,14 @@ impl Node {
 
     /// The gRPC service for the other masters' Raft messages.
     pub fn raft_service(&self) -> pb::raft_server::RaftServer<RaftService> {
-        pb::raft_server::RaftServer::new(self.service())
+        pb::raft_server::RaftServer::new(RaftService::new(&self.inner))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    #[cfg(test)]
-    pub(super) fn poison(&self) -> &Poison {
-        &self.inner.log_poison
-    }
-
-    /// Makes each sync of the log take this long.
-    #[cfg(test)]
-    pub(super) fn slow_down(&self, sync_takes: Duration) {
-        *self.inner.log.upgrade().unwrap().sync_takes.lock() = sync_takes;
-    }
-
-    #[cfg(test)]
-    pub(super) fn room(&self) -> &FreeSpace {
-        &self.inner.room
-    }
-
-    #[cfg(test)]
-    pub(super) fn network(&self) -> &Network {
-        &self.inner.network
-    }
-
-    /// Lets this node lead without skipping ids, as if other masters had kept running while this node restarted.
-    #[cfg(test)]
-    pub(crate) fn pretend_ids_are_safe(&self) {
-        self.inner.network.restart.mark_ids_safe();
-    }
-
-    /// Stops this node from applying entries until the returned permit is dropped.
-    #[cfg(test)]
-    pub(crate) async fn pause_applying(&self) -> tokio::sync::OwnedSemaphorePermit {
-        self.inner.notifiers.turn.clone().acquire_owned().await.unwrap()
-    }
-
-    pub(super) fn service(&self) -> RaftService {
-        let inner = &self.inner;
-        let members = inner.members.clone();
-
-        RaftService::new(
-            inner.raft.clone(),
-            &inner.store,
-            inner.log.clone(),
-            members,
-            inner.cluster,
-            inner.id.raw(),
-        )
-    }
-
     /// Waits until the group has removed this node. The process must then exit, but without an error.
     pub async fn until_removed(&self) {
-        self.inner.members.until_removed_while_running().await;
+        self.inner.members.removed_while_running.cancelled().await;
     }
 
     /// Waits until the node has failed permanently, for example after a disk error. The process must then exit.

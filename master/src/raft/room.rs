@@ -57,9 +57,8 @@ impl FreeSpace {
     /// Records how many free bytes beyond the headroom a master has on its disk. The master may be this one.
     pub(super) fn record_report(&self, master: MasterId, free_bytes: u64) {
         let report = SpaceReport { at: self.clock.moment(), free_bytes };
-        store_bounded_report(&mut self.reports.lock(), master, report, || {
-            (self.voters)().unwrap_or_default()
-        });
+        let voters = || (self.voters)().unwrap_or_default();
+        store_bounded_report(&mut self.reports.lock(), master, report, voters);
     }
 
     #[cfg(any(test, fuzzing))]
@@ -120,11 +119,8 @@ pub(super) struct OwnDisk {
 
 /// Checks this master's disk until `stop`. Logs when it becomes nearly full, and when it has space again.
 pub(super) async fn watch_own_disk(disk: Arc<OwnDisk>, stop: CancellationToken) {
-    let tick = move || {
-        let disk = disk.clone();
-        async move { disk.measure_and_record().await }
-    };
-    every("room", MEASURE_PERIOD, stop, tick).await;
+    let disk = &*disk;
+    every("room", MEASURE_PERIOD, stop, move || disk.measure_and_record()).await;
 }
 
 impl OwnDisk {
@@ -140,7 +136,7 @@ impl OwnDisk {
     }
 
     async fn measure_and_record(&self) -> Result<()> {
-        let measured = measure_free_bytes(&self.directories, self.headroom_bytes, &self.workers).await;
+        let measured = self.measure_free_bytes().await;
         let free_bytes = measured.inspect_err(|error| {
             tracing::warn!(%error, "can't get the free space of this master's disk");
         })?;
@@ -159,24 +155,20 @@ impl OwnDisk {
         }
         Ok(())
     }
-}
 
-/// Free bytes on the fullest disk of these directories, beyond the headroom that must stay free.
-async fn measure_free_bytes(
-    directories: &[PathBuf],
-    headroom_bytes: Option<u64>,
-    workers: &Workers,
-) -> Result<u64> {
-    if fault::try_reach("raft::room::look").await.is_err() {
-        return Ok(0);
+    /// Free bytes on the fullest disk of the directories, beyond the headroom that must stay free.
+    async fn measure_free_bytes(&self) -> Result<u64> {
+        if fault::try_reach("raft::room::look").await.is_err() {
+            return Ok(0);
+        }
+        let Some(headroom_bytes) = self.headroom_bytes else { return Ok(BOUNDLESS) };
+        let directories = self.directories.clone();
+        let measure = move || -> Result<u64> {
+            let room = |directory: &PathBuf| free_bytes_above_headroom(directory, headroom_bytes);
+            directories.iter().map(room).try_fold(BOUNDLESS, |least, room| Ok(least.min(room?)))
+        };
+        self.workers.run(measure).await?
     }
-    let Some(headroom_bytes) = headroom_bytes else { return Ok(BOUNDLESS) };
-    let directories = directories.to_owned();
-    let measure = move || -> Result<u64> {
-        let room = |directory: &PathBuf| free_bytes_above_headroom(directory, headroom_bytes);
-        directories.iter().map(room).try_fold(BOUNDLESS, |least, room| Ok(least.min(room?)))
-    };
-    workers.run(measure).await?
 }
 
 /// Free bytes on a directory's filesystem, beyond the headroom that must stay free.
@@ -292,9 +284,13 @@ mod tests {
     #[tokio::test]
     async fn small_disk_keeps_a_tenth_free() {
         let directory = tempfile::tempdir().unwrap();
-        let workers = Environment::real().workers;
+        let environment = Environment::real();
+        let data_dir = DataDir::open(directory.path(), &*environment.random).unwrap();
+        std::fs::create_dir_all(data_dir.log_dir()).unwrap();
+        std::fs::create_dir_all(data_dir.state_dir()).unwrap();
         let free_bytes = async |headroom_bytes| {
-            measure_free_bytes(&[directory.path().into()], headroom_bytes, &workers).await.unwrap()
+            let disk = OwnDisk::new(Arc::new(leader(1).1), &data_dir, headroom_bytes, &environment.workers);
+            disk.measure_free_bytes().await.unwrap()
         };
         let disk = rustix::fs::statvfs(directory.path()).unwrap();
         let (all, part) = (free_bytes(Some(0)).await, disk.f_blocks * disk.f_frsize / HEADROOM_PART);

@@ -16,6 +16,7 @@ use super::message::{
     self, AppendBody, AppendReply, SnapshotReply, SnapshotStart, TransferBody, TransferReply, VoteBody,
     VoteReply,
 };
+use super::node::NodeInner;
 use super::store::{CheckpointHandle, StateStore};
 use super::transfer::{self, CheckpointReceiver};
 use super::types::{Raft, TypeConfig};
@@ -52,22 +53,16 @@ fn stopped_status(error: impl std::fmt::Display) -> Status {
 }
 
 impl RaftService {
-    pub(super) fn new(
-        raft: Raft,
-        store: &Arc<StateStore>,
-        log: Weak<log::SharedLog>,
-        members: Arc<Members>,
-        cluster: ClusterId,
-        id: u64,
-    ) -> Self {
-        let store = Arc::downgrade(store);
-        let receiving = Semaphore::new(RECEIVE_MAX);
-        Self { raft, store, log, members, cluster, id, receiving }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn for_test(node: &super::Node) -> Self {
-        node.service()
+    pub(super) fn new(node: &NodeInner) -> Self {
+        Self {
+            raft: node.raft.clone(),
+            store: Arc::downgrade(&node.store),
+            log: node.log.clone(),
+            members: node.members.clone(),
+            cluster: node.cluster,
+            id: node.id.raw(),
+            receiving: Semaphore::new(RECEIVE_MAX),
+        }
     }
 
     /// Decodes a message. Refuses messages for another cluster or node, and messages of a later version.
@@ -111,9 +106,7 @@ impl RaftService {
             }
             if let Some(log) = self.log.upgrade()
                 && log.is_newest_durable_vote(&vote)
-                && previous
-                    .map_or(Ok(true), |previous| log.has_durable_entry(previous))
-                    .map_err(stopped_status)?
+                && previous.map_or(Ok(true), |id| log.has_durable_entry(id)).map_err(stopped_status)?
             {
                 return Ok(AppendEntriesResponse::Success);
             }
@@ -201,10 +194,8 @@ impl pb::raft_server::Raft for RaftService {
         let (vote, meta) =
             self.decode_checked::<SnapshotStart>(&start)?.into_parts().map_err(malformed_status)?;
         self.members.record_leader_message();
-        let _permit = self
-            .receiving
-            .try_acquire()
-            .map_err(|_| Error::Busy { what: "the queue of incoming checkpoints".into() })?;
+        let busy = |_| Error::Busy { what: "the queue of incoming checkpoints".into() };
+        let _permit = self.receiving.try_acquire().map_err(busy)?;
         let store = self.store.upgrade().ok_or_else(|| stopped_status("this master is stopping"))?;
         let dir = store.create_receive_dir().map_err(stopped_status)?;
         drop(store);

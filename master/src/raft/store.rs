@@ -109,10 +109,22 @@ pub(crate) struct LiveDatabase {
     dir: DeletableDir,
 }
 
-struct DeletableDir {
-    path: PathBuf,
-    /// Whether to delete the directory on drop, because its state was replaced or never installed.
+pub(super) struct DeletableDir {
+    pub(super) path: PathBuf,
+    /// Whether to delete the directory on drop, because its content was replaced, or never finished.
     delete_on_drop: AtomicBool,
+    /// What the directory holds, for the log.
+    pub(super) content: &'static str,
+}
+
+impl DeletableDir {
+    pub(super) fn kept(path: PathBuf, content: &'static str) -> Self {
+        Self { path, delete_on_drop: AtomicBool::new(false), content }
+    }
+
+    pub(super) fn temporary(path: PathBuf, content: &'static str) -> Self {
+        Self { path, delete_on_drop: AtomicBool::new(true), content }
+    }
 }
 
 impl Drop for DeletableDir {
@@ -121,7 +133,7 @@ impl Drop for DeletableDir {
             && let Err(error) = fs::remove_dir_all(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.path.display(), %error, "could not delete an old state: the next start tries again");
+            tracing::warn!(path = %self.path.display(), %error, "could not delete {}: the next start tries again", self.content);
         }
     }
 }
@@ -196,11 +208,8 @@ fn open_db(path: &Path, cache: &Cache, workers: &Workers) -> io::Result<DB> {
         let most = READ_REMOVALS_MAX.to_string();
         for table in STEPPED_OVER {
             // Set the option by its name, because the `rocksdb` crate has no method for it.
-            let set = db.set_options_cf(
-                column_family(&db, table.name())?,
-                &[("memtable_op_scan_flush_trigger", &most)],
-            );
-            set.map_err(io::Error::other)?;
+            let option = [("memtable_op_scan_flush_trigger", most.as_str())];
+            db.set_options_cf(column_family(&db, table.name())?, &option).map_err(io::Error::other)?;
         }
     }
     Ok(db)
@@ -215,17 +224,10 @@ pub(super) fn column_family<'a>(db: &'a DB, name: &str) -> io::Result<&'a rocksd
 
 /// The last applied entry and the membership that a database contains.
 fn load_applied(db: &DB) -> io::Result<(Option<LogId>, StoredMembership)> {
-    let raft = column_family(db, RAFT)?;
-    let row = |key| db.get_cf(raft, key).map_err(io::Error::other);
-    let applied = match row(KEY_APPLIED)? {
-        None => None,
-        Some(bytes) => Some(codec::from_disk::<LogIdRow>(bytes)?.into()),
-    };
-    let membership = match row(KEY_MEMBERSHIP)? {
-        None => StoredMembership::default(),
-        Some(bytes) => codec::from_disk::<StoredMembershipRow>(bytes)?.into_stored_membership()?,
-    };
-    Ok((applied, membership))
+    let applied = codec::load_row::<LogIdRow>(db, RAFT, KEY_APPLIED)?.map(LogId::from);
+    let membership =
+        codec::load_row(db, RAFT, KEY_MEMBERSHIP)?.map(StoredMembershipRow::into_stored_membership);
+    Ok((applied, membership.transpose()?.unwrap_or_default()))
 }
 
 /// The live directory that `CURRENT` names; `None` if there is no state yet. A damaged `CURRENT` is an error: if it
@@ -243,10 +245,8 @@ pub(super) fn current_live_directory(dir: &Path) -> io::Result<Option<String>> {
     if is_ours && dir.join(&name).join(CURRENT).is_file() {
         return Ok(Some(name));
     }
-    Err(codec::invalid_data(&format!(
-        "{}/CURRENT names a state that does not exist: {name:?}",
-        dir.display()
-    )))
+    let dir = dir.display();
+    Err(codec::invalid_data(&format!("{dir}/CURRENT names a state that does not exist: {name:?}")))
 }
 
 /// Syncs a directory, which makes its names durable.
@@ -272,10 +272,7 @@ impl StateStore {
             dir: dir.to_owned(),
             cache,
             workers: workers.clone(),
-            live: RwLock::new(Arc::new(LiveDatabase {
-                db,
-                dir: DeletableDir { path, delete_on_drop: AtomicBool::new(false) },
-            })),
+            live: RwLock::new(Arc::new(LiveDatabase { db, dir: DeletableDir::kept(path, "an old state") })),
             applied: RwLock::new(applied),
             checkpoint: Mutex::new(checkpoint),
             building: Mutex::new(()),

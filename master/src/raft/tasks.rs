@@ -110,25 +110,21 @@ pub(super) async fn limit_log_size(
     bytes_max: u64,
     stop: CancellationToken,
 ) {
-    let tick = move || {
-        let raft = raft.clone();
-        let log = log.clone();
-        let network = network.clone();
+    let (raft, log, network, room) = (&raft, &log, &network, &room);
+    let tick = move || async move {
         let bytes_max = room.log_bytes_max(bytes_max);
-        async move {
-            let Some(log) = log.upgrade() else { return Ok(()) };
-            let excess = log.purge_index_if_too_large(bytes_max);
-            let snapshot = raft.metrics().borrow_watched().snapshot;
-            let covered = excess.filter(|last| snapshot.is_some_and(|covered| covered.index >= *last));
-            let is_urgent = log.purge_index_if_too_large(2 * bytes_max).is_some();
-            network.stop_sending_up_to(covered.filter(|_| is_urgent).unwrap_or_default());
-            if let Some(last) = covered {
-                raft.trigger().purge_log(last).await
-            } else if excess.is_none() {
-                Ok(())
-            } else {
-                raft.trigger().snapshot().await
-            }
+        let Some(log) = log.upgrade() else { return Ok(()) };
+        let excess = log.purge_index_if_too_large(bytes_max);
+        let snapshot = raft.metrics().borrow_watched().snapshot;
+        let covered = excess.filter(|last| snapshot.is_some_and(|covered| covered.index >= *last));
+        let is_urgent = log.purge_index_if_too_large(2 * bytes_max).is_some();
+        network.stop_sending_up_to(covered.filter(|_| is_urgent).unwrap_or_default());
+        if let Some(last) = covered {
+            raft.trigger().purge_log(last).await
+        } else if excess.is_none() {
+            Ok(())
+        } else {
+            raft.trigger().snapshot().await
         }
     };
     every("shorten", SHORTEN_PERIOD, stop, tick).await;

@@ -5,6 +5,7 @@ mod crash;
 pub(super) mod fault;
 mod flip;
 mod group;
+mod hooks;
 mod large;
 mod operator;
 mod replace;

@@ -2,8 +2,8 @@
 //! abort a transfer that makes no progress. There is no limit on the total time.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::io::{Read, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use gfs_proto::net::blocking;
@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::room::free_bytes_above_headroom;
-use super::store::{CheckpointFile, CheckpointHandle, FILES_MAX, check_file_name, sync_dir};
+use super::store::{CheckpointFile, CheckpointHandle, DeletableDir, FILES_MAX, check_file_name, sync_dir};
 use super::types::SnapshotMeta;
 
 const FRAME_BYTES: usize = 1 << 20;
@@ -31,10 +31,6 @@ fn stalled_error() -> Error {
     Error::unavailable("the transfer of a checkpoint makes no progress")
 }
 
-fn frame(part: Part) -> pb::SnapshotFrame {
-    pb::SnapshotFrame { part: Some(part) }
-}
-
 /// Sends a checkpoint and waits until it is installed.
 pub(crate) async fn send_checkpoint(
     mut client: RaftClient<Channel>,
@@ -42,11 +38,12 @@ pub(crate) async fn send_checkpoint(
     checkpoint: &CheckpointHandle,
 ) -> Result<pb::RaftMessage> {
     let (frames, queue) = mpsc::channel(FRAMES_MAX);
-    let produce = async {
-        let produced = send_frames(&frames, start, checkpoint).await;
-        // End the stream. If the last frame (`Done`) is missing, the receiver deletes the received files.
-        drop(frames);
-        produced
+    // The end of this block ends the stream. If the last frame (`Done`) is missing, the receiver deletes the
+    // received files.
+    let produce = async move {
+        fault::try_reach("raft::transfer::before_send").await?;
+        send_frame(&frames, Part::Start(start)).await?;
+        send_file_frames(&frames, checkpoint).await
     };
     let call = client.install_snapshot(ReceiverStream::new(queue));
     tokio::pin!(produce, call);
@@ -60,21 +57,11 @@ pub(crate) async fn send_checkpoint(
 }
 
 async fn send_frame(frames: &mpsc::Sender<pb::SnapshotFrame>, part: Part) -> Result<()> {
-    match tokio::time::timeout(IDLE_TIMEOUT, frames.send(frame(part))).await {
+    match tokio::time::timeout(IDLE_TIMEOUT, frames.send(pb::SnapshotFrame { part: Some(part) })).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(Error::unavailable("the receiver of a checkpoint has closed the connection")),
         Err(_) => Err(stalled_error()),
     }
-}
-
-async fn send_frames(
-    frames: &mpsc::Sender<pb::SnapshotFrame>,
-    start: pb::RaftMessage,
-    checkpoint: &CheckpointHandle,
-) -> Result<()> {
-    fault::try_reach("raft::transfer::before_send").await?;
-    send_frame(frames, Part::Start(start)).await?;
-    send_file_frames(frames, checkpoint).await
 }
 
 /// Sends all frames after the first one: those of the files, and `Done`.
@@ -108,10 +95,9 @@ pub(super) async fn send_file_frames(
 
 /// A checkpoint that is being received. Its directory is deleted on drop, unless the transfer was finished.
 pub(crate) struct CheckpointReceiver {
-    path: PathBuf,
+    dir: DeletableDir,
     files: Vec<CheckpointFile>,
     open: Option<IncomingFile>,
-    finished: bool,
 }
 
 struct IncomingFile {
@@ -122,16 +108,6 @@ struct IncomingFile {
     hasher: crc32fast::Hasher,
 }
 
-impl Drop for CheckpointReceiver {
-    fn drop(&mut self) {
-        if !self.finished
-            && let Err(error) = std::fs::remove_dir_all(&self.path)
-        {
-            tracing::warn!(path = %self.path.display(), %error, "could not delete an incomplete checkpoint: the next start tries again");
-        }
-    }
-}
-
 fn invalid_checkpoint_error(what: &str) -> Error {
     Error::bad_argument(format!("the checkpoint is invalid: {what}"))
 }
@@ -139,7 +115,7 @@ fn invalid_checkpoint_error(what: &str) -> Error {
 impl CheckpointReceiver {
     /// Receives into this empty directory.
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, files: Vec::new(), open: None, finished: false }
+        Self { dir: DeletableDir::temporary(path, "an incomplete checkpoint"), files: Vec::new(), open: None }
     }
 
     /// Receives all frames after the start frame.
@@ -161,10 +137,8 @@ impl CheckpointReceiver {
     /// Returns the checkpoint after its last frame was received. The directory is deleted when the last
     /// handle is dropped: the state machine makes its own links to the files.
     pub(super) fn finish(mut self, meta: SnapshotMeta) -> CheckpointHandle {
-        self.finished = true;
-        let handle = CheckpointHandle::new(self.path.clone(), meta, std::mem::take(&mut self.files));
-        handle.delete_on_drop();
-        handle
+        self.dir.content = "an old checkpoint";
+        CheckpointHandle::in_directory(self.dir, meta, self.files)
     }
 
     /// Processes one frame. Returns true after the last one.
@@ -172,17 +146,15 @@ impl CheckpointReceiver {
         match (part, self.open.take()) {
             (Part::File(file), None) => self.begin_file(&file)?,
             (Part::Data(data), Some(mut open)) => {
-                open.left = open
-                    .left
-                    .checked_sub(data.len() as u64)
-                    .ok_or_else(|| invalid_checkpoint_error("a file is too long"))?;
+                let left = open.left.checked_sub(data.len() as u64);
+                open.left = left.ok_or_else(|| invalid_checkpoint_error("a file is too long"))?;
                 open.hasher.update(&data);
                 open.file.write_all(&data).map_err(Error::unavailable)?;
                 self.open = Some(open);
             }
             (Part::End(end), Some(open)) => self.end_file(&end, open)?,
             (Part::Done(_), None) => {
-                sync_dir(&self.path).map_err(Error::unavailable)?;
+                sync_dir(&self.dir.path).map_err(Error::unavailable)?;
                 return Ok(true);
             }
             (Part::Start(_) | Part::File(_) | Part::Data(_) | Part::End(_) | Part::Done(_), _) => {
@@ -194,7 +166,7 @@ impl CheckpointReceiver {
 
     fn begin_file(&mut self, file: &pb::SnapshotFile) -> Result<()> {
         check_file_name(&file.name).map_err(|error| invalid_checkpoint_error(&error.to_string()))?;
-        if free_bytes_above_headroom(&self.path, ROOM_BYTES_MIN)? < file.length.max(1) {
+        if free_bytes_above_headroom(&self.dir.path, ROOM_BYTES_MIN)? < file.length.max(1) {
             return Err(Error::unavailable(
                 "no space for the leader's checkpoint: free some on this master's disk",
             ));
@@ -203,7 +175,8 @@ impl CheckpointReceiver {
             return Err(invalid_checkpoint_error("it has too many files"));
         }
         self.open = Some(IncomingFile {
-            file: create_new(&self.path.join(&file.name)).map_err(Error::unavailable)?,
+            // Fails if the file exists: a checkpoint must not name a file twice.
+            file: File::create_new(self.dir.path.join(&file.name)).map_err(Error::unavailable)?,
             name: file.name.clone(),
             length: file.length,
             left: file.length,
@@ -223,19 +196,11 @@ impl CheckpointReceiver {
     }
 }
 
-/// Fails if the file exists: a checkpoint must not name a file twice.
-fn create_new(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).open(path)
-}
-
 /// Waits for the next frame, with a timeout.
 pub(crate) async fn next_frame(
     stream: &mut tonic::Streaming<pb::SnapshotFrame>,
 ) -> Result<Option<pb::SnapshotFrame>> {
-    match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
-        Ok(frame) => Ok(frame?),
-        Err(_) => Err(stalled_error()),
-    }
+    Ok(tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await.map_err(|_| stalled_error())??)
 }
 
 #[cfg(test)]

@@ -36,13 +36,13 @@ use expect_test::{Expect, expect};
 pub(in crate::state) use script::{Counting, World, config};
 
 fn run(mut world: World, script: &str, expected: &Expect) {
-    let mut told = String::new();
+    let mut transcript = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let outcome = world.line(line);
-        told += format!("{line:<32} -> {outcome}").trim_end_matches([' ', '>', '-']).trim_end();
-        told.push('\n');
+        transcript += format!("{line:<32} -> {outcome}").trim_end_matches([' ', '>', '-']).trim_end();
+        transcript.push('\n');
     }
-    expected.assert_eq(&told);
+    expected.assert_eq(&transcript);
 }
 
 /// Runs a script on a cluster with chunkservers s1 to s4; the first line is at log index 6.

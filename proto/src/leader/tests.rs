@@ -128,13 +128,13 @@ async fn lookup_keeps_half_of_its_time_for_asking_the_leader() {
     channel.shared.lock().leader = Some(masters[0].clone());
     let (patience, began) = (Duration::from_secs(10), tokio::time::Instant::now());
     let mut asked = 0;
-    let told: Result<()> = channel
+    let outcome: Result<()> = channel
         .ask_any_then_leader(patience, |_| {
             asked += 1;
             std::future::pending()
         })
         .await;
-    assert!(matches!(told, Err(Error::DeadlineExceeded { .. })), "{told:?}");
+    assert!(matches!(outcome, Err(Error::DeadlineExceeded { .. })), "{outcome:?}");
     assert!(began.elapsed() <= patience + Duration::from_millis(100), "{:?}", began.elapsed());
     assert!((11..=20).contains(&asked), "{asked}");
 }
@@ -148,21 +148,21 @@ async fn broken_or_foreign_master_is_skipped() {
     ] {
         let (channel, _) = channel(3);
         let mut asked = 0;
-        let told = channel.ask_any_then_leader(Duration::from_secs(10), |_| {
+        let outcome = channel.ask_any_then_leader(Duration::from_secs(10), |_| {
             asked += 1;
             let answer = if asked < 3 { Err(strange.clone()) } else { Ok(asked) };
             std::future::ready(answer)
         });
-        assert_eq!(told.await, Ok(3), "{strange}");
+        assert_eq!(outcome.await, Ok(3), "{strange}");
     }
     let (channel, _) = channel(3);
     let mut asked = 0;
     let strange = Error::WrongCluster { ours: "a".into(), theirs: "b".into() };
-    let told = channel.call(Duration::from_secs(10), |_| {
+    let outcome = channel.call(Duration::from_secs(10), |_| {
         asked += 1;
         std::future::ready(if asked < 3 { Err(strange.clone()) } else { Ok(()) })
     });
-    assert_eq!(told.await, Ok(()), "the other masters are asked for the leader");
+    assert_eq!(outcome.await, Ok(()), "the other masters are asked for the leader");
 }
 
 #[test]
@@ -185,18 +185,18 @@ async fn full_disks_of_the_masters_are_reported_soon() {
     for patience in [Duration::from_millis(300), Duration::from_secs(30)] {
         let (channel, _) = channel(3);
         let began = tokio::time::Instant::now();
-        let told: Result<()> = channel.call(patience, |_| std::future::ready(Err(full.clone()))).await;
-        assert_eq!(told, Err(full.clone()));
+        let outcome: Result<()> = channel.call(patience, |_| std::future::ready(Err(full.clone()))).await;
+        assert_eq!(outcome, Err(full.clone()));
         assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     }
     // A new leader knows only its own disk at first.
     let (channel, _) = channel(3);
     let mut asked = 0;
-    let told = channel.call(Duration::from_secs(30), |_| {
+    let outcome = channel.call(Duration::from_secs(30), |_| {
         asked += 1;
         std::future::ready(if asked < 3 { Err(full.clone()) } else { Ok(()) })
     });
-    assert_eq!(told.await, Ok(()));
+    assert_eq!(outcome.await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,7 +28,12 @@ async fn joiner_waits_until_the_base_is_whole() {
     // Trap T21: a joiner drops the replica that it holds, which may be the last good copy.
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
-    stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[3]).for_client()).await.unwrap();
+    stage
+        .parts
+        .grants
+        .run_or_await_grant(&stage.reign, handle, GrantOptions { for_client: true, ..without(&[3]) })
+        .await
+        .unwrap();
     stage.servers.trace();
     stage.servers.set(1, Mood::Partial);
     stage.servers.set(2, Mood::Partial);
@@ -36,8 +41,8 @@ async fn joiner_waits_until_the_base_is_whole() {
     let granting = stage.parts.grants.run_or_await_grant(&stage.reign, handle, options);
     let outcome = tokio::time::timeout(Duration::from_secs(20), stage.during(granting)).await;
     assert!(!matches!(outcome, Ok((Ok(()), _))), "no member is whole");
-    let told = stage.servers.trace();
-    assert!(told.contains("s1: store") && !told.contains("joins"), "{told}");
+    let trace = stage.servers.trace();
+    assert!(trace.contains("s1: store") && !trace.contains("joins"), "{trace}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,9 +75,9 @@ async fn last_replica_is_verified_before_the_confirm() {
     let verified = async |options: GrantOptions| {
         stage.servers.trace();
         stage.during(stage.parts.grants.run_or_await_grant(&stage.reign, handle, options)).await.0.unwrap();
-        let told = stage.servers.trace();
-        assert!(told.contains("reconcile"), "{told}");
-        told.contains("verified")
+        let trace = stage.servers.trace();
+        assert!(trace.contains("reconcile"), "{trace}");
+        trace.contains("verified")
     };
     assert!(!verified(without(&[3])).await, "two members stay, so one can replace the other");
     assert!(verified(without(&[2, 3])).await);
@@ -111,7 +116,7 @@ async fn repaired_without_3(stage: &Stage, places: &[[u64; 3]]) -> Vec<ChunkHand
     for _ in 0..240 {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     handles
 }

@@ -52,7 +52,12 @@ async fn isolated_primary_stays_if_no_other_member_is_whole() {
     // Two other servers should join, but only the primary has the content.
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
-    stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[2, 3]).for_client()).await.unwrap();
+    stage
+        .parts
+        .grants
+        .run_or_await_grant(&stage.reign, handle, GrantOptions { for_client: true, ..without(&[2, 3]) })
+        .await
+        .unwrap();
     stage.servers.set(4, Mood::Dead);
     stage.pass(Duration::from_secs(20)).await;
     stage.servers.set(1, Mood::CutOff);

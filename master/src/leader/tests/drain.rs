@@ -31,7 +31,7 @@ async fn work(stage: &Stage, seconds: u32) {
     for _ in 0..4 * seconds {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
 }
 

@@ -39,8 +39,8 @@ async fn primary_is_activated_only_after_the_confirm() {
     stage.servers.set(1, Mood::Well);
     stage.servers.wake();
     stage.pass(Duration::from_secs(1)).await;
-    let told = stage.servers.trace();
-    assert!(told.contains("s1: reconcile v2") && !told.contains("activate"), "{told}");
+    let trace = stage.servers.trace();
+    assert!(trace.contains("s1: reconcile v2") && !trace.contains("activate"), "{trace}");
     assert!(stage.chunk(handle).pending.is_some(), "the confirm is under way");
     stage.pass(Duration::from_secs(2)).await;
     assert_eq!(*grant.borrow(), Some(Ok(())));
@@ -92,7 +92,7 @@ async fn clone_is_a_member_only_after_the_confirm() {
     for _ in 0..80 {
         stage.pass(Duration::from_millis(250)).await;
         tick();
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     check(
         &stage,

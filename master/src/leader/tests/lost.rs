@@ -3,12 +3,12 @@
 use gfs_proto::id::ChunkIndex;
 
 use super::*;
+use crate::leader::lost::replace_lost_chunks;
 use crate::state::read;
 
 #[tokio::test(start_paused = true)]
 async fn latest_copy_takes_the_place_of_a_lost_chunk() {
     let stage = Stage::new(3);
-    let duties = stage.duties();
     let old = stage.leased_chunk().await;
     let first =
         || read::file_chunks(&*stage.view(), stage.file, ChunkIndex::default(), 9).unwrap()[0].1.handle;
@@ -24,12 +24,12 @@ async fn latest_copy_takes_the_place_of_a_lost_chunk() {
         }
     }
     stage.pass(Duration::from_secs(20)).await;
-    duties.replace_lost_chunks(&stage.reign).await.unwrap();
+    replace_lost_chunks(&stage.parts.context, &stage.reign).await.unwrap();
     assert_eq!(first(), old, "the chunk is not lost");
     for server in 1..=3 {
         stage.reports_all(server, Vec::new(), vec![old], 3);
     }
     stage.pass(Duration::from_secs(1)).await;
-    duties.replace_lost_chunks(&stage.reign).await.unwrap();
+    replace_lost_chunks(&stage.parts.context, &stage.reign).await.unwrap();
     assert_eq!(first(), copies[1]);
 }

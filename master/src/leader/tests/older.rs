@@ -35,7 +35,7 @@ async fn repair(stage: &Stage) {
     for _ in 0..80 {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
 }
 
@@ -90,8 +90,8 @@ async fn returning_replica_keeps_its_data_in_a_repair() {
     set(&stage, Mood::Well, &[1, 2]);
     repair(&stage).await;
     assert_eq!(stage.chunk(handle).members.len(), 3);
-    let told = stage.servers.trace();
-    assert!(told.contains("s1: store v3 base") && !told.contains("joins"), "{told}");
+    let trace = stage.servers.trace();
+    assert!(trace.contains("s1: store v3 base") && !trace.contains("joins"), "{trace}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,7 +9,11 @@ const MIB: u32 = 1 << 20;
 
 /// Makes `servers` chunkservers, with chunks of this length on servers 1 to 3. Nobody writes the chunks any
 /// more.
-pub(super) async fn stage(servers: u64, chunks: u32, length: u32) -> (Stage, Duties, Vec<ChunkHandle>) {
+pub(super) async fn stage(
+    servers: u64,
+    chunks: u32,
+    length: u32,
+) -> (Stage, std::sync::Arc<Duties>, Vec<ChunkHandle>) {
     let stage = Stage::new(servers);
     let mut handles = Vec::new();
     for index in 0..chunks {
@@ -31,7 +35,7 @@ pub(super) async fn stage(servers: u64, chunks: u32, length: u32) -> (Stage, Dut
 pub(super) async fn step(stage: &Stage, duties: &Duties) {
     stage.pass(Duration::from_millis(100)).await;
     stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-    duties.start_due_repairs(&stage.reign).unwrap();
+    duties.repairer.start_due_repairs(&stage.reign).unwrap();
 }
 
 /// Live replicas of each chunk.

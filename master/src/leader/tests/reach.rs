@@ -1,6 +1,7 @@
 //! Tests of how the leader finds chunkservers that advertise a wrong address.
 
 use super::*;
+use crate::leader::reach::probe_server_addresses;
 
 /// Why the leader can't reach a server, and whether the server can get new chunks.
 fn state_of(stage: &Stage, raw: u64) -> (Option<String>, bool) {
@@ -14,18 +15,17 @@ fn state_of(stage: &Stage, raw: u64) -> (Option<String>, bool) {
 #[tokio::test(start_paused = true)]
 async fn server_at_a_wrong_address_gets_no_chunks() {
     let stage = Stage::new(3);
-    let duties = stage.duties();
     // The server sends heartbeats, but nobody reaches it.
     stage.servers.set(2, Mood::Deaf);
     for _ in 0..3 {
         assert_eq!(state_of(&stage, 2), (None, true), "a single attempt may fail by chance");
-        stage.during(duties.probe_server_addresses(&stage.reign)).await.0.unwrap();
+        stage.during(probe_server_addresses(&stage.parts.context, &stage.reign)).await.0.unwrap();
     }
     let (obstacle, gets_chunks) = state_of(&stage, 2);
     assert!(obstacle.unwrap().contains("no answer") && !gets_chunks);
     assert_eq!([1, 3].map(|raw| state_of(&stage, raw)), [(None, true), (None, true)]);
     stage.servers.set(2, Mood::Well);
-    stage.during(duties.probe_server_addresses(&stage.reign)).await.0.unwrap();
+    stage.during(probe_server_addresses(&stage.parts.context, &stage.reign)).await.0.unwrap();
     assert_eq!(state_of(&stage, 2), (None, true));
     // Servers that have answered are not asked again.
     let asked = stage.soft.with(|cluster, _, now| cluster.servers_to_probe(9, now));

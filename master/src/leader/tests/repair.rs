@@ -16,7 +16,7 @@ async fn after_the_loss_on(lost: u64, servers: u64) -> (u64, Vec<u64>) {
     for _ in 0..80 {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
     assert!(stage.chunk(handle).pending.is_none());
     let chunk = stage.chunk(handle);
@@ -36,7 +36,7 @@ async fn lost_replica_can_be_made_again_on_the_same_server() {
 
 /// Makes servers 1 to 3 in rack r1 and server 4 in rack r2, with chunks on servers 1, 2 and 4. Nobody writes
 /// the chunks any more.
-async fn two_racks(chunks: u32) -> (Stage, Duties, Vec<ChunkHandle>) {
+async fn two_racks(chunks: u32) -> (Stage, std::sync::Arc<Duties>, Vec<ChunkHandle>) {
     let stage = Stage::new(4);
     for (raw, rack) in [(1, "r1"), (2, "r1"), (3, "r1"), (4, "r2")] {
         stage.set_rack(raw, rack);
@@ -57,7 +57,7 @@ async fn work(stage: &Stage, duties: &Duties, seconds: u32) {
     for _ in 0..4 * seconds {
         stage.pass(Duration::from_millis(250)).await;
         stage.soft.with(|cluster, view, now| cluster.tick(view, now));
-        duties.start_due_repairs(&stage.reign).unwrap();
+        duties.repairer.start_due_repairs(&stage.reign).unwrap();
     }
 }
 

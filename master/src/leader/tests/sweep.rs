@@ -41,7 +41,7 @@ async fn unresponsive_server_does_not_stop_the_sweep() {
     stage.servers.set(1, Mood::Deaf);
     let begun = stage.now();
     for left in [10, 0] {
-        duties.delete_garbage(&stage.reign, &duties.find_garbage().unwrap()).await.unwrap();
+        duties.sweeper.delete_garbage(&stage.reign, &duties.sweeper.find_garbage().unwrap()).await.unwrap();
         assert_eq!([1, 2, 3].map(|raw| garbage_of(&stage, raw)), [DELETIONS_MAX + 10, left, left]);
     }
     assert!(
@@ -49,7 +49,7 @@ async fn unresponsive_server_does_not_stop_the_sweep() {
         "each step waits for one order to the unresponsive server"
     );
     stage.soft.with(|cluster, _, _| cluster.mark_suspect(server(1)));
-    assert_eq!(duties.find_garbage().unwrap(), [], "a suspected server gets no orders");
+    assert_eq!(duties.sweeper.find_garbage().unwrap(), [], "a suspected server gets no orders");
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,8 +61,9 @@ async fn orphans_are_kept_until_an_operator_releases_them() {
     let lost = read::next_chunk_handle(&*stage.view()).unwrap();
     stage.propose(Command::SkipIds {}).unwrap();
     reports_unknown(&stage, 1, &[deleted, lost]);
-    let garbage =
-        || duties.find_garbage().unwrap().into_iter().map(|(_, handle, _)| handle).collect::<Vec<_>>();
+    let garbage = || {
+        duties.sweeper.find_garbage().unwrap().into_iter().map(|(_, handle, _)| handle).collect::<Vec<_>>()
+    };
     let orphans = || stage.soft.with(|cluster, view, _| cluster.find_orphans(view, deleted, 10).unwrap());
     assert_eq!(garbage(), [deleted]);
     assert_eq!(orphans(), [(lost, vec![server(1)])]);
@@ -112,7 +113,11 @@ async fn trash_is_kept_only_a_while_for_an_unresponsive_server() {
     stage.servers.set(1, Mood::Deaf);
     let begun = stage.now();
     while left() > 0 {
-        stage.during(duties.delete_garbage(&stage.reign, &duties.find_garbage().unwrap())).await.0.unwrap();
+        stage
+            .during(duties.sweeper.delete_garbage(&stage.reign, &duties.sweeper.find_garbage().unwrap()))
+            .await
+            .0
+            .unwrap();
         duties.expire_trash_sessions_and_plans().await.unwrap();
         stage.pass(Duration::from_secs(1)).await;
         assert!(stage.now().since(begun) < DELETION_PATIENCE * 2, "the trash waits for ever");
@@ -123,7 +128,7 @@ async fn trash_is_kept_only_a_while_for_an_unresponsive_server() {
     stage.log.set_now(UnixMs::from_raw(20_000));
     stage.servers.set(1, Mood::Well);
     while stage.servers.trace().is_empty() {
-        duties.delete_garbage(&stage.reign, &duties.find_garbage().unwrap()).await.unwrap();
+        duties.sweeper.delete_garbage(&stage.reign, &duties.sweeper.find_garbage().unwrap()).await.unwrap();
     }
     duties.expire_trash_sessions_and_plans().await.unwrap();
     assert_eq!(left(), 10);
@@ -164,8 +169,9 @@ async fn draft_is_deleted_only_after_being_given_up() {
     stage.propose(Command::RaiseLevel { level: LEVEL }).unwrap();
     let drafts = stage.parts.drafts.allocate_handles(2).await.unwrap();
     reports_unknown(&stage, 1, &drafts);
-    let garbage =
-        || duties.find_garbage().unwrap().into_iter().map(|(_, handle, _)| handle).collect::<Vec<_>>();
+    let garbage = || {
+        duties.sweeper.find_garbage().unwrap().into_iter().map(|(_, handle, _)| handle).collect::<Vec<_>>()
+    };
     assert_eq!(garbage(), [], "the draft may still be published");
     // The file of one draft was published, and has been deleted for good since.
     stage.parts.drafts.record_published(drafts[0], &[]);

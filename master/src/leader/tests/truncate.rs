@@ -89,12 +89,12 @@ async fn lone_server_does_not_truncate_a_chunk() {
 async fn length_is_unknown_while_the_last_mutation_is_uncertain() {
     let (stage, handle, _) = written().await;
     let chunk = stage.chunk(handle);
-    let told = stage.parts.lengths.ensure_primary_and_fetch_length(&stage.reign, &chunk).await.unwrap();
-    assert_eq!(told.length, 10);
+    let fetched = stage.parts.lengths.ensure_primary_and_fetch_length(&stage.reign, &chunk).await.unwrap();
+    assert_eq!(fetched.length, 10);
     // Server 1 doesn't know yet whether its last mutation was acknowledged.
     stage.servers.set(1, Mood::Uninformed);
-    let told = stage.parts.lengths.ensure_primary_and_fetch_length(&stage.reign, &chunk).await;
-    assert_eq!(told.map(|told| told.length), Err(Error::GrantPending { handle }));
+    let fetched = stage.parts.lengths.ensure_primary_and_fetch_length(&stage.reign, &chunk).await;
+    assert_eq!(fetched.map(|fetched| fetched.length), Err(Error::GrantPending { handle }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,13 +127,13 @@ async fn any_member_can_tell_the_length_once_the_lease_is_revoked() {
     for server in 1..=4 {
         stage.servers.set(server, Mood::Uninformed);
     }
-    let told = stage
+    let fetched = stage
         .parts
         .lengths
         .ensure_primary_and_fetch_length(&stage.reign, &stage.chunk(handle))
         .await
         .unwrap();
-    assert_eq!(told.length % 10, 0, "an acknowledged byte is missing");
+    assert_eq!(fetched.length % 10, 0, "an acknowledged byte is missing");
 }
 
 #[tokio::test(start_paused = true)]

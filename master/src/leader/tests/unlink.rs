@@ -177,13 +177,13 @@ async fn repeated_deletion_waits_for_newer_leases() {
         .unshare_and_lease_chunk(&stage.reign, ChunkPosition { file: stage.file, index: FIRST }, handle, None)
         .await
         .unwrap();
-    let told = stage.now();
+    let asked_at = stage.now();
     all(Mood::Deaf);
     while end().await.is_some() {
         stage.pass(Duration::from_secs(1)).await;
-        assert!(stage.now().since(told) < Duration::from_secs(90), "the deletion waits for ever");
+        assert!(stage.now().since(asked_at) < Duration::from_secs(90), "the deletion waits for ever");
     }
-    assert!(stage.now().since(told) >= Duration::from_secs(65));
+    assert!(stage.now().since(asked_at) >= Duration::from_secs(65));
 }
 
 #[tokio::test(start_paused = true)]

@@ -105,9 +105,8 @@ impl LogReader {
 
     /// Stops this master: without one of its entries, its log can't be used.
     fn fail_on_missing_entry(&self, index: u64) -> io::Error {
-        self.shared
-            .poison
-            .record_failure(format!("the log lacks entry {index}, although later ones are there"))
+        let what = format!("the log lacks entry {index}, although later ones are there");
+        self.shared.poison.record_failure(what)
     }
 }
 

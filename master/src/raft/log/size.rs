@@ -37,12 +37,9 @@ impl LogSize {
         let keys: Vec<[u8; 8]> = edges.map(u64::to_be_bytes).collect();
         let parts: Vec<Range<'_>> = keys.windows(2).map(|edges| Range::new(&edges[0], &edges[1])).collect();
         let mut sizes = Self::default();
-        for (end, bytes) in
-            keys.iter().skip(1).zip(db.get_approximate_sizes_cf(column_family(db, ENTRIES)?, &parts))
-        {
-            if bytes > 0 {
-                sizes.add(u64::from_be_bytes(*end) - 1, bytes);
-            }
+        let estimates = db.get_approximate_sizes_cf(column_family(db, ENTRIES)?, &parts);
+        for (end, bytes) in keys.iter().skip(1).zip(estimates).filter(|(_, bytes)| *bytes > 0) {
+            sizes.add(u64::from_be_bytes(*end) - 1, bytes);
         }
         Ok(sizes)
     }

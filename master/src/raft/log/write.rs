@@ -55,11 +55,11 @@ pub(crate) fn run_writer(shared: &SharedLog, mut commands: mpsc::Receiver<LogCom
         write_next_batch(shared, command, &mut commands, &mut committed);
     }
     let last = *shared.committed.lock();
-    if last != committed && shared.poison.check().is_ok() {
-        let written = Batch::default().write(shared, last, &mut committed);
-        if let Err(error) = written {
-            shared.poison.record_failure(error);
-        }
+    if last != committed
+        && shared.poison.check().is_ok()
+        && let Err(error) = Batch::default().write(shared, last, &mut committed)
+    {
+        shared.poison.record_failure(error);
     }
 }
 
@@ -173,10 +173,8 @@ impl Batch {
     }
 
     fn finish_and_notify_waiters(self, shared: &SharedLog, result: &io::Result<()>) {
-        let answer = || match result {
-            Ok(()) => Ok(()),
-            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
-        };
+        let answer =
+            || result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()));
         if result.is_ok() {
             let mut tail = shared.tail.write();
             for (generation, next) in &self.written {
@@ -205,10 +203,8 @@ impl Batch {
 /// Removes files that contain only purged entries. Compaction removes the remaining purged entries.
 fn delete_purged_files(shared: &SharedLog, from: u64, until: u64) {
     let dropped = column_family(&shared.db, ENTRIES).and_then(|entries| {
-        shared
-            .db
-            .delete_file_in_range_cf(entries, from.to_be_bytes(), until.to_be_bytes())
-            .map_err(io::Error::other)
+        let deleted = shared.db.delete_file_in_range_cf(entries, from.to_be_bytes(), until.to_be_bytes());
+        deleted.map_err(io::Error::other)
     });
     if let Err(error) = dropped {
         tracing::debug!(%error, "could not remove files of purged entries");

@@ -11,14 +11,14 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use gfs_proto::files::replace_file;
 use parking_lot::Mutex;
 use rocksdb::{DB, Options};
 
 use super::install::PreparedState;
-use super::{CURRENT, column_family_names, load_applied, sync_dir};
+use super::{CURRENT, DeletableDir, column_family_names, load_applied, sync_dir};
 use crate::raft::codec::{self, SnapshotMetaRow};
 use crate::raft::types::SnapshotMeta;
 
@@ -53,10 +53,9 @@ struct ManifestRow {
 pub(crate) struct CheckpointHandle(Arc<Checkpoint>);
 
 struct Checkpoint {
-    path: PathBuf,
+    dir: DeletableDir,
     meta: SnapshotMeta,
     files: Vec<CheckpointFile>,
-    delete_on_drop: AtomicBool,
     /// The state prepared from this checkpoint, until it is installed.
     prepared: Mutex<Option<PreparedState>>,
 }
@@ -67,22 +66,18 @@ impl std::fmt::Debug for CheckpointHandle {
     }
 }
 
-impl Drop for Checkpoint {
-    fn drop(&mut self) {
-        if self.delete_on_drop.load(Ordering::Acquire)
-            && let Err(error) = fs::remove_dir_all(&self.path)
-        {
-            tracing::warn!(path = %self.path.display(), %error, "could not delete an old checkpoint: the next start tries again");
-        }
-    }
-}
-
 impl CheckpointHandle {
     /// A handle to a directory whose files are complete and verified.
     pub(crate) fn new(path: PathBuf, meta: SnapshotMeta, files: Vec<CheckpointFile>) -> Self {
-        let delete_on_drop = AtomicBool::new(false);
-        let prepared = Mutex::default();
-        Self(Arc::new(Checkpoint { path, meta, files, delete_on_drop, prepared }))
+        Self::in_directory(DeletableDir::kept(path, "an old checkpoint"), meta, files)
+    }
+
+    pub(in crate::raft) fn in_directory(
+        dir: DeletableDir,
+        meta: SnapshotMeta,
+        files: Vec<CheckpointFile>,
+    ) -> Self {
+        Self(Arc::new(Checkpoint { dir, meta, files, prepared: Mutex::default() }))
     }
     /// The checkpoint's last entry and membership.
     pub(crate) fn meta(&self) -> &SnapshotMeta {
@@ -92,11 +87,11 @@ impl CheckpointHandle {
         &self.0.files
     }
     pub(crate) fn file_path(&self, file: &CheckpointFile) -> PathBuf {
-        self.0.path.join(&file.name)
+        self.0.dir.path.join(&file.name)
     }
     /// Deletes the directory when the last handle is dropped.
     pub(crate) fn delete_on_drop(&self) {
-        self.0.delete_on_drop.store(true, Ordering::Release);
+        self.0.dir.delete_on_drop.store(true, Ordering::Release);
     }
 
     pub(super) fn keep_prepared(&self, prepared: PreparedState) {
@@ -130,12 +125,8 @@ fn is_table_file(name: &str) -> bool {
 /// for this module or for RocksDB.
 pub(crate) fn check_file_name(name: &str) -> io::Result<()> {
     let letters = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
-    if letters
-        && !name.is_empty()
-        && !name.starts_with('.')
-        && name.len() <= NAME_BYTES_MAX
-        && name != MANIFEST
-    {
+    let is_plain = letters && (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.starts_with('.');
+    if is_plain && name != MANIFEST {
         Ok(())
     } else {
         Err(codec::invalid_data("bad file name in a checkpoint"))
@@ -177,10 +168,8 @@ pub(super) fn sync_and_write_manifest(
 fn file_names(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for item in fs::read_dir(path)? {
-        let name = item?
-            .file_name()
-            .into_string()
-            .map_err(|_| codec::invalid_data("a file name in a checkpoint is not UTF-8"))?;
+        let name = item?.file_name().into_string();
+        let name = name.map_err(|_| codec::invalid_data("a file name in a checkpoint is not UTF-8"))?;
         check_file_name(&name)?;
         names.push(name);
     }
@@ -189,13 +178,11 @@ fn file_names(path: &Path) -> io::Result<Vec<String>> {
 }
 
 fn checksums_by_inode(previous: &CheckpointHandle) -> BTreeMap<(u64, u64), u32> {
-    let files = previous.files().iter().filter(|file| is_table_file(&file.name));
-    files
-        .filter_map(|file| {
-            let inode = fs::metadata(previous.file_path(file)).ok()?.ino();
-            Some(((inode, file.length), file.crc))
-        })
-        .collect()
+    let entry = |file: &CheckpointFile| {
+        let inode = fs::metadata(previous.file_path(file)).ok()?.ino();
+        Some(((inode, file.length), file.crc))
+    };
+    previous.files().iter().filter(|file| is_table_file(&file.name)).filter_map(entry).collect()
 }
 
 fn checksum(mut file: &File) -> io::Result<u32> {

@@ -3,9 +3,8 @@
 //! checkpoint can continue with its old state.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use gfs_proto::files::replace_file;
 
@@ -43,7 +42,7 @@ impl StateStore {
     }
 
     fn copy_and_open(&self, handle: &CheckpointHandle) -> io::Result<PreparedState> {
-        let unfinished = |path: PathBuf| DeletableDir { path, delete_on_drop: AtomicBool::new(true) };
+        let unfinished = |path| DeletableDir::temporary(path, "an old state");
         // Copy the checkpoint to get the live directory, because RocksDB changes files in a directory that it opens.
         let name = format!("live-{}", self.next_serial());
         let dir = unfinished(self.dir.join(&name));

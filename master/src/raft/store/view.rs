@@ -87,11 +87,8 @@ impl View for ReadView {
         self.pinned.with_dependent(|live, pinned| {
             let Some(family) = live.db.cf_handle(table.name()) else { return Vec::new() };
             let mode = IteratorMode::From(from, Direction::Forward);
-            collect_rows(
-                pinned.0.iterator_cf_opt(family, options_with_upper_bound(until), mode),
-                limit,
-                &self.poison,
-            )
+            let rows = pinned.0.iterator_cf_opt(family, options_with_upper_bound(until), mode);
+            collect_rows(rows, limit, &self.poison)
         })
     }
 }
@@ -114,10 +111,7 @@ impl View for DirectView<'_> {
         }
         let Some(family) = self.live.db.cf_handle(table.name()) else { return Vec::new() };
         let mode = IteratorMode::From(from, Direction::Forward);
-        collect_rows(
-            self.live.db.iterator_cf_opt(family, options_with_upper_bound(until), mode),
-            limit,
-            self.poison,
-        )
+        let rows = self.live.db.iterator_cf_opt(family, options_with_upper_bound(until), mode);
+        collect_rows(rows, limit, self.poison)
     }
 }

@@ -216,9 +216,10 @@ pub(super) async fn group() -> Vec<Running> {
     let group = vec![first, second, third];
     // Wait until the membership change is complete: until then, commits also need a majority of the former
     // voters.
-    let settled = |node: &Node| node.metrics().membership_config.membership().get_joint_config().len() == 1;
+    let has_left_joint_config =
+        |node: &Node| node.metrics().membership_config.membership().get_joint_config().len() == 1;
     until("all three vote", || {
-        group.iter().all(|running| voters(&running.node) == 3 && settled(&running.node))
+        group.iter().all(|running| voters(&running.node) == 3 && has_left_joint_config(&running.node))
     })
     .await;
     group
@@ -535,7 +536,7 @@ fn message(cluster: ClusterId, target: u64, format: u32) -> Request<pb::RaftMess
 async fn misdirected_messages_are_refused() {
     let running = start(bootstrap()).await;
     let (node, cluster) = (&running.node, running.node.cluster());
-    let service = crate::raft::RaftService::for_test(node);
+    let service = node.service();
     let refused = |status: Result<Response<pb::RaftMessage>, Status>| Error::from(status.unwrap_err());
     let other = ClusterId::from_bytes([1; 16]);
     let wrong = refused(service.append(message(other, 1, 1)).await);

@@ -210,8 +210,8 @@ async fn surviving_master_founds_a_new_group() {
     while !formers.is_empty() {
         let ends = formers.iter().map(|former| Box::pin(end_of(&former.node)));
         let ended = tokio::time::timeout(PATIENCE, futures::future::select_all(ends)).await;
-        let (is_told, at, _) = ended.expect("a former master stops");
-        assert!(is_told && !formers[at].node.leadership().borrow().leading, "a former master leads");
+        let (was_removed, at, _) = ended.expect("a former master stops");
+        assert!(was_removed && !formers[at].node.leadership().borrow().leading, "a former master leads");
         formers.remove(at).kill().await;
     }
     let second = start(first.joining(false)).await;

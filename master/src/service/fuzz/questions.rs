@@ -172,7 +172,7 @@ impl Stage {
         assert!(count > 0 && count <= 1024);
         for (index, chunk) in read::file_chunks(&self.state, file, first, count)? {
             assert!(index >= first);
-            self.told(index, &chunk);
+            self.check_chunk_message(index, &chunk);
         }
         Ok(())
     }
@@ -180,17 +180,17 @@ impl Stage {
     fn chunk(&self, bytes: Bytes) -> Result<()> {
         let request: pb::InspectChunkRequest = decoded(bytes)?;
         let chunk = read::chunk(&self.state, ChunkHandle::from_raw(request.handle))?;
-        self.told(ChunkIndex::default(), &chunk);
+        self.check_chunk_message(ChunkIndex::default(), &chunk);
         Ok(())
     }
 
     /// Checks that the description of a chunk for operators names each member once.
-    fn told(&self, index: ChunkIndex, chunk: &Chunk) {
+    fn check_chunk_message(&self, index: ChunkIndex, chunk: &Chunk) {
         let replicas = self.servers.known_replicas(chunk, &self.state, self.now);
         let health = cluster::chunk_health(chunk, &replicas);
         let at = |server: ServerId| pb::Replica { server: server.raw(), ..pb::Replica::default() };
-        let told = check::checked_chunk_message(index, chunk, health, &replicas, at);
-        let members = told.replicas.iter().filter(|replica| replica.member);
+        let message = check::checked_chunk_message(index, chunk, health, &replicas, at);
+        let members = message.replicas.iter().filter(|replica| replica.member);
         let members: Vec<u64> = members.filter_map(|member| Some(member.replica.as_ref()?.server)).collect();
         assert_eq!(
             members,
@@ -202,8 +202,8 @@ impl Stage {
                 .into_iter()
                 .collect::<Vec<_>>()
         );
-        assert!(told.health() != pb::ChunkHealth::Unspecified);
-        assert!(told.replicas.iter().all(|replica| replica.state() != pb::ReplicaState::Unspecified));
+        assert!(message.health() != pb::ChunkHealth::Unspecified);
+        assert!(message.replicas.iter().all(|replica| replica.state() != pb::ReplicaState::Unspecified));
     }
 
     /// Lets a master join twice, and expects the same id.

@@ -117,8 +117,8 @@ fn deleted_tree_leaves_no_rows() {
         "collect 3",
         "collect 100",
     ] {
-        let told = world.line(line);
-        assert!(!told.contains("rejected"), "{line}: {told}");
+        let answer = world.line(line);
+        assert!(!answer.contains("rejected"), "{line}: {answer}");
     }
     assert_eq!(rows(&world).map(|rows| rows.len()), before);
     assert_eq!(world.line("counters"), "0 files, 1 directories, 0 chunks, 0 sessions");

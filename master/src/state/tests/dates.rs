@@ -20,8 +20,8 @@ fn new_files_have_the_right_time_after_a_wrong_clock_was_corrected() {
         assert_eq!(times(&world, "/f"), (expected, expected), "level {level}");
         world.line("change /ahead modified=now");
         assert_eq!(times(&world, "/ahead"), (1_000_000, expected), "level {level}");
-        let told = world.line("rm /f");
-        assert!(told.ends_with(&format!("in the trash until {}", 1_000_000 + TRASH_MS)), "{told}");
+        let answer = world.line("rm /f");
+        assert!(answer.ends_with(&format!("in the trash until {}", 1_000_000 + TRASH_MS)), "{answer}");
     }
 }
 

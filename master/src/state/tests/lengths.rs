@@ -71,18 +71,18 @@ fn lengths_are_known_after_the_lease_has_ended() {
     check_at_level_2(
         "make file /f
          add e2 0 1 1
-         unsettled
+         inexact
          confirm c1 v1 100
-         settle c1 v1/3 70
-         unsettled
+         finish c1 v1/3 70
+         inexact
          look /f
          now 100
-         settle c1 v1/4 80
-         unsettled
+         finish c1 v1/4 80
+         inexact
          look /f
          expect e2 0 c1
          expect e2 1 c1
-         unsettled
+         inexact
          add e2 1 1 1
          confirm c2 v1 200
          look /f
@@ -91,24 +91,24 @@ fn lengths_are_known_after_the_lease_has_ended() {
          revoke c2 v1 1 1 1
          confirm c2 v2 0 from v1/1
          look /f
-         settle c2 v2/0 5
+         finish c2 v2/0 5
          look /f
-         unsettled",
+         inexact",
         expect![[r#"
             make file /f                     -> file e2 *3 0 chunks
             add e2 0 1 1                     -> added c1 at #0
-            unsettled                        -> [c1]
+            inexact                          -> [c1]
             confirm c1 v1 100                -> confirmed v1
-            settle c1 v1/3 70                -> done
-            unsettled                        -> [c1]
+            finish c1 v1/3 70                -> done
+            inexact                          -> [c1]
             look /f                          -> file e2 *3 1 chunks "f" 70 bytes, 644, 1 links, times (0, 0), change 11
             now 100
-            settle c1 v1/4 80                -> done
-            unsettled                        -> []
+            finish c1 v1/4 80                -> done
+            inexact                          -> []
             look /f                          -> file e2 *3 1 chunks "f" 80 bytes, 644, 1 links, times (100, 100), change 12
             expect e2 0 c1                   -> done
             expect e2 1 c1                   -> rejected: c1: no such chunk here
-            unsettled                        -> [c1]
+            inexact                          -> [c1]
             add e2 1 1 1                     -> added c2 at #1
             confirm c2 v1 200                -> confirmed v1
             look /f                          -> file e2 *3 2 chunks "f" 80 bytes, 644, 1 links, times (100, 100), change 15
@@ -117,9 +117,9 @@ fn lengths_are_known_after_the_lease_has_ended() {
             revoke c2 v1 1 1 1               -> prepared v2
             confirm c2 v2 0 from v1/1        -> confirmed v2
             look /f                          -> file e2 *3 2 chunks "f" 67108869 bytes, 644, 1 links, times (100, 100), change 17
-            settle c2 v2/0 5                 -> done
+            finish c2 v2/0 5                 -> done
             look /f                          -> file e2 *3 2 chunks "f" 67108869 bytes, 644, 1 links, times (100, 100), change 17
-            unsettled                        -> [c1]
+            inexact                          -> [c1]
         "#]],
     );
 }
@@ -139,13 +139,13 @@ fn copy_gets_its_length_when_a_replica_reports_it() {
          confirm c2 v2 0
          snapshot /f /s
          look /s
-         settle c2 v2/0 0
+         finish c2 v2/0 0
          look /s
-         unsettled
-         settle c1 v2/0 70
+         inexact
+         finish c1 v2/0 70
          look /s
          sums /
-         unsettled",
+         inexact",
         expect![[r#"
             make file /f                     -> file e2 *3 0 chunks
             add e2 0 1 1                     -> added c1 at #0
@@ -159,13 +159,13 @@ fn copy_gets_its_length_when_a_replica_reports_it() {
             confirm c2 v2 0                  -> confirmed v2
             snapshot /f /s                   -> file e3 *3 2 chunks
             look /s                          -> file e3 *3 2 chunks "s" ? bytes, 644, 1 links, times (0, 0), change 18
-            settle c2 v2/0 0                 -> done
+            finish c2 v2/0 0                 -> done
             look /s                          -> file e3 *3 2 chunks "s" ? bytes, 644, 1 links, times (0, 0), change 18
-            unsettled                        -> [c1]
-            settle c1 v2/0 70                -> done
+            inexact                          -> [c1]
+            finish c1 v2/0 70                -> done
             look /s                          -> file e3 *3 2 chunks "s" 70 bytes, 644, 1 links, times (0, 0), change 20
             sums /                           -> 2 files, 0 directories, 140 bytes
-            unsettled                        -> []
+            inexact                          -> []
         "#]],
     );
 }

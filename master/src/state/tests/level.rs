@@ -45,7 +45,7 @@ impl Numbers {
 #[test]
 fn rows_below_level_2_equal_those_of_release_5ff9131() {
     let (mut numbers, mut world) = (Numbers(1), World::with_servers());
-    let (mut told, mut done) = (crc32fast::Hasher::new(), 0);
+    let (mut answers_crc, mut done) = (crc32fast::Hasher::new(), 0);
     for line in ["open 1", "mkdir -p /a/b", "mkdir /b"] {
         world.line(line);
     }
@@ -53,9 +53,12 @@ fn rows_below_level_2_equal_those_of_release_5ff9131() {
         world.now = step;
         let answer = world.line(&numbers.line());
         done += u32::from(!answer.contains("rejected"));
-        told.update(answer.as_bytes());
+        answers_crc.update(answer.as_bytes());
     }
     // Release 5ff9131 gets these values from the same lines: number and checksum of the rows, checksum of all
     // answers, number of accepted commands. So the texts of these answers must not change.
-    assert_eq!((hash(&world.memory), told.finalize(), done), ((345, 3_909_773_283), 2_765_995_289, 855));
+    assert_eq!(
+        (hash(&world.memory), answers_crc.finalize(), done),
+        ((345, 3_909_773_283), 2_765_995_289, 855)
+    );
 }

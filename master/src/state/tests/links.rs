@@ -155,7 +155,7 @@ fn links_in_paths_are_followed() {
 fn snapshot_keeps_each_name_of_a_large_linked_file() {
     let mut world = World::with_attributes();
     let chunks = (0..70).map(|index| format!("add e3 {index} 1 1"));
-    let settled = (1..71).flat_map(|chunk| {
+    let final_lengths = (1..71).flat_map(|chunk| {
         [
             format!("confirm c{chunk} v1 0"),
             format!("revoke c{chunk} v1 1 1 1"),
@@ -163,12 +163,12 @@ fn snapshot_keeps_each_name_of_a_large_linked_file() {
         ]
     });
     let before = ["make -p directory /s", "make file /f", "link /f /s/a", "link /f /s/b", "make file /s/c"];
-    let lines = before.map(str::to_owned).into_iter().chain(chunks).chain(settled);
+    let lines = before.map(str::to_owned).into_iter().chain(chunks).chain(final_lengths);
     for line in lines {
-        let told = world.line(&line);
-        assert!(!told.contains("rejected"), "{line}: {told}");
+        let answer = world.line(&line);
+        assert!(!answer.contains("rejected"), "{line}: {answer}");
     }
-    world.line("settle c70 v2/0 9");
+    world.line("finish c70 v2/0 9");
     let opened = world.line("open 1");
     let client = opened.split(' ').nth(1).unwrap().trim_start_matches('k').to_owned();
     assert_eq!(world.line(&format!("begin /s /t {client}:1")), "done");

@@ -30,7 +30,7 @@ fn restored() -> World {
     }
     for chunk in ["c1", "c2", "c3"] {
         world.line(&format!("confirm {chunk} v1 0"));
-        world.line(&format!("settle {chunk} v1/1 67108864"));
+        world.line(&format!("finish {chunk} v1/1 67108864"));
     }
     world.line("skip");
     world
@@ -48,7 +48,7 @@ fn file_ends_with_the_copy_if_all_later_chunks_are_lost() {
     assert_eq!(file(&world), (vec![1, 2, 3], Some(3 << 26)));
     replace(&mut world, (2, COPY), true).unwrap();
     assert_eq!(file(&world), (vec![1, 50], None), "a replica has to tell the length");
-    world.line("settle c50 v1/0 300");
+    world.line("finish c50 v1/0 300");
     assert_eq!(file(&world), (vec![1, 50], Some((1 << 26) + 300)));
 }
 

@@ -21,17 +21,17 @@ const COMMAND_BYTES_MAX: usize = 500;
 
 /// Applies a log to an empty state. Returns a checksum of the state and of all answers.
 fn play(log: &[Vec<u8>]) -> u32 {
-    let (mut memory, mut told) = (MemoryState::default(), crc32fast::Hasher::new());
+    let (mut memory, mut answers_crc) = (MemoryState::default(), crc32fast::Hasher::new());
     for (index, proposal) in (1..).zip(log) {
         let proposal = Proposal::decode(proposal).unwrap();
         let outcome = apply(&memory, LogIndex::from_raw(index), &proposal);
         memory.write(outcome.writes.clone());
-        told.update(&outcome.into_reply().encode());
+        answers_crc.update(&outcome.into_reply().encode());
     }
     let (rows, crc) = hash(&memory);
-    told.update(&rows.to_le_bytes());
-    told.update(&crc.to_le_bytes());
-    told.finalize()
+    answers_crc.update(&rows.to_le_bytes());
+    answers_crc.update(&crc.to_le_bytes());
+    answers_crc.finalize()
 }
 
 /// Takes a number, and the bytes after it.

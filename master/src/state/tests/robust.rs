@@ -25,8 +25,8 @@ fn populated() -> World {
         "create /gone/h",
         "rm -r /gone",
     ] {
-        let told = world.line(line);
-        assert!(!told.contains("rejected"), "{line}: {told}");
+        let answer = world.line(line);
+        assert!(!answer.contains("rejected"), "{line}: {answer}");
     }
     world
 }

@@ -35,7 +35,7 @@ fn directories_count_the_entries_below_them() {
          confirm c1 v1 9
          revoke c1 v1 1 1 1
          confirm c1 v2 0 from v1/1
-         settle c1 v2/0 300
+         finish c1 v2/0 300
          snapshot /z /s
          sums /
          sums /s",
@@ -62,7 +62,7 @@ fn directories_count_the_entries_below_them() {
             confirm c1 v1 9                  -> confirmed v1
             revoke c1 v1 1 1 1               -> prepared v2
             confirm c1 v2 0 from v1/1        -> confirmed v2
-            settle c1 v2/0 300               -> done
+            finish c1 v2/0 300               -> done
             snapshot /z /s                   -> directory e8
             sums /                           -> 4 files, 6 directories, 600 bytes
             sums /s                          -> 2 files, 1 directories, 300 bytes
@@ -224,22 +224,22 @@ fn extended_attributes_have_limits() {
     let (script, value) = ("make file /f", "v".repeat(65536));
     let mut world = World::with_attributes();
     world.line(script);
-    let mut told = |line: &str| world.line(line);
-    assert_eq!(told("xattr /f user.a 1"), "file e2 *3 0 chunks");
-    assert!(told("xattr /f user.a 2 new").contains("exists already"));
-    assert!(told("xattr /f user.b 2 old").contains("no extended attribute"));
-    assert!(told("xattr /f user.b").contains("no extended attribute"));
-    assert!(told(&format!("xattr /f {name} 1")).contains("the limit is 255"));
-    assert!(told(&format!("xattr /f user.b {value}")).contains("the limit is 65536"));
-    assert_eq!(told("xattr /f user.a"), "file e2 *3 0 chunks");
-    assert_eq!(told(&format!("xattr /f user.b {value}")), "file e2 *3 0 chunks");
-    assert_eq!(told("xattr /f user.b 3"), "file e2 *3 0 chunks");
+    let mut answer = |line: &str| world.line(line);
+    assert_eq!(answer("xattr /f user.a 1"), "file e2 *3 0 chunks");
+    assert!(answer("xattr /f user.a 2 new").contains("exists already"));
+    assert!(answer("xattr /f user.b 2 old").contains("no extended attribute"));
+    assert!(answer("xattr /f user.b").contains("no extended attribute"));
+    assert!(answer(&format!("xattr /f {name} 1")).contains("the limit is 255"));
+    assert!(answer(&format!("xattr /f user.b {value}")).contains("the limit is 65536"));
+    assert_eq!(answer("xattr /f user.a"), "file e2 *3 0 chunks");
+    assert_eq!(answer(&format!("xattr /f user.b {value}")), "file e2 *3 0 chunks");
+    assert_eq!(answer("xattr /f user.b 3"), "file e2 *3 0 chunks");
     for number in 0..255 {
-        assert_eq!(told(&format!("xattr /f {number} x")), "file e2 *3 0 chunks");
+        assert_eq!(answer(&format!("xattr /f {number} x")), "file e2 *3 0 chunks");
     }
-    assert!(told("xattr /f user.c 1").contains("the limit is 256"));
-    assert_eq!(told("snapshot /f /s"), "file e3 *3 0 chunks");
-    assert_eq!(told("xattrs /f"), told("xattrs /s"));
+    assert!(answer("xattr /f user.c 1").contains("the limit is 256"));
+    assert_eq!(answer("snapshot /f /s"), "file e3 *3 0 chunks");
+    assert_eq!(answer("xattrs /f"), answer("xattrs /s"));
 }
 
 #[test]
@@ -293,10 +293,10 @@ fn entries_from_before_level_2_are_counted_in_steps() {
          sums /c
          look /c/f
          look /a
-         unsettled
-         settle c1 v0/0 50
+         inexact
+         finish c1 v0/0 50
          confirm c1 v1 0
-         settle c1 v1/0 50
+         finish c1 v1/0 50
          look /c/f
          sums /",
         &expect![[r#"
@@ -321,10 +321,10 @@ fn entries_from_before_level_2_are_counted_in_steps() {
             sums /c                          -> 1 files, 0 directories, 0 bytes so far
             look /c/f                        -> file e4 *3 1 chunks "f" ? bytes, 644, 1 links, times (0, 0), change 0
             look /a                          -> directory e2 "a" 0 bytes, 755, 3 links, times (0, 0), change 14
-            unsettled                        -> [c1]
-            settle c1 v0/0 50                -> done
+            inexact                          -> [c1]
+            finish c1 v0/0 50                -> done
             confirm c1 v1 0                  -> confirmed v1
-            settle c1 v1/0 50                -> done
+            finish c1 v1/0 50                -> done
             look /c/f                        -> file e4 *3 1 chunks "f" 50 bytes, 644, 1 links, times (0, 0), change 17
             sums /                           -> 1 files, 3 directories, 50 bytes so far
         "#]],

@@ -77,13 +77,13 @@ pub(super) fn command(words: &[&str]) -> Command {
             must_be_new: rest.contains(&"new"),
             must_exist: rest.contains(&"old"),
         },
-        [verb @ ("note" | "settle"), handle, of, length] => Command::NoteWrites {
+        [verb @ ("note" | "finish"), handle, of, length] => Command::NoteWrites {
             writes: vec![WriteReport {
                 handle: chunk(handle),
                 point: point(of),
                 length: length.parse().unwrap(),
             }],
-            is_final: verb == "settle",
+            is_final: verb == "finish",
         },
         ["truncate", file, length] => {
             Command::Truncate { file: entry(file), length: length.parse().unwrap(), cut: None }
@@ -170,7 +170,7 @@ pub(super) fn lookup(view: &dyn View, words: &[&str]) -> Option<Result<String, R
                 names.collect::<Vec<_>>().join(" ")
             })
         }
-        ["unsettled"] => {
+        ["inexact"] => {
             let page = crate::state::writes::watched_chunks(view, ChunkHandle::default(), 100);
             page.map(|page| format!("{:?}", page.items))
         }

@@ -1,0 +1,41 @@
+//! What tests may see and change inside of a node.
+
+use std::time::Duration;
+
+use crate::raft::network::Network;
+use crate::raft::poison::Poison;
+use crate::raft::room::FreeSpace;
+use crate::raft::{Node, RaftService};
+
+impl Node {
+    pub(super) fn poison(&self) -> &Poison {
+        &self.inner.log_poison
+    }
+
+    /// Makes each sync of the log take this long.
+    pub(super) fn slow_down(&self, sync_takes: Duration) {
+        *self.inner.log.upgrade().unwrap().sync_takes.lock() = sync_takes;
+    }
+
+    pub(super) fn room(&self) -> &FreeSpace {
+        &self.inner.room
+    }
+
+    pub(super) fn network(&self) -> &Network {
+        &self.inner.network
+    }
+
+    pub(super) fn service(&self) -> RaftService {
+        RaftService::new(&self.inner)
+    }
+
+    /// Lets this node lead without skipping ids, as if other masters had kept running while this node restarted.
+    pub(crate) fn pretend_ids_are_safe(&self) {
+        self.inner.network.restart.mark_ids_safe();
+    }
+
+    /// Stops this node from applying entries until the returned permit is dropped.
+    pub(crate) async fn pause_applying(&self) -> tokio::sync::OwnedSemaphorePermit {
+        self.inner.notifiers.turn.clone().acquire_owned().await.unwrap()
+    }
+}
