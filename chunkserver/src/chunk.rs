@@ -40,9 +40,9 @@ pub(crate) struct State {
     /// `None` if this server has no replica.
     pub(crate) replica: Option<Replica>,
     /// Mutations that arrived before their turn: each waits until the mutation before it is applied.
-    pub(crate) turn_waiters: Waiters,
+    pub(crate) turn_waiters: SerialWaiters,
     /// Requests that wait until their mutation is committed.
-    pub(crate) commit_waiters: Waiters,
+    pub(crate) commit_waiters: SerialWaiters,
     /// Applied mutations that may not be durable yet. The ticket completes when its mutation is durable. A
     /// repeated request waits for the ticket of the original.
     tickets: VecDeque<(Serial, Shared<Ticket>)>,
@@ -70,10 +70,7 @@ impl Chunk {
     /// on this thread, because moving them would take two fifths of the CPU time of small appends (measured).
     /// The store moves them itself before it waits for the disk.
     pub(crate) fn with_state_inline<T>(&self, call: impl FnOnce(&mut State) -> T) -> T {
-        let state = match self.state.try_lock_for(LOCK_PATIENCE) {
-            Some(state) => state,
-            None => blocking(|| self.state.lock()),
-        };
+        let state = self.state.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| blocking(|| self.state.lock()));
         self.run_locked(state, call)
     }
 
@@ -126,9 +123,7 @@ impl State {
 
     /// Keeps the ticket of a mutation, so that a repeated request can wait for the same ticket.
     pub(crate) fn remember_ticket(&mut self, serial: Serial, ticket: Ticket) -> Shared<Ticket> {
-        while self.tickets.front().is_some_and(|(_, ticket)| ticket.peek().is_some_and(Result::is_ok)) {
-            self.tickets.pop_front();
-        }
+        while self.tickets.pop_front_if(|(_, ticket)| ticket.peek().is_some_and(Result::is_ok)).is_some() {}
         let ticket = ticket.shared();
         self.tickets.push_back((serial, ticket.clone()));
         ticket
@@ -154,11 +149,11 @@ impl State {
 
 /// Tasks that wait for a mutation, by serial. After a wake-up or a cancelled wait, a task checks the state again.
 #[derive(Debug, Default)]
-pub(crate) struct Waiters {
+pub(crate) struct SerialWaiters {
     waiting: BTreeMap<Serial, Vec<oneshot::Sender<()>>>,
 }
 
-impl Waiters {
+impl SerialWaiters {
     /// The receiver completes when [`Self::wake_up_to`] is called for this serial or a higher one, or when the wait
     /// is cancelled.
     pub(crate) fn subscribe(&mut self, serial: Serial) -> oneshot::Receiver<()> {

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use crate::chunk::summary_of;
 use futures::future::{join, join_all};
 use gfs_proto::frame::Payload;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::link::Peer;
 use gfs_proto::{Error, Result, fault};
 
-use crate::chunk::summary_of;
 use crate::data::DraftRequest;
-use crate::replica::{ChunkValidation, CommitState, Replica};
-use crate::report::Change;
+use crate::replica::CommitState;
 use crate::server::Chunkserver;
 use crate::store::Ticket;
 
@@ -52,19 +51,15 @@ impl Chunkserver {
         // member for long.
         let patience = MEMBER_PATIENCE.min(request.patience);
         let sent = self.links.store_draft(member, &[], request.handle, payload, patience).await;
+        let (handle, server) = (request.handle, member.server);
         sent.map_err(|error| {
-            tracing::debug!(
-                handle = %request.handle,
-                server = %member.server,
-                %error,
-                "could not store a draft on another server"
-            );
-            Error::MemberFailed { handle: request.handle, server: member.server }
+            tracing::debug!(%handle, %server, %error, "could not store a draft on another server");
+            Error::MemberFailed { handle, server }
         })
     }
 
     fn store_draft_locally(&self, handle: ChunkHandle, payload: &Payload) -> Result<Ticket> {
-        let (_, us) = self.identity()?;
+        self.identity()?;
         self.with_new_chunk(handle, |state| {
             let stored = self.run_watching_for_disk_hang(handle, || {
                 self.store.create_with_content(handle, payload.bytes.clone())
@@ -72,11 +67,8 @@ impl Chunkserver {
             let (stored, ticket) = stored.map_err(|error| self.to_wire_error(&error))?;
             // The replica serves no reads until a heartbeat answer confirms that its file was published. From
             // then on its whole content is committed.
-            let first_change = self.journal.lock().record(handle, Change::Changed);
-            let validation =
-                ChunkValidation { first_change, void_until: Some(self.now()), ..ChunkValidation::default() };
             state.replica =
-                Some(Replica::from_disk(us, handle, summary_of(&stored), CommitState::Committed, validation));
+                Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Committed));
             Ok(ticket)
         })
     }

@@ -52,12 +52,9 @@ impl ExpiredSessions {
             // Make room by dropping the oldest entry, but only after twice the time for which request ids are
             // kept. By then, a round has certainly forgotten the ids of that client.
             let keep = keep.saturating_mul(2);
-            let Some(first) = self
-                .order
-                .pop_front_if(|first| self.learned_at.get(first).is_none_or(|at| now.since(*at) >= keep))
-            else {
-                return;
-            };
+            let is_old =
+                |first: &mut ClientId| self.learned_at.get(first).is_none_or(|at| now.since(*at) >= keep);
+            let Some(first) = self.order.pop_front_if(is_old) else { return };
             self.learned_at.remove(&first);
         }
         self.learned_at.insert(client, now);
@@ -136,12 +133,9 @@ pub(crate) fn note_expired_and_list_due(
 ) -> Vec<ClientId> {
     let now = server.now();
     let mut expired = server.expired_sessions.lock();
-    for client in ended {
-        let client = ClientId::from_raw(client);
-        // Ignore clients that were not asked about.
-        if clients.contains(&client) {
-            expired.mark_expired_if_room(client, keep, now);
-        }
+    // Ignore clients that were not asked about.
+    for client in ended.into_iter().map(ClientId::from_raw).filter(|client| clients.contains(client)) {
+        expired.mark_expired_if_room(client, keep, now);
     }
     clients.into_iter().filter(|client| expired.may_forget(*client, keep, now)).collect()
 }

@@ -11,7 +11,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 
 use crate::chunk::{State, summary_of};
-use crate::replica::{ChunkValidation, CommitState, Grant, Participation, Replica};
+use crate::replica::{CommitState, Grant, Participation, Replica};
 use crate::report::Change;
 use crate::server::Chunkserver;
 use crate::store::{CopyOptions, Membership, VersionedChunk};
@@ -40,17 +40,11 @@ impl Chunkserver {
                 Participation::Joiner => self.store.store_version(handle, version, Membership::Joiner),
             };
             let stored = summary_of(&stored.map_err(|error| self.to_wire_error(&error))?);
-            let now = self.now();
             if state.replica.is_none() {
-                // No heartbeat answer so far covers this replica.
-                let first_change = self.journal.lock().record(handle, Change::Changed);
-                let validation =
-                    ChunkValidation { first_change, void_until: Some(now), ..ChunkValidation::default() };
-                state.replica =
-                    Some(Replica::from_disk(us, handle, stored, CommitState::Unknown, validation));
+                state.replica = Some(self.record_new_replica(handle, stored, CommitState::Unknown));
             }
             trace::log_version_stored(handle, &grant);
-            state.replica(handle)?.on_version_stored(grant, participation, stored, now);
+            state.replica(handle)?.on_version_stored(grant, participation, stored, self.now());
             state.wake_waiters_and_drop_tickets();
             self.record_change(handle, Change::Changed);
             Ok((stored.partial || stored.corrupt, stored.restored && !stored.corrupt))
@@ -116,7 +110,7 @@ impl Chunkserver {
     /// copy serves no reads before a heartbeat answer validates it. Waits for the disk, but never locks a
     /// chunk for the whole copy.
     pub(crate) fn copy_replica(&self, request: &pb::CopyReplicaRequest) -> Result<u32> {
-        let us = self.check_order_and_note_term(request.head.clone())?;
+        self.check_order_and_note_term(request.head.clone())?;
         let source = VersionedChunk {
             handle: ChunkHandle::from_raw(request.handle),
             version: ChunkVersion::from_raw(request.version),
@@ -135,24 +129,14 @@ impl Chunkserver {
         let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
         let options =
             CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
-        let made = match self.store.copy(source, VersionedChunk { handle: copy, version }, options) {
-            Ok(made) => summary_of(&made),
-            Err(error) => {
-                self.delete_failed_copy(copy, version);
-                return Err(self.to_wire_error(&error));
-            }
-        };
+        let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
+        let made = made.inspect_err(|_| self.delete_failed_copy(copy, version));
+        let made = summary_of(&made.map_err(|error| self.to_wire_error(&error))?);
         self.with_chunk_or_create(copy, |state| {
             // If a grant has changed the copy meanwhile, the store's state is newer than `made`.
             check_copy_target(state, copy, version)?;
             if state.replica.as_ref().is_none_or(|replica| replica.summary().partial) {
-                let first_change = self.journal.lock().record(copy, Change::Changed);
-                let validation = ChunkValidation {
-                    first_change,
-                    void_until: Some(self.now()),
-                    ..ChunkValidation::default()
-                };
-                state.replica = Some(Replica::from_disk(us, copy, made, CommitState::Unknown, validation));
+                state.replica = Some(self.record_new_replica(copy, made, CommitState::Unknown));
             }
             state.wake_waiters_and_drop_tickets();
             Ok(())
@@ -190,11 +174,8 @@ impl Chunkserver {
             Err(Error::NoSuchChunk { .. }) => return Ok(pb::InspectReplicaReply::default()),
             chunk => chunk?,
         };
-        let place = match request.place {
-            true => self.store.content(handle).ok().and_then(|content| content.requests.file_position()),
-            false => None,
-        };
-        let (file, index) = place.unwrap_or_default();
+        let content = request.place.then(|| self.store.content(handle).ok()).flatten();
+        let (file, index) = content.and_then(|content| content.requests.file_position()).unwrap_or_default();
         let inspected = chunk.with_state(|state| {
             let replica = state.replica.as_ref()?;
             let held = replica.summary();
@@ -261,11 +242,8 @@ struct CopyInProgress<'a> {
 
 impl<'a> CopyInProgress<'a> {
     fn begin(all: &'a Mutex<BTreeSet<ChunkHandle>>, copy: ChunkHandle) -> Result<Self> {
-        if all.lock().insert(copy) {
-            Ok(Self { all, copy })
-        } else {
-            Err(Error::Busy { what: format!("the copy {copy}") })
-        }
+        let is_first = all.lock().insert(copy);
+        if is_first { Ok(Self { all, copy }) } else { Err(Error::Busy { what: format!("the copy {copy}") }) }
     }
 }
 

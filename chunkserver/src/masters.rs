@@ -48,13 +48,9 @@ impl KnownMasters {
         stop: &CancellationToken,
     ) -> Vec<(String, CancellationToken)> {
         // Drop removed masters first, to make room for new ones.
-        self.connected.retain(|address, end| {
-            let stays = self.known.contains(address);
-            if !stays {
-                end.cancel();
-            }
-            stays
-        });
+        self.connected
+            .extract_if(.., |address, _| !self.known.contains(address))
+            .for_each(|(_, end)| end.cancel());
         let room = MASTERS_MAX.saturating_sub(self.connected.len());
         let new = self.known.iter().filter(|address| !self.connected.contains_key(*address)).take(room);
         let new: Vec<_> = new.map(|address| (address.clone(), stop.child_token())).collect();

@@ -24,9 +24,6 @@ impl Chunkserver {
         }
         result
     }
-}
-
-impl Chunkserver {
     fn reason_not_ready(&self) -> Option<String> {
         if !self.fence.lock().is_valid(self.now()) {
             let text = "no leading master has answered within 3 s: is one running, and is --masters right?";

@@ -31,11 +31,11 @@ struct MutationTimes {
 #[derive(Debug, Default)]
 pub(crate) struct MemberTimings {
     /// Locked for a few instructions after each mutation.
-    inner: Mutex<Inner>,
+    inner: Mutex<PacePeriods>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct PacePeriods {
     began: Moment,
     running: BTreeMap<ServerId, MutationTimes>,
     /// The sums of the last complete period, and the number of complete periods.
@@ -43,7 +43,7 @@ struct Inner {
     periods: u64,
 }
 
-impl Inner {
+impl PacePeriods {
     fn start_new_period_if_due(&mut self, now: Moment) {
         if now.since(self.began) >= PERIOD {
             self.last = std::mem::take(&mut self.running);

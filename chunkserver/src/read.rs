@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::link::Peer;
 use gfs_proto::{Error, Result, fault, pb};
 
 use crate::chunk::{Chunk, State};
 use crate::data::ReadRequest;
 use crate::data::read::{ReadPart, ReadPlan, StoredChunk, plan_parts_and_read_edges};
-use crate::replica::{ReadDecision, ReadQuery, Replica};
+use crate::replica::{ChunkPosition, ReadDecision, ReadQuery, Replica};
 use crate::report::Change;
 use crate::server::Chunkserver;
 
@@ -45,22 +45,14 @@ impl Chunkserver {
                 ReadStep::Ask(primary, version) => {
                     let answer = self.links.ask_committed(&primary, chunk.handle, version, ASK_TIMEOUT).await;
                     let answer = answer.map_err(|error| {
-                        tracing::debug!(
-                            handle = %chunk.handle,
-                            %error,
-                            "could not ask the primary what is committed"
-                        );
+                        tracing::debug!(handle = %chunk.handle, %error, "could not ask the primary what is committed");
                         // A primary that is not validated yet has not failed.
                         if !matches!(error, Error::NotValidated { .. }) {
                             self.report_unknown_commit(chunk.handle, version, primary.server);
                         }
                         Error::NotValidated { handle: chunk.handle, damaged: false }
                     })?;
-                    self.mark_committed(
-                        chunk.handle,
-                        version,
-                        gfs_proto::id::Serial::from_raw(answer.serial),
-                    );
+                    self.mark_committed(chunk.handle, version, Serial::from_raw(answer.serial));
                     asked = Some(version);
                 }
                 ReadStep::Wait => tokio::time::sleep(COMMIT_PAUSE).await,
@@ -161,13 +153,9 @@ impl Chunkserver {
         version: ChunkVersion,
     ) -> Result<pb::CommittedReplyMeta> {
         let chunk = self.chunk_for_request(handle)?;
-        let position = chunk.with_state_inline(|state| {
+        let ChunkPosition { serial, length, sealed } = chunk.with_state_inline(|state| {
             state.replica(handle)?.committed_position(version, &self.fence.lock(), self.now())
         })?;
-        Ok(pb::CommittedReplyMeta {
-            serial: position.serial.raw(),
-            length: position.length,
-            sealed: position.sealed,
-        })
+        Ok(pb::CommittedReplyMeta { serial: serial.raw(), length, sealed })
     }
 }

@@ -83,7 +83,7 @@ impl Chunkserver {
         if request.verify && !blocking(|| self.verify_and_mark_if_corrupt(chunk.handle))? {
             return Err(Error::MemberFailed { handle: chunk.handle, server: self.identity()?.1 });
         }
-        let mut running = chunk.with_state_inline(|state| {
+        let running = chunk.with_state_inline(|state| {
             let replica = state.replica(chunk.handle)?;
             let grant = match replica.grant_to_reconcile(version)? {
                 Step::Done => return Ok(Err(replica.summary().end)),
@@ -109,11 +109,10 @@ impl Chunkserver {
             };
             tokio::spawn(work.instrument(span));
             Ok::<_, Error>(Ok(running))
-        });
-        let mut running = match running.as_mut() {
-            Ok(Ok(running)) => running.clone(),
-            Ok(Err(end)) => return Ok(*end),
-            Err(error) => return Err(error.clone()),
+        })?;
+        let mut running = match running {
+            Ok(running) => running,
+            Err(end) => return Ok(end),
         };
         let result = running.wait_for(Option::is_some).await;
         let result = result.ok().and_then(|result| result.clone());
@@ -140,14 +139,9 @@ impl Chunkserver {
                     state.replica(chunk.handle)?.set_content_source(version, agreed);
                     Ok::<_, Error>(())
                 })?;
-                let (origin, from) = if source.server == us {
-                    (Origin::Own, None)
-                } else {
-                    (
-                        Origin::Adopted(held.adopted),
-                        Some(FetchSource { peer: &source, bytes_per_second: rate }),
-                    )
-                };
+                let is_own = source.server == us;
+                let origin = if is_own { Origin::Own } else { Origin::Adopted(held.adopted) };
+                let from = (!is_own).then_some(FetchSource { peer: &source, bytes_per_second: rate });
                 let taken = self.adopt_content(chunk, version, content.clone(), origin, from).await;
                 if let Err(Error::Corrupt { handle, .. }) = taken {
                     // The source could not read its own content: a grant without this member may succeed.
@@ -198,14 +192,12 @@ impl Chunkserver {
         });
         // All members must answer, joiners too: each has then stored the version, so that no mutation of an
         // older version can be applied any more.
-        let mut collected = all_answers_or_blame(chunk.handle, us, join_all(collects).await)?;
+        let collected = all_answers_or_blame(chunk.handle, us, join_all(collects).await)?;
         let candidates: Vec<_> =
             collected.iter().map(|one| Candidate { server: one.member.server, held: one.held }).collect();
-        let chosen =
-            most_advanced_member(grant, &candidates).ok_or(Error::NoReplica { handle: chunk.handle })?;
-        let at = collected.iter().position(|one| one.member.server == chosen);
-        let at = at.ok_or(Error::NoReplica { handle: chunk.handle })?;
-        Ok(collected.swap_remove(at))
+        let chosen = most_advanced_member(grant, &candidates);
+        let chosen = collected.into_iter().find(|one| Some(one.member.server) == chosen);
+        chosen.ok_or(Error::NoReplica { handle: chunk.handle })
     }
 
     fn describe_own_content(
@@ -406,25 +398,17 @@ impl Chunkserver {
         let fetches = futures::stream::iter(pieces).map(|range| async move {
             let FetchSource { peer, bytes_per_second } = source
                 .ok_or(Error::Corrupt { handle, block: range.offset / gfs_proto::size::BLOCK_BYTES })?;
-            tokio::time::sleep(self.throttle.reserve_slot_and_get_delay(
-                range.length,
-                length,
-                bytes_per_second,
-                self.now(),
-            ))
-            .await;
+            let delay =
+                self.throttle.reserve_slot_and_get_delay(range.length, length, bytes_per_second, self.now());
+            tokio::time::sleep(delay).await;
             Ok::<_, Error>((range.offset, self.fetch_piece(peer, &range).await?))
         });
-        fetches
-            .buffered(FETCHES)
-            .try_for_each(|(offset, bytes)| {
-                let write = || blocking(|| adoption.write(offset, &bytes));
-                let written = self
-                    .run_watching_for_disk_hang(handle, write)
-                    .map_err(|error| self.to_wire_error(&error));
-                async move { written }
-            })
-            .await
+        let mut fetches = fetches.buffered(FETCHES);
+        while let Some((offset, bytes)) = fetches.try_next().await? {
+            let write = || blocking(|| adoption.write(offset, &bytes));
+            self.run_watching_for_disk_hang(handle, write).map_err(|error| self.to_wire_error(&error))?;
+        }
+        Ok(())
     }
 
     /// Fetches one piece of the content; repeats if the source is busy or briefly unreachable.

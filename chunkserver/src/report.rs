@@ -66,19 +66,10 @@ impl ChangeJournal {
         if seen < self.floor {
             return None;
         }
-        let after = ChangeNumber(seen.0 + 1);
-        let mut reached = self.last;
-        let mut changes = Vec::new();
-        for (number, change) in self.by_age.range(after..) {
-            if changes.len() == limit {
-                break;
-            }
-            reached = *number;
-            changes.push(*change);
-        }
-        if changes.len() < limit {
-            reached = self.last;
-        }
+        let after = self.by_age.range(ChangeNumber(seen.0 + 1)..).take(limit);
+        let last_taken = after.clone().last().map(|(number, _)| *number);
+        let changes: Vec<_> = after.map(|(_, change)| *change).collect();
+        let reached = last_taken.filter(|_| changes.len() == limit).unwrap_or(self.last);
         Some((changes, reached))
     }
 }

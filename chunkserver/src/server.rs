@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use crate::chunk::{Chunk, State, summary_of};
 use crate::expiry::ExpiredSessions;
 use crate::pace::MemberTimings;
-use crate::replica::{ChunkValidation, CommitState, Fence, Replica};
+use crate::replica::{ChunkValidation, CommitState, Fence, Replica, ReplicaSummary};
 use crate::report::{Change, ChangeJournal};
 use crate::store::{self, Store};
 use crate::stuck::DiskHangDetector;
@@ -140,16 +140,25 @@ impl Chunkserver {
         for state in self.store.list() {
             let first_change = self.journal.lock().record(state.handle, Change::Changed);
             let validation = ChunkValidation { first_change, ..ChunkValidation::default() };
-            let clean = state.commit_mark.is_some_and(|mark| mark >= state.serial);
-            let replica = Replica::from_disk(
-                us,
-                state.handle,
-                summary_of(&state),
-                CommitState::committed_if(clean),
-                validation,
-            );
+            let commit =
+                CommitState::committed_if(state.commit_mark.is_some_and(|mark| mark >= state.serial));
+            let replica = Replica::from_disk(us, state.handle, summary_of(&state), commit, validation);
             chunks.insert(state.handle, Chunk::new(state.handle, Some(replica)));
         }
+    }
+
+    /// Records a new replica for the next report. No heartbeat answer so far validates it. The caller holds the
+    /// chunk's lock.
+    pub(crate) fn record_new_replica(
+        &self,
+        handle: ChunkHandle,
+        held: ReplicaSummary,
+        commit: CommitState,
+    ) -> Replica {
+        let first_change = self.journal.lock().record(handle, Change::Changed);
+        let validation =
+            ChunkValidation { first_change, void_until: Some(self.now()), ..ChunkValidation::default() };
+        Replica::from_disk(self.own_id(), handle, held, commit, validation)
     }
 
     /// Cluster and server id. Fails with [`Error::Unavailable`] before the first registration.
@@ -168,8 +177,7 @@ impl Chunkserver {
     /// of the store.
     pub(crate) fn store_or_check_registration(&self, cluster: ClusterId, server: ServerId) -> Result<()> {
         if let Some((ours, us)) = *self.identity.read() {
-            check_identity(ours, us, &cluster.to_string(), server.raw())?;
-            return Ok(());
+            return check_identity(ours, us, &cluster.to_string(), server.raw());
         }
         blocking(|| self.store.set_identity(cluster, server)).map_err(|error| error.to_wire(server))?;
         self.links.set_identity(cluster, Some(server));
@@ -191,11 +199,8 @@ impl Chunkserver {
         let us = self.check_recipient(&head.cluster, head.server)?;
         let term = gfs_proto::id::Term::from_raw(head.term);
         let mut fence = self.fence.lock();
-        if fence.raise_term_if_current(term) {
-            Ok(us)
-        } else {
-            Err(Error::StaleTerm { term, seen: fence.term() })
-        }
+        let is_current = fence.raise_term_if_current(term);
+        if is_current { Ok(us) } else { Err(Error::StaleTerm { term, seen: fence.term() }) }
     }
 
     pub(crate) fn now(&self) -> Moment {

@@ -10,8 +10,7 @@ use gfs_proto::{Error, Result, pb};
 use tokio_util::sync::CancellationToken;
 
 use crate::chunk::summary_of;
-use crate::replica::{ChunkValidation, CommitState, Replica};
-use crate::report::Change;
+use crate::replica::CommitState;
 use crate::server::Chunkserver;
 
 /// How often the stamp of a directory is renewed while its chunks change. The masters can't recognise an
@@ -23,14 +22,9 @@ const PERIOD: Duration = Duration::from_secs(10);
 pub(crate) async fn run_stamp_renewal(server: Arc<Chunkserver>, stop: CancellationToken) {
     while crate::sleep_unless_stopped(PERIOD, &stop).await {
         let store = server.store.clone();
-        match server.environment.workers.run(move || store.renew_stamps()).await {
-            Ok(Ok(true)) => {
-                server.stamp_count.fetch_add(1, Ordering::Relaxed);
-            }
-            Ok(Ok(false)) => {}
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "could not renew the stamps that tell data directories from older copies")
-            }
+        let renew = move || store.renew_stamps().map_err(|error| error.to_string());
+        match server.environment.workers.run(renew).await.map_err(|error| error.to_string()).flatten() {
+            Ok(renewed) => _ = server.stamp_count.fetch_add(renewed.into(), Ordering::Relaxed),
             Err(error) => {
                 tracing::debug!(%error, "could not renew the stamps that tell data directories from older copies")
             }
@@ -79,16 +73,7 @@ impl Chunkserver {
             let Some(stored) = state.replica.as_ref().and_then(|_| self.store.state(handle).ok()) else {
                 return;
             };
-            let first_change = self.journal.lock().record(handle, Change::Changed);
-            let validation =
-                ChunkValidation { first_change, void_until: Some(self.now()), ..ChunkValidation::default() };
-            state.replica = Some(Replica::from_disk(
-                self.own_id(),
-                handle,
-                summary_of(&stored),
-                CommitState::Unknown,
-                validation,
-            ));
+            state.replica = Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Unknown));
             state.wake_waiters_and_drop_tickets();
         });
     }

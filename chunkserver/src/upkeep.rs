@@ -94,12 +94,8 @@ impl Chunkserver {
                     let committed = replica.progress().committed_position()?;
                     let version = replica.summary().adopted;
                     if !replica.progress().is_all_committed() {
-                        let primary = replica.grant().and_then(Grant::primary);
-                        return Some((
-                            replica.progress().applied_position().serial,
-                            primary.cloned(),
-                            version,
-                        ));
+                        let primary = replica.grant().and_then(Grant::primary).cloned();
+                        return Some((replica.progress().applied_position().serial, primary, version));
                     }
                     if let Err(error) = self.store.set_commit_mark(handle, version, committed.serial) {
                         tracing::debug!(%handle, %error, "could not write a commit mark");
@@ -168,14 +164,10 @@ impl Chunkserver {
         let disks = blocking(|| self.store.disks());
         let disks: Vec<pb::DiskReport> = disks.into_iter().map(disk_report).collect();
         let now = self.now();
-        let in_use = |used: &LeaseUse| now.since(used.at) < USE_PERIOD;
-        let used: Vec<(ChunkHandle, ChunkVersion)> = {
-            let uses = self.lease_uses.lock();
-            uses.iter()
-                .filter(|(_, used)| in_use(used))
-                .map(|(handle, used)| (*handle, used.version))
-                .collect()
-        };
+        let uses = self.lease_uses.lock();
+        let in_use = uses.iter().filter(|(_, used)| now.since(used.at) < USE_PERIOD);
+        let used: Vec<_> = in_use.map(|(handle, used)| (*handle, used.version)).collect();
+        drop(uses);
         // `lease_uses` must be unlocked here: this locks chunks, and chunks come first in the lock order.
         let extend = rotating_subset(used, ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
             let committed = self.try_committed_as_primary(handle, version);
@@ -220,8 +212,8 @@ impl Chunkserver {
     /// if a thread holds the chunk's lock and waits for the disk.
     fn try_committed_as_primary(&self, handle: ChunkHandle, version: ChunkVersion) -> Option<ChunkPosition> {
         let committed = |state: &mut State| {
-            let replica = state.replica.as_ref().filter(|replica| replica.summary().version == version)?;
-            replica.primary()?;
+            let replica = state.replica.as_ref()?;
+            replica.primary_at(version).ok()?;
             replica.progress().committed_position()
         };
         self.find_chunk(handle)?.try_with_state(Duration::ZERO, committed).flatten()
@@ -306,10 +298,8 @@ impl Chunkserver {
         let handle = copied.handle();
         let length = copied.length();
         // Locked, so that nobody reads or changes the replica while it switches disks.
-        let moved = self
-            .chunk_for_request(handle)?
-            .with_state(|_| copied.finish())
-            .map_err(|error| self.to_wire_error(&error))?;
+        let moved = self.chunk_for_request(handle)?.with_state(|_| copied.finish());
+        let moved = moved.map_err(|error| self.to_wire_error(&error))?;
         tracing::debug!(%handle, moved, "replica copied to another disk");
         Ok(Some(length))
     }
@@ -321,13 +311,12 @@ impl Chunkserver {
         let reported: Vec<_> =
             self.failures.lock().iter().map(|(handle, failure)| (*handle, *failure)).collect();
         for (handle, failure) in reported {
-            let stands = self.find_chunk(handle).is_some_and(|chunk| {
-                let stands = chunk.try_with_state(Duration::ZERO, |state| {
-                    let replica = state.replica.as_ref().filter(|replica| replica.primary().is_some());
-                    replica.is_some_and(|replica| replica.summary().version == failure.version)
-                });
-                stands.unwrap_or(true)
-            });
+            let is_primary = |state: &mut State| {
+                state.replica.as_ref().is_some_and(|replica| replica.primary_at(failure.version).is_ok())
+            };
+            let chunk = self.find_chunk(handle);
+            let stands =
+                chunk.is_some_and(|chunk| chunk.try_with_state(Duration::ZERO, is_primary).unwrap_or(true));
             let mut failures = self.failures.lock();
             if !stands && failures.get(&handle) == Some(&failure) {
                 failures.remove(&handle);

@@ -114,38 +114,27 @@ impl Chunkserver {
         if payload.length() != order.length {
             return Err(Error::bad_argument("the payload's length differs from the request's"));
         }
-        let mutation = to_store_mutation(
-            asked.version,
-            &order,
-            payload.bytes.clone(),
-            asked.first_unacked,
-            asked.durability.into(),
-        );
-        let ticket = match self
-            .run_watching_for_disk_hang(chunk.handle, || self.store.apply(chunk.handle, &mutation))
-        {
-            Ok(ticket) => ticket,
-            Err(error) => {
-                let error = self.to_wire_error(&error);
-                self.report_own_failure_if_at_fault(chunk, state, asked.version, &error);
-                return Err(error);
-            }
-        };
+        let WriteRequest { version, first_unacked, durability, .. } = *asked;
+        let mutation =
+            to_store_mutation(version, &order, payload.bytes.clone(), first_unacked, durability.into());
+        let ticket = self
+            .apply_to_store(chunk.handle, &mutation)
+            .inspect_err(|error| self.report_own_failure_if_at_fault(chunk, state, version, error))?;
         let replica = state.replica(chunk.handle)?;
         replica.record_ordered(&order);
         trace::log_applied(chunk.handle, asked.version, order.serial);
         let committed = replica.primary().map(|primary| primary.committed_serial()).unwrap_or_default();
-        let others = replica.grant().map(|grant| grant.members.clone()).unwrap_or_default();
+        let mut others = replica.grant().map(|grant| grant.members.clone()).unwrap_or_default();
+        others.retain(|member| member.server != self.own_id());
         let ticket = state.remember_ticket(order.serial, ticket);
-        self.record_lease_use(chunk.handle, asked.version);
-        Ok(MutationStep::Send(Box::new(OutgoingMutation {
-            order,
-            version: asked.version,
-            ticket,
-            others: others.into_iter().filter(|member| member.server != self.own_id()).collect(),
-            committed,
-            payload,
-        })))
+        self.record_lease_use(chunk.handle, version);
+        let outgoing = OutgoingMutation { order, version, ticket, others, committed, payload };
+        Ok(MutationStep::Send(Box::new(outgoing)))
+    }
+
+    fn apply_to_store(&self, handle: ChunkHandle, mutation: &Mutation) -> Result<Ticket> {
+        let ticket = self.run_watching_for_disk_hang(handle, || self.store.apply(handle, mutation));
+        ticket.map_err(|error| self.to_wire_error(&error))
     }
 
     fn stored_request_status(&self, chunk: &Chunk, request: RequestId) -> Result<StoredRequest> {
@@ -174,12 +163,8 @@ impl Chunkserver {
             }
             self.record_change(chunk.handle, crate::report::Change::Changed);
         }
-        self.record_member_failure(
-            chunk,
-            state,
-            version,
-            FailedMember { server: self.own_id(), silent: false },
-        );
+        let failed = FailedMember { server: self.own_id(), silent: false };
+        self.record_member_failure(chunk, state, version, failed);
     }
 
     /// Records a failed member: nothing more is acknowledged at this version, and the leader is told.
@@ -197,11 +182,8 @@ impl Chunkserver {
 
     /// Once it is clear which member failed, fails the waiting requests and tells the leader.
     fn report_failure_if_certain(&self, chunk: &Chunk, state: &mut State, version: ChunkVersion) {
-        let Some(verdict) =
-            state.replica.as_mut().and_then(|replica| replica.take_failure_error_once(version))
-        else {
-            return;
-        };
+        let Some(replica) = &mut state.replica else { return };
+        let Some(verdict) = replica.take_failure_error_once(version) else { return };
         state.wake_waiters_and_drop_tickets();
         // If this primary may be cut off, it reports itself. The leader then asks all members, and decides
         // which one has failed.
@@ -224,29 +206,18 @@ impl Chunkserver {
             let durable = self.wait_as_disk_call(chunk.handle, sent.ticket.clone()).await;
             has_answered(self.own_id());
             let failed = FailedMember { server: self.own_id(), silent: false };
-            self.handle_member_answer(
-                chunk,
-                sent,
-                self.own_id(),
-                matches!(durable, Ok(Ok(()))).then_some(()).ok_or(failed),
-            );
+            let answer = if matches!(durable, Ok(Ok(()))) { Ok(()) } else { Err(failed) };
+            self.handle_member_answer(chunk, sent, self.own_id(), answer);
         };
         let forwards = sent.others.iter().map(|member| async {
+            let server = member.server;
             let result = self.forward_mutation_with_retries(member, request, sent).await;
-            has_answered(member.server);
-            if let Err(error) = &result {
-                tracing::debug!(
-                    handle = %chunk.handle,
-                    server = %member.server,
-                    %error,
-                    "could not forward a mutation"
-                );
-            }
-            let failed = |error| FailedMember {
-                server: member.server,
-                silent: matches!(error, Error::Unavailable { .. }),
+            has_answered(server);
+            let failed = |error: Error| {
+                tracing::debug!(handle = %chunk.handle, %server, %error, "could not forward a mutation");
+                FailedMember { server, silent: matches!(error, Error::Unavailable { .. }) }
             };
-            self.handle_member_answer(chunk, sent, member.server, result.map_err(failed));
+            self.handle_member_answer(chunk, sent, server, result.map_err(failed));
         });
         // Stop waiting when it is known which member failed, because no answer matters then. Don't stop when
         // the client gives up, because later mutations depend on this one.
@@ -294,20 +265,18 @@ impl Chunkserver {
         sent: &OutgoingMutation,
     ) -> Result<()> {
         let order = &sent.order;
+        let with_first_unacked =
+            |id: RequestId| pb::RequestId { first_unacked: request.first_unacked, ..id.into() };
+        let data_id = request.data.filter(|_| order.length > 0).map(|data| data.bytes().to_vec());
         let mut meta = pb::ApplyMeta {
             serial: order.serial.raw(),
             committed_serial: sent.committed.raw(),
             kind: order.kind.into(),
-            request: order
-                .request
-                .map(|id| pb::RequestId { first_unacked: request.first_unacked, ..id.into() }),
-            data_id: Vec::new().into(),
+            request: order.request.map(with_first_unacked),
+            data_id: data_id.unwrap_or_default().into(),
             durability: request.durability.into(),
             length: order.length,
         };
-        if let Some(data) = request.data.filter(|_| order.length > 0) {
-            meta.data_id = data.bytes().to_vec().into();
-        }
         let mut head = Head::new(FrameKind::Apply, 0).of_chunk(request.handle, sent.version);
         head.offset = order.offset;
         let began = self.now();
@@ -352,9 +321,7 @@ impl Chunkserver {
         loop {
             let waiting = chunk.with_state_inline(|state| {
                 let replica = state.replica(handle)?;
-                let here = replica.summary().version;
-                let primary = replica.primary().filter(|_| here == version);
-                let primary = primary.ok_or(Error::NotPrimary { handle, version })?;
+                let primary = replica.primary_at(version)?;
                 if serial <= primary.committed_serial() {
                     return Ok(Ok(replica.progress().committed_position().unwrap_or_default()));
                 }
@@ -381,22 +348,18 @@ impl Chunkserver {
                 let turn = chunk
                     .with_state_inline(|state| self.apply_if_next(&chunk, state, &request, &mut payload))?;
                 match turn {
-                    Ok(ticket) => return Ok(ticket),
+                    Ok(ticket) => return Ok::<_, Error>(ticket),
                     Err(woken) => drop(woken.await),
                 }
             }
         };
         let waited = timeout(request.patience, in_time).await;
-        let ticket: Option<Shared<Ticket>> = waited.unwrap_or_else(|_| {
-            Err(Error::unavailable(format!(
-                "{}: a mutation before {} is missing",
-                chunk.handle, request.serial
-            )))
-        })?;
-        if let Some(ticket) = ticket {
-            self.wait_as_disk_call(chunk.handle, ticket)
-                .await?
-                .map_err(|error| self.to_wire_error(&error))?;
+        let missing = |_| {
+            Error::unavailable(format!("{}: a mutation before {} is missing", chunk.handle, request.serial))
+        };
+        if let Some(ticket) = waited.map_err(missing)?? {
+            let durable = self.wait_as_disk_call(chunk.handle, ticket).await?;
+            durable.map_err(|error| self.to_wire_error(&error))?;
         }
         fault::try_reach("replica::before_apply_ack").await
     }
@@ -419,7 +382,8 @@ impl Chunkserver {
             ApplyTurn::After(before) => return Ok(Err(state.turn_waiters.subscribe(before))),
             ApplyTurn::Now => {}
         }
-        let order = to_ordered_mutation(request);
+        let ApplyRequest { version, serial, kind, offset, length, first_unacked, durability, .. } = *request;
+        let order = OrderedMutation { serial, kind, offset, length, request: request.request };
         let payload = match payload.take() {
             Some(payload) if order.length > 0 => payload?,
             Some(_) | None => Payload::default(),
@@ -427,16 +391,8 @@ impl Chunkserver {
         if payload.length() != order.length {
             return Err(Error::bad_argument("the payload's length differs from the order's"));
         }
-        let mutation = to_store_mutation(
-            request.version,
-            &order,
-            payload.bytes,
-            request.first_unacked,
-            request.durability.into(),
-        );
-        let ticket =
-            self.run_watching_for_disk_hang(chunk.handle, || self.store.apply(chunk.handle, &mutation));
-        let ticket = ticket.map_err(|error| self.to_wire_error(&error))?;
+        let mutation = to_store_mutation(version, &order, payload.bytes, first_unacked, durability.into());
+        let ticket = self.apply_to_store(chunk.handle, &mutation)?;
         if let Some(replica) = &mut state.replica {
             replica.record_applied(&order);
             trace::log_applied(chunk.handle, request.version, order.serial);
@@ -497,19 +453,6 @@ fn to_store_mutation(
     first_unacked: u64,
     durability: Durability,
 ) -> Mutation {
-    Mutation {
-        version,
-        serial: order.serial,
-        kind: order.kind,
-        offset: order.offset,
-        data,
-        request: order.request,
-        first_unacked,
-        durability,
-    }
-}
-
-fn to_ordered_mutation(request: &ApplyRequest) -> OrderedMutation {
-    let ApplyRequest { serial, kind, offset, length, request, .. } = *request;
-    OrderedMutation { serial, kind, offset, length, request }
+    let OrderedMutation { serial, kind, offset, request, .. } = *order;
+    Mutation { version, serial, kind, offset, data, request, first_unacked, durability }
 }

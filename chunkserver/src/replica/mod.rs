@@ -154,6 +154,21 @@ impl Replica {
         Error::VersionMismatch { handle: self.handle, asked, here: self.summary.version }
     }
 
+    fn check_version(&self, asked: ChunkVersion) -> Result<(), Error> {
+        if asked == self.summary.version { Ok(()) } else { Err(self.version_mismatch_error(asked)) }
+    }
+
+    /// The state of the active primary, if this replica is the active primary of this version.
+    pub(crate) fn primary_at(&self, version: ChunkVersion) -> Result<&Primary, Error> {
+        let primary = self.primary().filter(|_| version == self.summary.version);
+        primary.ok_or_else(|| self.not_primary_error(version))
+    }
+
+    fn primary_mut(&mut self, version: ChunkVersion) -> Option<&mut Primary> {
+        let Role::Active(primary) = &mut self.role else { return None };
+        (self.summary.version == version).then_some(primary)
+    }
+
     fn not_primary_error(&self, version: ChunkVersion) -> Error {
         Error::NotPrimary { handle: self.handle, version }
     }
@@ -207,22 +222,16 @@ impl Replica {
             Participation::Fresh => Role::Reconciled,
             Participation::AlreadyStored | Participation::Base | Participation::Joiner => Role::Collecting,
         };
-        match participation {
-            Participation::Fresh => {
-                self.progress = CommitProgress::starting_at(held.end, CommitState::Committed)
-            }
-            Participation::Joiner => {
-                self.progress = CommitProgress::starting_at(held.end, CommitState::Unknown)
-            }
-            Participation::AlreadyStored | Participation::Base => {}
-        }
-        if matches!(participation, Participation::Joiner | Participation::Fresh) {
+        let starts_empty = matches!(participation, Participation::Joiner | Participation::Fresh);
+        if starts_empty {
+            let commit = CommitState::committed_if(participation == Participation::Fresh);
+            self.progress = CommitProgress::starting_at(held.end, commit);
             self.validation.void_until = Some(now);
         }
         // Readers may still name an older version, because the chunk is still the same part of the file. A grant
         // without a writer ends this: it revokes the lease, and a copy may then replace this chunk in the file
         // (guard copy_without_bump; trap T15).
-        if !grant.writer || matches!(participation, Participation::Joiner | Participation::Fresh) {
+        if !grant.writer || starts_empty {
             self.readable_from = grant.version;
         }
         self.summary = held;
@@ -232,9 +241,7 @@ impl Replica {
 
     /// Grant step 3, at the primary: returns the grant to reconcile, or `Done` if all members have adopted already.
     pub(crate) fn grant_to_reconcile(&self, version: ChunkVersion) -> Result<Step<Grant>, Error> {
-        if version != self.summary.version {
-            return Err(self.version_mismatch_error(version));
-        }
+        self.check_version(version)?;
         match (&self.role, &self.grant) {
             (Role::Reconciled | Role::Active(_), _) => Ok(Step::Done),
             (Role::Collecting, Some(grant)) => Ok(Step::Pending(grant.clone())),
@@ -245,17 +252,13 @@ impl Replica {
     /// Grant step 3, at a member: returns what the member holds, so that its content can be collected. The
     /// content can't change after this, because mutations of older versions are refused.
     pub(crate) fn summary_if_version_matches(&self, version: ChunkVersion) -> Result<ReplicaSummary, Error> {
-        if version != self.summary.version {
-            return Err(self.version_mismatch_error(version));
-        }
+        self.check_version(version)?;
         Ok(self.summary())
     }
 
     /// Grant step 4, at a member: whether the member still has to adopt the content.
     pub(crate) fn adoption_status(&self, version: ChunkVersion) -> Result<Step<()>, Error> {
-        if version != self.summary.version {
-            return Err(self.version_mismatch_error(version));
-        }
+        self.check_version(version)?;
         // Guard adopt_twice: a member adopts only once per version, because a late duplicate would overwrite
         // later mutations.
         Ok(if self.summary.adopted == version { Step::Done } else { Step::Pending(()) })
@@ -300,9 +303,7 @@ impl Replica {
     /// Grant step 6, after the confirm is committed: all content that this server holds is now committed, and
     /// the server becomes the active primary. A repeated call checks that the primary is still active.
     pub(crate) fn activate(&mut self, version: ChunkVersion) -> Result<(), Error> {
-        if version != self.summary.version {
-            return Err(self.version_mismatch_error(version));
-        }
+        self.check_version(version)?;
         match (&self.role, &self.grant) {
             // After a failure, the primary orders no more mutations at this version. The error names the
             // member that the next version must leave out.
@@ -343,21 +344,15 @@ impl Replica {
         request: Request,
         recorded: StoredRequest,
     ) -> Result<Decision, Error> {
-        let primary = self.primary().filter(|_| version == self.summary.version);
-        let primary = primary.ok_or_else(|| self.not_primary_error(version))?;
+        let primary = self.primary_at(version)?;
         primary.decide_request(self.handle, version, request, recorded, self.progress.applied_position())
     }
 
     /// Records that the primary itself has applied a mutation.
     pub(crate) fn record_ordered(&mut self, order: &OrderedMutation) {
-        let after = position_after(self.progress.applied_position(), order);
         if let Role::Active(primary) = &mut self.role {
             primary.record_ordered(order);
-            self.progress.record_applied(AppliedMutation {
-                offset: order.offset,
-                length: order.length,
-                after,
-            });
+            self.record_applied(order);
         }
     }
 
@@ -369,33 +364,23 @@ impl Replica {
         serial: Serial,
         server: ServerId,
     ) -> Option<Serial> {
-        match &mut self.role {
-            Role::Active(primary) if self.summary.version == version => {
-                let committed = primary.record_acknowledgement(serial, server)?;
-                self.progress.mark_committed(committed);
-                Some(committed)
-            }
-            Role::None | Role::Collecting | Role::Reconciled | Role::Active(_) => None,
-        }
+        let committed = self.primary_mut(version)?.record_acknowledgement(serial, server)?;
+        self.progress.mark_committed(committed);
+        Some(committed)
     }
 
     /// Records that a member (maybe this server) failed a mutation. After that, nothing more is ordered or
     /// acknowledged at this version.
     pub(crate) fn record_member_failure(&mut self, version: ChunkVersion, failed: FailedMember) {
-        match &mut self.role {
-            Role::Active(primary) if self.summary.version == version => primary.record_member_failure(failed),
-            Role::None | Role::Collecting | Role::Reconciled | Role::Active(_) => {}
+        if let Some(primary) = self.primary_mut(version) {
+            primary.record_member_failure(failed);
         }
     }
 
     /// Returns the error of [`Primary::certain_failure_error`] for this version, but only once.
     pub(crate) fn take_failure_error_once(&mut self, version: ChunkVersion) -> Option<Error> {
-        match &mut self.role {
-            Role::Active(primary) if self.summary.version == version => {
-                primary.take_failure_error_once(self.handle)
-            }
-            Role::None | Role::Collecting | Role::Reconciled | Role::Active(_) => None,
-        }
+        let handle = self.handle;
+        self.primary_mut(version)?.take_failure_error_once(handle)
     }
 
     // ---- mutations, at a member ----
@@ -428,7 +413,12 @@ impl Replica {
     }
 
     pub(crate) fn record_applied(&mut self, order: &OrderedMutation) {
-        let after = position_after(self.progress.applied_position(), order);
+        let before = self.progress.applied_position();
+        let after = ChunkPosition {
+            serial: order.serial,
+            length: before.length.max(order.offset.saturating_add(order.length)),
+            sealed: before.sealed || order.kind == MutationKind::Seal,
+        };
         self.progress.record_applied(AppliedMutation { offset: order.offset, length: order.length, after });
     }
 
@@ -499,9 +489,7 @@ impl Replica {
         fence: &Fence,
         now: Moment,
     ) -> Result<ChunkPosition, Error> {
-        if self.primary().is_none() || version != self.summary.version {
-            return Err(self.not_primary_error(version));
-        }
+        self.primary_at(version)?;
         // Guard unfenced_primary_reads: the other replica relies on this answer when it serves a reader.
         self.check_validated(fence, now)?;
         self.progress.committed_position().ok_or_else(|| self.not_primary_error(version))
@@ -515,17 +503,7 @@ impl Replica {
         id: RequestId,
         recorded: StoredRequest,
     ) -> Result<(Option<Outcome>, Option<Serial>), Error> {
-        let primary = self.primary().filter(|_| version == self.summary.version);
-        let primary = primary.ok_or_else(|| self.not_primary_error(version))?;
+        let primary = self.primary_at(version)?;
         Ok((primary.request_outcome(id, recorded)?, primary.seal_serial()))
-    }
-}
-
-/// The chunk's position after a mutation.
-fn position_after(before: ChunkPosition, order: &OrderedMutation) -> ChunkPosition {
-    ChunkPosition {
-        serial: order.serial,
-        length: before.length.max(order.offset.saturating_add(order.length)),
-        sealed: before.sealed || order.kind == MutationKind::Seal,
     }
 }

@@ -203,13 +203,12 @@ impl Primary {
         }
         let serial = end.serial.next();
         let order = |kind, offset, request| OrderedMutation { serial, kind, offset, length, request };
+        let without_data = |kind| OrderedMutation { length: 0, ..order(kind, end.length, None) };
         let fits = |offset: u32| u64::from(offset) + u64::from(length) <= u64::from(self.chunk_bytes.raw());
         let room = recorded.entry_count < REQUESTS_MAX;
         let record_max = self.chunk_bytes.record_bytes_max();
         match kind {
-            MutationKind::Sync => {
-                Ok(Decision::Ordered(OrderedMutation { length: 0, ..order(kind, end.length, None) }))
-            }
+            MutationKind::Sync => Ok(Decision::Ordered(without_data(kind))),
             MutationKind::Write if !fits(offset) => {
                 Err(Error::bad_argument("the write goes past the end of the chunk"))
             }
@@ -225,10 +224,7 @@ impl Primary {
             MutationKind::Append => match self.sealed {
                 Some(seal) => Ok(Decision::Sealed(seal)),
                 None if room && fits(end.length) => Ok(Decision::Ordered(order(kind, end.length, Some(id)))),
-                None => Ok(Decision::Seal(OrderedMutation {
-                    length: 0,
-                    ..order(MutationKind::Seal, end.length, None)
-                })),
+                None => Ok(Decision::Seal(without_data(MutationKind::Seal))),
             },
             MutationKind::Seal | MutationKind::Unspecified => {
                 Err(Error::bad_argument("clients can't send this kind of mutation"))

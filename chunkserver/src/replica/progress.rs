@@ -52,11 +52,8 @@ pub(crate) struct CommitProgress {
 
 impl CommitProgress {
     pub(crate) fn starting_at(position: ChunkPosition, commit: CommitState) -> Self {
-        Self {
-            base: position,
-            is_base_committed: commit == CommitState::Committed,
-            in_flight: VecDeque::new(),
-        }
+        let is_base_committed = commit == CommitState::Committed;
+        Self { base: position, is_base_committed, in_flight: VecDeque::new() }
     }
 
     /// The position after the last mutation applied.
@@ -86,9 +83,8 @@ impl CommitProgress {
             return;
         }
         self.is_base_committed = true;
-        while let Some(first) = self.in_flight.front().filter(|first| first.after.serial <= committed) {
+        while let Some(first) = self.in_flight.pop_front_if(|first| first.after.serial <= committed) {
             self.base = first.after;
-            self.in_flight.pop_front();
         }
     }
 

@@ -7,10 +7,9 @@
 //! *adopt_in_place*: the replica stays as it was until this record is written.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
@@ -52,11 +51,35 @@ pub struct Adoption {
     committed: bool,
 }
 
-/// The new file that an adoption writes while the replica keeps its old file.
-struct ReplacementFile {
-    generation: u64,
+/// A new chunk file that no log record names yet. The replica keeps its old file while this one is written.
+pub(super) struct ReplacementFile {
+    pub(super) generation: u64,
+    pub(super) path: PathBuf,
+    pub(super) name_change: u64,
     file: Arc<dyn File>,
-    name_change: u64,
+}
+
+impl ReplacementFile {
+    /// Fails if the disk has no space for `length` bytes.
+    pub(super) fn create(disk: &Disk, handle: ChunkHandle, length: u32) -> Result<Self> {
+        disk.check_space(length.into())?;
+        let generation = disk.next_generation();
+        let path = disk.path_of(handle, generation);
+        let file = disk.open_file(&path, Open::Create);
+        let file = file.map_err(|error| disk.stop_disk_unless_full("creating a chunk", &error))?;
+        Ok(Self { generation, path, name_change: disk.count_name_change(), file })
+    }
+
+    pub(super) fn write(&self, disk: &Disk, offset: u32, data: &[u8]) -> Result<()> {
+        let written = self.file.write_at(data, offset.into());
+        written.map_err(|error| disk.stop_disk_unless_full("writing a chunk", &error))
+    }
+
+    /// Makes the file and its name durable.
+    pub(super) fn sync(&self, disk: &Disk) -> Result<()> {
+        self.file.sync_all().map_err(|error| disk.fail("syncing a chunk", &error))?;
+        disk.sync_chunk_directory(self.name_change)
+    }
 }
 
 pub(crate) fn begin_adoption(
@@ -96,12 +119,11 @@ pub(crate) fn begin_adoption(
         Origin::Unknown => false,
     };
     let whole = same && !own.corrupt && own.content.block_crcs == content.block_crcs;
-    let number = state.adoption;
     let mut adoption = Adoption {
         disk: disk.clone(),
         chunk: chunk.clone(),
         version,
-        number,
+        number: state.adoption,
         already_has_content: same,
         missing: BTreeSet::new(),
         replacement: None,
@@ -111,7 +133,7 @@ pub(crate) fn begin_adoption(
     let begun = if whole {
         Ok(())
     } else {
-        adoption.missing = (0..adoption.block_count()).collect();
+        adoption.missing = (0..adoption.content.length.div_ceil(BLOCK_BYTES)).collect();
         // An empty replica can take the new bytes in place.
         if state.length() == 0 { Ok(()) } else { adoption.create_and_prefill_replacement(&mut state) }
     };
@@ -198,9 +220,8 @@ impl Adoption {
         let bytes = content.encoded_bytes() + SMALL_RECORD_BYTES;
         if let Some(replacement) = &self.replacement {
             fault::try_at("store::adopt::before_sync")
-                .and_then(|()| replacement.file.sync_all())
                 .map_err(|error| disk.fail("syncing a chunk", &error))?;
-            disk.sync_chunk_directory(replacement.name_change)?;
+            replacement.sync(&disk)?;
         }
         let mut permit = disk.log.reserve(bytes)?;
         let mut state = chunk.state.lock();
@@ -225,7 +246,7 @@ impl Adoption {
         // Guard partial_forgotten: the replica stays partial until this record is written.
         let record = Record::Full { handle, meta: state.meta.clone() };
         let sequence = disk.log_record(&chunk, &mut state, &mut permit, &record, AppendOptions::with_sync());
-        let summary = state.summary(handle);
+        let summary = state.replica_state(handle);
         drop(state);
         self.committed = true;
         disk.log.wait_durable(sequence)?;
@@ -234,10 +255,6 @@ impl Adoption {
             disk.remove_file(&old)?;
         }
         Ok(summary)
-    }
-
-    fn block_count(&self) -> u32 {
-        self.content.length.div_ceil(BLOCK_BYTES)
     }
 
     /// Fails if another adoption or a new version has replaced this adoption.
@@ -257,7 +274,7 @@ impl Adoption {
         // free space (trap T34).
         self.disk.reserve_space(piece.len() as u64)?;
         match &self.replacement {
-            Some(replacement) => write_replacement_file(&self.disk, &replacement.file, start, piece),
+            Some(replacement) => replacement.write(&self.disk, start, piece),
             None => self.disk.write_file(&chunk, &mut state, start, piece),
         }
     }
@@ -265,41 +282,28 @@ impl Adoption {
     /// Creates the adoption's new file. If the replica has the content already, copies its undamaged blocks
     /// to the new file, so that only damaged ones have to be fetched.
     fn create_and_prefill_replacement(&mut self, state: &mut State) -> Result<()> {
-        let disk = self.disk.clone();
-        let chunk = self.chunk.clone();
-        let failed = |error: io::Error| disk.stop_disk_unless_full("creating a chunk", &error);
-        disk.check_space(self.content.length.into())?;
-        let generation = disk.next_generation();
-        let path = disk.path_of(chunk.handle, generation);
-        let file = disk.open_file(&path, Open::Create).map_err(failed)?;
-        let name_change = disk.name_changes.fetch_add(1, Ordering::SeqCst) + 1;
-        self.replacement = Some(ReplacementFile { generation, file: file.clone(), name_change });
+        let Self { disk, chunk, content, .. } = self;
+        let replacement =
+            self.replacement.insert(ReplacementFile::create(disk, chunk.handle, content.length)?);
         if !self.already_has_content {
             return Ok(());
         }
-        let old = match disk.existing_file(&chunk, state) {
-            Ok(old) => old,
+        let old = match disk.existing_file(chunk, state) {
+            Ok(Some(old)) => old,
+            Ok(None) => return Ok(()),
             // If the old file can't be opened, fetch all blocks. But if the only reason is too many open
             // files, let the caller try again later.
-            Err(error) => match Error::busy_if_too_many_files(&error) {
-                Some(busy) => return Err(busy),
-                None => None,
-            },
+            Err(error) => return Error::busy_if_too_many_files(&error).map_or(Ok(()), Err),
         };
         let mut buffer = vec![0; BLOCK_BYTES as usize];
-        for index in 0..self.block_count() {
-            let bytes = &mut buffer[..block::block_length(index, self.content.length) as usize];
-            let Some(old) = &old else { break };
+        for (index, crc) in (0..).zip(&content.block_crcs) {
+            let bytes = &mut buffer[..block::block_length(index, content.length) as usize];
             let read = old.read_at(bytes, block::start_of(index).into());
-            let good = read.is_ok_and(|read| read == bytes.len())
-                && crc32fast::hash(bytes) == self.content.block_crcs[index as usize];
-            if good {
+            if read.is_ok_and(|read| read == bytes.len()) && crc32fast::hash(bytes) == *crc {
                 disk.reserve_space(bytes.len() as u64)?;
-                write_replacement_file(&disk, &file, block::start_of(index), bytes)?;
+                replacement.write(disk, block::start_of(index), bytes)?;
                 self.missing.remove(&index);
-            } else if state.meta.content.block_crcs.get(index as usize)
-                == self.content.block_crcs.get(index as usize)
-            {
+            } else if state.meta.content.block_crcs.get(index as usize) == Some(crc) {
                 // The replica's block does not match its own checksum. Mark the replica as corrupt, so that
                 // the next adoption does not take it for whole.
                 state.meta.corrupt = true;
@@ -309,15 +313,6 @@ impl Adoption {
     }
 }
 
-pub(super) fn write_replacement_file(
-    disk: &Disk,
-    file: &Arc<dyn File>,
-    offset: u32,
-    data: &[u8],
-) -> Result<()> {
-    file.write_at(data, offset.into()).map_err(|error| disk.stop_disk_unless_full("writing a chunk", &error))
-}
-
 impl Drop for Adoption {
     fn drop(&mut self) {
         if self.committed {
@@ -325,9 +320,7 @@ impl Drop for Adoption {
         }
         let mut state = self.chunk.state.lock();
         let result = match &self.replacement {
-            Some(replacement) => {
-                self.disk.remove_file(&self.disk.path_of(self.chunk.handle, replacement.generation))
-            }
+            Some(replacement) => self.disk.remove_file(&replacement.path),
             // Cut off the bytes that this adoption has written past the chunk's end. If that fails, the next
             // adoption does it. No mutation is applied before that.
             None if self.check_not_overtaken(&state).is_ok() => {

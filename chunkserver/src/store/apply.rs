@@ -81,13 +81,7 @@ pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -
 }
 
 fn choose_write_path(state: &State, mutation: &Mutation) -> WritePath {
-    let offset = match mutation.kind {
-        MutationKind::Write => mutation.offset,
-        MutationKind::Append | MutationKind::Seal | MutationKind::Sync | MutationKind::Unspecified => {
-            state.length()
-        }
-    };
-    if offset < state.length() && !mutation.data.is_empty() {
+    if offset_of(state, mutation) < state.length() {
         WritePath::Overwrite
     } else if durability_of(mutation) == Durability::Synced
         && !state.unsynced
@@ -160,15 +154,9 @@ fn check_mutation(chunk: &Chunk, state: &State, mutation: &Mutation, limit: u32)
 }
 
 fn offset_of(state: &State, mutation: &Mutation) -> u32 {
-    match mutation.kind {
-        // An empty write changes nothing, whatever its offset.
-        MutationKind::Write if !mutation.data.is_empty() => mutation.offset,
-        MutationKind::Write
-        | MutationKind::Append
-        | MutationKind::Seal
-        | MutationKind::Sync
-        | MutationKind::Unspecified => state.length(),
-    }
+    // An empty write changes nothing, whatever its offset.
+    let has_offset = mutation.kind == MutationKind::Write && !mutation.data.is_empty();
+    if has_offset { mutation.offset } else { state.length() }
 }
 
 /// The record of a mutation, without the checksums.
@@ -207,14 +195,14 @@ fn apply_extension(
     if !mutation.data.is_empty() {
         disk.reserve_space(mutation.data.len() as u64)?;
         let length = state.length();
-        let hole = change.offset - state.length();
+        let hole = change.offset - length;
         (change.first_block, change.crcs) =
             block::crcs_after_append(&state.meta.content.block_crcs, length, hole, &mutation.data);
         write_past_end(disk, chunk, state, change.offset, &mutation.data)?;
         fault::at("store::apply::file_written");
         start_writeback(disk, chunk, state, change.chunk_length);
     }
-    let completion = Completion::new();
+    let completion = Completion::default();
     let ticket = Ticket::new(change.offset, change.chunk_length, completion.clone());
     let durability = durability_of(mutation);
     change.in_file = path == WritePath::Direct && (!mutation.data.is_empty() || state.unsynced);
@@ -240,14 +228,8 @@ fn apply_extension(
     };
     let done = Box::new(move |result| completion.finish(result));
     let data = if path == WritePath::Logged { mutation.data.clone() } else { Bytes::new() };
-    let sequence = apply_to_meta_and_log(
-        disk,
-        chunk,
-        state,
-        permit,
-        change,
-        AppendOptions { data, sync_level, done: Some(done) },
-    );
+    let options = AppendOptions { data, sync_level, done: Some(done) };
+    let sequence = apply_to_meta_and_log(disk, chunk, state, permit, change, options);
     if first_promise {
         state.promised_at = sequence;
     }
@@ -255,13 +237,7 @@ fn apply_extension(
 }
 
 /// Writes bytes past the end of the chunk. If no log record covers these bytes yet, a recovery cuts them off.
-fn write_past_end(
-    disk: &Arc<Disk>,
-    chunk: &Arc<Chunk>,
-    state: &mut State,
-    offset: u32,
-    data: &[u8],
-) -> Result<()> {
+fn write_past_end(disk: &Disk, chunk: &Chunk, state: &mut State, offset: u32, data: &[u8]) -> Result<()> {
     if data.len() <= LOGGED_BYTES_MAX {
         disk.quick.run(|| disk.write_file(chunk, state, offset, data))
     } else {
@@ -306,7 +282,7 @@ fn apply_overwrite(
     state.lent_blocks.forbid_new_lending();
     // When the ticket completes, this mutation and all earlier ones survive a power cut. That is enough for
     // every `Durability`.
-    let completion = Completion::new();
+    let completion = Completion::default();
     let ticket = Ticket::new(change.offset, change.chunk_length, completion.clone());
     let offset = change.offset;
     let work = disk.work.clone();

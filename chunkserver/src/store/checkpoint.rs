@@ -1,15 +1,13 @@
 //! Checkpoints: write a disk's metadata as a table, so that the older part of the log can be reused.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use gfs_proto::id::ChunkHandle;
 use gfs_proto::work::Workers;
 
 use super::chunk::Chunk;
-use super::disk::Disk;
+use super::disk::{ChunksByHandle, Disk, put_back};
 use super::error::{Error, OPEN_FILES, Result};
 use super::format::{TableEntry, TableHeader};
 use super::table::{TEMPORARY, TableWriter, Tables};
@@ -40,36 +38,24 @@ pub(crate) fn checkpoint(disk: &Arc<Disk>, kind: CheckpointKind) -> Result<()> {
     let dirty = std::mem::take(&mut *disk.dirty.lock());
     let full =
         kind == CheckpointKind::Final || tables.changes_bytes > tables.full_bytes.max(CHANGES_BYTES_MIN);
-    let result = write_table(disk, &tables, &dirty, Checkpoint { cut, full, kind });
-    if result.is_err() {
+    let bytes = write_table(disk, &tables, &dirty, Checkpoint { cut, full, kind }).inspect_err(|error| {
         // Remove the incomplete table, if there is one: it may use the last free space.
         disk.files.remove(&disk.directory.join(TEMPORARY)).unwrap_or_default();
-    }
-    match result {
-        Ok(bytes) => {
-            tables.number += 1;
-            if full {
-                tables.full_bytes = bytes;
-                tables.changes_bytes = 0;
-            } else {
-                tables.changes_bytes += bytes;
-            }
-            disk.table_bytes.store(tables.full_bytes + tables.changes_bytes, Ordering::Relaxed);
-            disk.log.recycle_segments_before(cut);
-            Ok(())
+        put_back(&disk.dirty, dirty);
+        if matches!(error, Error::DiskFull { .. } | Error::Busy { what: OPEN_FILES }) {
+            disk.log.fail_waiting_reservations(error.clone(), 0);
         }
-        Err(error) => {
-            let mut now = disk.dirty.lock();
-            for (handle, chunk) in dirty {
-                now.entry(handle).or_insert(chunk);
-            }
-            drop(now);
-            if matches!(error, Error::DiskFull { .. } | Error::Busy { what: OPEN_FILES }) {
-                disk.log.fail_waiting_reservations(error.clone(), 0);
-            }
-            Err(error)
-        }
+    })?;
+    tables.number += 1;
+    if full {
+        tables.full_bytes = bytes;
+        tables.changes_bytes = 0;
+    } else {
+        tables.changes_bytes += bytes;
     }
+    disk.table_bytes.store(tables.full_bytes + tables.changes_bytes, Ordering::Relaxed);
+    disk.log.recycle_segments_before(cut);
+    Ok(())
 }
 
 #[derive(Clone, Copy)]
@@ -82,16 +68,12 @@ struct Checkpoint {
 fn write_table(
     disk: &Arc<Disk>,
     tables: &Tables,
-    dirty: &BTreeMap<ChunkHandle, Arc<Chunk>>,
+    dirty: &ChunksByHandle,
     checkpoint: Checkpoint,
 ) -> Result<u64> {
     let failed = |error: io::Error| disk.stop_disk_unless_full("writing a table", &error);
     let mut writer = TableWriter::create(&*disk.files, &disk.directory).map_err(failed)?;
-    let chunks: Vec<Arc<Chunk>> = if checkpoint.full {
-        disk.chunks.read().values().cloned().collect()
-    } else {
-        dirty.values().cloned().collect()
-    };
+    let chunks = if checkpoint.full { disk.all_chunks() } else { dirty.values().cloned().collect() };
     presync_files_if_many(disk, &chunks);
     for chunk in chunks {
         let entry = sync_and_make_entry(disk, &chunk)?;

@@ -1,13 +1,13 @@
 //! One chunk in memory: its metadata, and the changes that are not on the disk yet.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, Serial};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
 use gfs_proto::net::blocking;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -84,27 +84,15 @@ pub(crate) struct State {
 
 impl Chunk {
     pub(crate) fn new(handle: ChunkHandle, state: State) -> Arc<Self> {
-        Arc::new(Self {
-            handle,
-            state: Mutex::new(state),
-            write_back_queued: AtomicBool::new(false),
-            syncing: Mutex::default(),
-        })
+        let write_back_queued = AtomicBool::new(false);
+        Arc::new(Self { handle, state: Mutex::new(state), write_back_queued, syncing: Mutex::default() })
     }
     /// Locks the chunk for a mutation. Moves other tasks off this thread if the lock is not free soon.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        match self.state.try_lock_for(LOCK_PATIENCE) {
-            Some(state) => state,
-            None => blocking(|| self.state.lock()),
-        }
+        self.state.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| blocking(|| self.state.lock()))
     }
-    pub(crate) fn summary(&self) -> ReplicaState {
-        self.state.lock().summary(self.handle)
-    }
-    /// Adds to `all` the clients above `after` that have requests in this chunk. Keeps only the lowest
-    /// `limit` ids in `all`.
-    pub(crate) fn collect_clients(&self, after: ClientId, limit: usize, all: &mut BTreeSet<ClientId>) {
-        self.state.lock().meta.content.requests.collect_clients(after, limit, all);
+    pub(crate) fn replica_state(&self) -> ReplicaState {
+        self.state.lock().replica_state(self.handle)
     }
 }
 
@@ -136,7 +124,7 @@ impl LentBlocks {
 }
 
 impl State {
-    pub(crate) fn summary(&self, handle: ChunkHandle) -> ReplicaState {
+    pub(crate) fn replica_state(&self, handle: ChunkHandle) -> ReplicaState {
         let Meta { version, adopted, commit_mark, partial, corrupt, .. } = self.meta;
         let Content { length, serial, sealed, .. } = self.meta.content;
         let restored = self.restored;

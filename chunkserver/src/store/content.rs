@@ -1,6 +1,6 @@
 //! Types of the store: what a replica holds, and what changes it.
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, RequestId, Serial};
 use gfs_proto::pb::{self, MutationKind};
 
@@ -58,23 +58,16 @@ impl Content {
 
 impl From<&Content> for pb::Content {
     fn from(content: &Content) -> Self {
+        let outcomes = content.requests.outcomes().map(|(request, Outcome { offset, length })| {
+            pb::RequestOutcome { request: Some(request.into()), offset, length }
+        });
+        let first_kept =
+            |(client, sequence): (ClientId, u64)| pb::FirstKept { client: client.raw(), sequence };
         Self {
             length: content.length,
             block_crcs: content.block_crcs.iter().flat_map(|crc| crc.to_le_bytes()).collect(),
-            requests: content
-                .requests
-                .outcomes()
-                .map(|(request, outcome)| pb::RequestOutcome {
-                    request: Some(request.into()),
-                    offset: outcome.offset,
-                    length: outcome.length,
-                })
-                .collect(),
-            first_kept: content
-                .requests
-                .first_kept()
-                .map(|(client, sequence)| pb::FirstKept { client: client.raw(), sequence })
-                .collect(),
+            requests: outcomes.collect(),
+            first_kept: content.requests.first_kept().map(first_kept).collect(),
             sealed: content.sealed,
             serial: content.serial.raw(),
         }
@@ -83,15 +76,10 @@ impl From<&Content> for pb::Content {
 impl From<pb::Content> for Content {
     /// Converts without checks: [`Store::begin_adoption`](super::Store::begin_adoption) validates the content.
     fn from(content: pb::Content) -> Self {
-        let mut crcs = &content.block_crcs[..];
-        let mut block_crcs = Vec::with_capacity(crcs.len() / 4);
-        while crcs.remaining() >= 4 {
-            block_crcs.push(crcs.get_u32_le());
-        }
         let outcome = |one: &pb::RequestOutcome| Outcome { offset: one.offset, length: one.length };
         Self {
             length: content.length,
-            block_crcs,
+            block_crcs: content.block_crcs.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(),
             requests: Requests::new(
                 content.requests.iter().filter_map(|one| Some((one.request?.into(), outcome(one)))),
                 content.first_kept.iter().map(|one| (ClientId::from_raw(one.client), one.sequence)),
@@ -153,7 +141,7 @@ pub enum Membership {
 }
 
 /// Free space and state of one disk.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskSpaceReport {
     pub directory: std::path::PathBuf,
     /// Size of the filesystem in bytes. All sizes are 0 if the disk has failed.

@@ -52,8 +52,7 @@ pub(crate) fn copy(
     kept.requests.set_file_position(options.place.filter(|_| kept.requests.len() < REQUESTS_MAX));
     let mut adoption = store.begin_adoption(target.handle, target.version, kept, Origin::Unknown)?;
     for range in adoption.missing_ranges() {
-        let mut at = range.start;
-        while at < range.end {
+        for at in range.clone().step_by(PIECE_BYTES as usize) {
             let length = PIECE_BYTES.min(range.end - at);
             let here = length.min(content.length.saturating_sub(at));
             let data = if here > 0 { store.read(handle, at, here)?.data } else { Bytes::new() };
@@ -64,7 +63,6 @@ pub(crate) fn copy(
                 padded.resize(length as usize, 0);
                 adoption.write(at, &padded)?;
             }
-            at += length;
         }
     }
     // Fail if the source was changed meanwhile: then its version or its content differs.

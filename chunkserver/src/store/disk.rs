@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use super::block;
 use super::chunk::{Chunk, State};
 use super::content::DiskSpaceReport;
-use super::error::{Error, Result};
+use super::error::{Error, Result, is_disk_full};
 use super::files::{File, Files, Lock, Open};
 use super::format::Record;
 use super::history::History;
@@ -32,6 +32,15 @@ pub(crate) const SMALL_RECORD_BYTES: usize = 256;
 /// Maximum number of bytes that are written between two checks of the free space: far less than the headroom.
 const SPACE_GRANT_BYTES_MAX: u64 = 1 << 20;
 
+pub(crate) type ChunksByHandle = BTreeMap<ChunkHandle, Arc<Chunk>>;
+
+/// Returns chunks to the list that they were taken from. Entries that were added meanwhile are newer, and stay.
+pub(crate) fn put_back(list: &Mutex<ChunksByHandle>, mut taken: ChunksByHandle) {
+    let mut list = list.lock();
+    taken.append(&mut list);
+    *list = taken;
+}
+
 pub(crate) struct Disk {
     pub(crate) directory: PathBuf,
     pub(crate) options: Options,
@@ -44,11 +53,11 @@ pub(crate) struct Disk {
     pub(crate) log: Log,
     pub(crate) work: Arc<WorkQueue>,
     /// The chunks by handle. Never wait for a chunk's lock while this is locked.
-    pub(crate) chunks: RwLock<BTreeMap<ChunkHandle, Arc<Chunk>>>,
+    pub(crate) chunks: RwLock<ChunksByHandle>,
     /// Chunks that changed since the last table.
-    pub(crate) dirty: Mutex<BTreeMap<ChunkHandle, Arc<Chunk>>>,
+    pub(crate) dirty: Mutex<ChunksByHandle>,
     /// Chunks whose commit mark or `corrupt` flag is not in the log yet.
-    pub(crate) unlogged_marks: Mutex<BTreeMap<ChunkHandle, Arc<Chunk>>>,
+    pub(crate) unlogged_marks: Mutex<ChunksByHandle>,
     /// Locked during a checkpoint, so that there is only one at a time.
     pub(crate) tables: Mutex<Tables>,
     pub(crate) generation: AtomicU64,
@@ -100,13 +109,13 @@ impl Disk {
     /// Handles an error of a write or of creating a file. A full disk or quota does not stop the disk. Don't
     /// use this for a sync: if a sync fails for lack of space, data is lost.
     pub(crate) fn stop_disk_unless_full(&self, doing: &str, cause: &io::Error) -> Error {
-        if matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+        if is_disk_full(cause) {
             return Error::DiskFull { disk: self.name() };
         }
         self.stop_disk_unless_out_of_fds(doing, cause)
     }
 
-    pub(crate) fn state(&self) -> DiskSpaceReport {
+    pub(crate) fn space_report(&self) -> DiskSpaceReport {
         // Don't ask a disk that hangs for its free space.
         let answers = self.check_not_failed().and(self.check_responds());
         let space = answers
@@ -143,10 +152,8 @@ impl Disk {
     fn check_free_space_after(&self, bytes: u64) -> Result<u64> {
         let space =
             self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))?;
-        space
-            .free_bytes
-            .checked_sub(self.headroom_bytes().saturating_add(bytes))
-            .ok_or_else(|| Error::DiskFull { disk: self.name() })
+        let left = space.free_bytes.checked_sub(self.headroom_bytes().saturating_add(bytes));
+        left.ok_or_else(|| Error::DiskFull { disk: self.name() })
     }
 
     /// Reserves space for new bytes. To save system calls, one check of the free space allows further writes of up to a
@@ -164,6 +171,15 @@ impl Disk {
 
     pub(crate) fn chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
         self.chunks.read().get(&handle).cloned()
+    }
+
+    pub(crate) fn all_chunks(&self) -> Vec<Arc<Chunk>> {
+        self.chunks.read().values().cloned().collect()
+    }
+
+    /// Counts a new name in the directory of chunks. Returns the number for [`Self::sync_chunk_directory`].
+    pub(crate) fn count_name_change(&self) -> u64 {
+        self.name_changes.fetch_add(1, Ordering::SeqCst) + 1
     }
 
     /// Returns a generation that no file has used: the number in the name of a new chunk file.
@@ -205,8 +221,14 @@ impl Disk {
         }
         let file = self.open_file(&path, Open::Create)?;
         state.created = true;
-        state.name_change = self.name_changes.fetch_add(1, Ordering::SeqCst) + 1;
+        state.name_change = self.count_name_change();
         Ok(file)
+    }
+
+    /// Like [`Self::open_or_create_file`], but an error stops the disk, unless too many files are open.
+    pub(crate) fn open_file_or_stop(&self, chunk: &Chunk, state: &mut State) -> Result<Arc<dyn File>> {
+        let file = self.open_or_create_file(chunk, state);
+        file.map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))
     }
 
     /// The file of a locked chunk, if it exists.
@@ -241,9 +263,7 @@ impl Disk {
         let writes = state.writes;
         let generation = state.meta.generation;
         let name_change = state.name_change;
-        let file = self
-            .open_or_create_file(chunk, &mut state)
-            .map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))?;
+        let file = self.open_file_or_stop(chunk, &mut state)?;
         drop(state);
         let turn = chunk.syncing.lock();
         // Guard failed_sync_repeated: a sync after a failed one would succeed, although bytes are lost.
@@ -265,9 +285,8 @@ impl Disk {
     /// and reports errors.
     pub(crate) fn start_writeback(&self, chunk: &Chunk) {
         let state = chunk.state.lock();
-        if let Some(file) =
-            self.open_files.file_if_unsynced(&self.path_of(chunk.handle, state.meta.generation))
-        {
+        let path = self.path_of(chunk.handle, state.meta.generation);
+        if let Some(file) = self.open_files.file_if_unsynced(&path) {
             // `TrackedFile` narrows the range to the unsynced bytes.
             file.start_writeback(0, state.length().into());
         }
@@ -320,9 +339,7 @@ impl Disk {
             return Ok(());
         }
         state.writes += 1;
-        let file = self
-            .open_or_create_file(chunk, state)
-            .map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))?;
+        let file = self.open_file_or_stop(chunk, state)?;
         self.truncate_file(chunk, &*file, state.length())
     }
 
@@ -342,10 +359,7 @@ impl Disk {
     /// Writes overlays whose records are durable into the file of a locked chunk, in order.
     pub(crate) fn write_back_durable_overlays(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
         let durable = self.log.durable_sequence();
-        while let Some(overlay) = state.overlays.front() {
-            if overlay.sequence > durable {
-                break;
-            }
+        while let Some(overlay) = state.overlays.front().filter(|overlay| overlay.sequence <= durable) {
             let offset = overlay.offset;
             let data = overlay.data.clone();
             // The data of a mutation fits in a chunk (`apply::check_mutation`).

@@ -9,8 +9,9 @@ use gfs_proto::net::blocking;
 use gfs_proto::pb::MutationKind;
 
 use super::apply;
+use super::chunk::State;
 use super::content::{Durability, Mutation, ReplicaState};
-use super::disk::Disk;
+use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
 use super::format::Meta;
 use super::log::AppendOptions;
@@ -29,7 +30,9 @@ pub(crate) fn create_with_content(
     let empty = Meta::empty(version, disk.next_generation());
     // Nobody reads this replica before the masters have created the file. By then the content is committed.
     let meta = Meta { adopted: version, commit_mark: Some(serial), ..empty };
-    let Some((chunk, _)) = replica::add(disk, handle, meta, AppendOptions::without_sync())? else {
+    let state = State { meta, ..State::default() };
+    let added = replica::add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, AppendOptions::without_sync())?;
+    let Some((chunk, _)) = added else {
         return Err(Error::VersionMismatch { handle, asked: version, here: version });
     };
     let mutation = Mutation {
@@ -43,7 +46,7 @@ pub(crate) fn create_with_content(
         durability: Durability::Synced,
     };
     match apply::apply(disk, &chunk, &mutation) {
-        Ok(ticket) => Ok((chunk.summary(), ticket)),
+        Ok(ticket) => Ok((chunk.replica_state(), ticket)),
         Err(error) => {
             // Delete the empty replica now. Otherwise it stays until the leader has it deleted as garbage.
             if let Err(stays) = blocking(|| replica::delete(disk, &chunk, version)) {

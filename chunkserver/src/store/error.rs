@@ -126,10 +126,8 @@ impl Error {
     /// [`Error::DiskFailed`] with the text of its cause; [`Error::NoAccess`] if the disk works, but may not be used.
     pub(crate) fn failed(disk: &Path, doing: &str, cause: &io::Error) -> Self {
         if cause.kind() == io::ErrorKind::PermissionDenied {
-            return Self::NoAccess {
-                disk: disk.display().to_string(),
-                reason: access::explain_permission_denied(disk),
-            };
+            let reason = access::explain_permission_denied(disk);
+            return Self::NoAccess { disk: disk.display().to_string(), reason };
         }
         Self::DiskFailed { disk: disk.display().to_string(), cause: format!("{doing}: {cause}") }
     }
@@ -177,4 +175,9 @@ impl From<Error> for gfs_proto::Error {
     fn from(error: Error) -> Self {
         error.to_wire(ServerId::default())
     }
+}
+
+/// Whether the disk is full, or the quota used up.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

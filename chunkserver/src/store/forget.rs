@@ -1,11 +1,9 @@
 //! Forgets the requests of expired sessions (decision 0012).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ClientId};
 
-use super::chunk::Chunk;
 use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::Result;
 use super::format::Record;
@@ -22,11 +20,10 @@ pub(super) fn forget_requests(
 ) -> Result<()> {
     for some in clients.chunks(FORGET_CLIENTS_MAX) {
         let mut permit = disk.log.reserve(8 * some.len() + SMALL_RECORD_BYTES)?;
-        let chunks: Vec<Arc<Chunk>> = disk.chunks.read().values().cloned().collect();
         // Change the memory before the log. Otherwise a checkpoint in between could write the requests to its
         // table, and free the log record that forgets them.
         let mut any = false;
-        for chunk in &chunks {
+        for chunk in disk.all_chunks() {
             let mut state = chunk.state.lock();
             // A removed chunk must not replace a new one with the same handle in the list of dirty chunks.
             if !state.removed && state.meta.content.requests.forget_clients(some) {
@@ -35,11 +32,10 @@ pub(super) fn forget_requests(
                 any = true;
             }
         }
-        if !any {
-            continue;
+        if any {
+            let record = Record::Forget { clients: some.to_vec() }.encode();
+            disk.log.append(&mut permit, record, AppendOptions::without_sync());
         }
-        let record = Record::Forget { clients: some.to_vec() }.encode();
-        disk.log.append(&mut permit, record, AppendOptions::without_sync());
     }
     Ok(())
 }

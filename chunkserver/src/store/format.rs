@@ -219,10 +219,8 @@ fn take_change(bytes: &mut &[u8], format: FormatVersion) -> Option<Change> {
         commit_mark: decode_commit_mark(bytes.get_u64_le()),
         ..Change::default()
     };
-    let [in_file, promised, sealed, has_request] = take_flags(bytes)?;
-    change.in_file = in_file;
-    change.acked_unsynced = promised;
-    change.sealed = sealed;
+    let has_request;
+    [change.in_file, change.acked_unsynced, change.sealed, has_request] = take_flags(bytes)?;
     change.offset = bytes.get_u32_le();
     change.length = bytes.get_u32_le();
     change.chunk_length = bytes.get_u32_le();
@@ -239,11 +237,10 @@ fn take_change(bytes: &mut &[u8], format: FormatVersion) -> Option<Change> {
 
 fn put_meta(out: &mut Vec<u8>, meta: &Meta) {
     let content = &meta.content;
-    for number in
-        [meta.version.raw(), meta.adopted.raw(), meta.generation, encode_commit_mark(meta.commit_mark)]
-    {
-        out.put_u64_le(number);
-    }
+    out.put_u64_le(meta.version.raw());
+    out.put_u64_le(meta.adopted.raw());
+    out.put_u64_le(meta.generation);
+    out.put_u64_le(encode_commit_mark(meta.commit_mark));
     out.put_u8(pack_flags([meta.partial, meta.corrupt, meta.has_unsynced_acks, content.sealed]));
     out.put_u32_le(content.length);
     out.put_u64_le(content.serial.raw());
@@ -270,7 +267,7 @@ fn take_meta(bytes: &mut &[u8], format: FormatVersion) -> Option<Meta> {
     let adopted = ChunkVersion::from_raw(bytes.get_u64_le());
     let generation = bytes.get_u64_le();
     let commit_mark = decode_commit_mark(bytes.get_u64_le());
-    let [partial, corrupt, promised, sealed] = take_flags(bytes)?;
+    let [partial, corrupt, has_unsynced_acks, sealed] = take_flags(bytes)?;
     let length = bytes.get_u32_le();
     let serial = Serial::from_raw(bytes.get_u64_le());
     let block_crcs = take_crcs(bytes)?;
@@ -279,16 +276,7 @@ fn take_meta(bytes: &mut &[u8], format: FormatVersion) -> Option<Meta> {
     }
     let requests = take_requests(bytes, format)?;
     let content = Content { length, block_crcs, requests, sealed, serial };
-    Some(Meta {
-        version,
-        adopted,
-        generation,
-        commit_mark,
-        partial,
-        corrupt,
-        has_unsynced_acks: promised,
-        content,
-    })
+    Some(Meta { version, adopted, generation, commit_mark, partial, corrupt, has_unsynced_acks, content })
 }
 
 fn take_requests(bytes: &mut &[u8], format: FormatVersion) -> Option<Requests> {
@@ -299,10 +287,7 @@ fn take_requests(bytes: &mut &[u8], format: FormatVersion) -> Option<Requests> {
         outcomes.push((request, Outcome { offset: bytes.get_u32_le(), length: bytes.get_u32_le() }));
     }
     let count = if format == FormatVersion::V2 { take_count(bytes, 16)? } else { 0 };
-    let mut first_kept = Vec::with_capacity(count);
-    for _ in 0..count {
-        first_kept.push((ClientId::from_raw(bytes.get_u64_le()), bytes.get_u64_le()));
-    }
+    let first_kept = (0..count).map(|_| (ClientId::from_raw(bytes.get_u64_le()), bytes.get_u64_le()));
     let requests = Requests::new(outcomes, first_kept);
     (requests.len() <= REQUESTS_MAX).then_some(requests)
 }
@@ -346,11 +331,7 @@ fn take_flags(bytes: &mut &[u8]) -> Option<[bool; 4]> {
     (raw < 16).then(|| [0, 1, 2, 3].map(|i| raw >> i & 1 == 1))
 }
 fn take_flag(bytes: &mut &[u8]) -> Option<bool> {
-    match bytes.try_get_u8().ok()? {
-        0 => Some(false),
-        1 => Some(true),
-        _ => None,
-    }
+    bytes.try_get_u8().ok().filter(|flag| *flag <= 1).map(|flag| flag == 1)
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

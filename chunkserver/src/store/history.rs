@@ -17,7 +17,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::error::{Error, Result};
-use super::files::{Files, Open};
+use super::files::{Files, Open, read_all};
 
 const NAME: &str = "history";
 const TEMPORARY: &str = "history.new";
@@ -45,9 +45,7 @@ impl History {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             other => other.map_err(failed)?,
         };
-        let mut bytes = vec![0; usize::try_from(file.len().map_err(failed)?).unwrap_or(usize::MAX)];
-        let read = file.read_at(&mut bytes, 0).map_err(failed)?;
-        let history = Self::parse(&bytes[..read]);
+        let history = Self::parse(&read_all(&*file).map_err(failed)?);
         if history.is_none() {
             tracing::warn!(disk = %directory.display(), "the file `history` is damaged: this disk's replicas will be compared with those on other servers");
         }
@@ -103,11 +101,8 @@ impl History {
     }
 
     /// Replaces the list of replicas that have to be compared with other members.
-    pub(crate) fn set_restored_replicas(
-        &mut self,
-        replicas: impl Iterator<Item = (ChunkHandle, ChunkVersion)>,
-    ) {
-        self.restored = replicas.map(|(handle, adopted)| (handle.raw(), adopted.raw())).collect();
+    pub(crate) fn set_restored_replicas(&mut self, replicas: Vec<(ChunkHandle, ChunkVersion)>) {
+        self.restored = replicas.iter().map(|(handle, adopted)| (handle.raw(), adopted.raw())).collect();
     }
 }
 
@@ -126,7 +121,7 @@ mod tests {
         let mut history = History::default();
         history.add_start_stamp(Uuid::from_bytes([7; 16]));
         history.renew_newest_stamp();
-        history.set_restored_replicas([(ChunkHandle::from_raw(3), ChunkVersion::from_raw(2))].into_iter());
+        history.set_restored_replicas([(ChunkHandle::from_raw(3), ChunkVersion::from_raw(2))].to_vec());
         history.save(&files, directory).unwrap();
         let path = directory.join(NAME);
         let text = String::from_utf8(files.file_content(&path).unwrap()).unwrap();

@@ -61,7 +61,7 @@ struct Queue {
     refused: Option<Refusal>,
 }
 
-struct Shared {
+struct SharedLogState {
     segment_bytes: u64,
     life: u64,
     failure: FirstFailure,
@@ -75,7 +75,7 @@ struct Shared {
 /// The log of one disk. It has a thread that writes the records. In the simulation it has none, and callers
 /// that wait for the log write them ([`InlineWriter`]).
 pub(crate) struct Log {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLogState>,
     thread: Mutex<Option<JoinHandle<()>>>,
     inline_writer: Option<InlineWriter>,
     /// Wakes the keeper thread, which makes room in the log.
@@ -116,7 +116,7 @@ impl Log {
             refusals: 0,
             refused: None,
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedLogState {
             segment_bytes,
             life: start.life,
             failure: start.failure,
@@ -189,12 +189,7 @@ impl Log {
     pub(crate) fn wait_durable(&self, sequence: u64) -> Result<()> {
         let mut queue = self.shared.queue.lock();
         while queue.durable < sequence {
-            if let Some(error) = self.shared.failure.get() {
-                return Err(error.clone());
-            }
-            if queue.stop {
-                return Err(Error::Closed);
-            }
+            self.shared.check_running(&queue)?;
             if self.inline_writer.is_some() && queue.entries.is_empty() {
                 return Err(Error::Busy { what: "the log, which never got the awaited record," });
             }
@@ -253,7 +248,7 @@ impl Log {
     }
 }
 
-impl Shared {
+impl SharedLogState {
     fn check_running(&self, queue: &Queue) -> Result<()> {
         match self.failure.get() {
             Some(error) => Err(error.clone()),
@@ -264,7 +259,7 @@ impl Shared {
 }
 
 struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLogState>,
     /// Set for a log without a thread: it must not wait for space, because no other thread could free space.
     inline: bool,
     buffer: Vec<u8>,
@@ -344,9 +339,8 @@ impl Writer {
                 let sequence = entry.sequence;
                 let place = PartHead { life, sequence, durable, length, part, last };
                 put_part(&mut self.buffer, place, [&head[..from_head], &data[..from_data]]);
-                debug_assert!(
-                    self.buffer.len() as u64 - buffered == part_bytes(from_head + from_data) as u64
-                );
+                let added = self.buffer.len() as u64 - buffered;
+                debug_assert_eq!(added, part_bytes(from_head + from_data) as u64);
                 head = &head[from_head..];
                 data = &data[from_data..];
                 part += 1;

@@ -44,7 +44,8 @@ mod worker;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -67,6 +68,7 @@ pub use stamp::Directory;
 pub use ticket::Ticket;
 
 use chunk::Chunk;
+use disk::ChunksByHandle;
 use disk::Disk;
 use identity::IdentityFile;
 use replica::EmptyReplicaKind;
@@ -160,7 +162,7 @@ impl Store {
     }
     /// Free space and failure of each disk.
     pub fn disks(&self) -> Vec<DiskSpaceReport> {
-        let disks = self.inner.disks.iter().map(|disk| disk.state());
+        let disks = self.inner.disks.iter().map(|disk| disk.space_report());
         disks.chain(self.inner.lost.iter().cloned()).collect()
     }
 
@@ -178,26 +180,22 @@ impl Store {
 
     /// All replicas in the order of their handles, without those on failed disks.
     pub fn list(&self) -> Vec<ReplicaState> {
-        let chunks: BTreeMap<ChunkHandle, Arc<Chunk>> =
+        let chunks: ChunksByHandle =
             self.healthy_disks().flat_map(|disk| disk.chunks.read().clone()).collect();
-        chunks.values().map(|chunk| chunk.summary()).collect()
+        chunks.values().map(|chunk| chunk.replica_state()).collect()
     }
     pub fn state(&self, handle: ChunkHandle) -> Result<ReplicaState> {
-        let (disk, chunk) = self.find(handle)?;
-        disk.check_not_failed()?;
-        Ok(chunk.summary())
+        Ok(self.find_on_working_disk(handle)?.1.replica_state())
     }
     /// Everything about a replica's content except the bytes.
     pub fn content(&self, handle: ChunkHandle) -> Result<Content> {
-        let (disk, chunk) = self.find(handle)?;
-        disk.check_not_failed()?;
+        let (_, chunk) = self.find_on_working_disk(handle)?;
         Ok(chunk.state.lock().meta.content.clone())
     }
 
     /// The status of a request, and the number of request entries in the chunk.
     pub fn request_status(&self, handle: ChunkHandle, request: RequestId) -> Result<(RequestStatus, usize)> {
-        let (disk, chunk) = self.find(handle)?;
-        disk.check_not_failed()?;
+        let (_, chunk) = self.find_on_working_disk(handle)?;
         let state = chunk.lock();
         let requests = &state.meta.content.requests;
         Ok((requests.status(request), requests.len()))
@@ -217,7 +215,7 @@ impl Store {
     pub fn create_with_content(&self, handle: ChunkHandle, data: Bytes) -> Result<(ReplicaState, Ticket)> {
         if let Ok((_, chunk)) = self.find(handle) {
             let asked = ChunkVersion::NONE.next();
-            let here = chunk.summary().version;
+            let here = chunk.replica_state().version;
             return Err(Error::VersionMismatch { handle, asked, here });
         }
         draft::create_with_content(self.emptiest_disk()?, handle, data)
@@ -231,17 +229,12 @@ impl Store {
         version: ChunkVersion,
         membership: Membership,
     ) -> Result<ReplicaState> {
+        let store = |disk: &_, chunk: &_, version| replica::store_version(disk, chunk, version, membership);
         match membership {
-            Membership::Base => {
-                let (disk, chunk) = self.find(handle)?;
-                replica::store_version(disk, &chunk, version, membership)
+            Membership::Base => self.find(handle).and_then(|(disk, chunk)| store(disk, &chunk, version)),
+            Membership::Joiner => {
+                self.create_or_update_replica(handle, version, EmptyReplicaKind::Partial, store)
             }
-            Membership::Joiner => self.create_or_update_replica(
-                handle,
-                version,
-                EmptyReplicaKind::Partial,
-                |disk, chunk, version| replica::store_version(disk, chunk, version, membership),
-            ),
         }
     }
     /// Starts the adoption of reconciled content at the stored version. Existing content is kept if it has
@@ -255,8 +248,7 @@ impl Store {
         content: Content,
         origin: Origin,
     ) -> Result<Adoption> {
-        let (disk, chunk) = self.find(handle)?;
-        disk.check_not_failed()?;
+        let (disk, chunk) = self.find_on_working_disk(handle)?;
         adopt::begin_adoption(disk, &chunk, version, content, origin)
     }
     /// Copies a replica to a new handle, durably. The replica must not be mutated meanwhile. Repeating the
@@ -273,10 +265,7 @@ impl Store {
     }
     /// Removes a replica, durably, if its stored version is at most `version_max`. Returns whether it was removed.
     pub fn delete(&self, handle: ChunkHandle, version_max: ChunkVersion) -> Result<bool> {
-        match self.find(handle) {
-            Ok((disk, chunk)) => replica::delete(disk, &chunk, version_max),
-            Err(_) => Ok(false),
-        }
+        self.find(handle).map_or(Ok(false), |(disk, chunk)| replica::delete(disk, &chunk, version_max))
     }
 
     /// Applies the next mutation. Its data can be read as soon as the call returns, and is durable when the
@@ -330,11 +319,8 @@ impl Store {
     /// The `limit` lowest client ids above `after` that have requests in any chunk.
     pub fn clients_with_requests(&self, after: ClientId, limit: usize) -> BTreeSet<ClientId> {
         let mut clients = BTreeSet::new();
-        for disk in self.responsive_disks() {
-            let chunks: Vec<Arc<Chunk>> = disk.chunks.read().values().cloned().collect();
-            for chunk in chunks {
-                chunk.collect_clients(after, limit, &mut clients);
-            }
+        for chunk in self.responsive_disks().flat_map(|disk| disk.all_chunks()) {
+            chunk.state.lock().meta.content.requests.collect_clients(after, limit, &mut clients);
         }
         clients
     }
@@ -370,10 +356,8 @@ impl Store {
                 _ => false,
             };
             if !more {
-                match self.next_chunk(cursor.handle) {
-                    Some(handle) => *cursor = ScrubCursor::at_start_of(handle),
-                    None => break,
-                }
+                let Some(handle) = self.next_chunk(cursor.handle) else { break };
+                *cursor = ScrubCursor::at_start_of(handle);
             }
         }
         Ok(scrubbed)
@@ -382,11 +366,11 @@ impl Store {
     /// Copies a replica from the fullest disk to the emptiest one. `None` if the disks are equally full, or
     /// if no replica is found that can move now.
     pub fn copy_one_to_emptiest_disk(&self) -> Result<Option<Relocation>> {
-        let states: Vec<DiskSpaceReport> = self.inner.disks.iter().map(|disk| disk.state()).collect();
+        let states: Vec<DiskSpaceReport> = self.inner.disks.iter().map(|disk| disk.space_report()).collect();
         let Some((from, to)) = relocate::fullest_and_emptiest_if_uneven(&states) else { return Ok(None) };
         let next: Vec<ChunkHandle> = {
             let chunks = self.inner.disks[from].chunks.read();
-            let after = (std::ops::Bound::Excluded(*self.inner.relocated.lock()), std::ops::Bound::Unbounded);
+            let after = (Excluded(*self.inner.relocated.lock()), Unbounded);
             chunks.range(after).chain(chunks.iter()).map(|(handle, _)| *handle).take(RELOCATE_TRIES).collect()
         };
         for handle in next {
@@ -404,7 +388,7 @@ impl Store {
     pub(crate) fn copy_to_disk(&self, handle: ChunkHandle, to: usize) -> Result<Option<Relocation>> {
         let (from, chunk) = self.find(handle)?;
         match self.inner.disks.get(to).filter(|to| !Arc::ptr_eq(from, to)) {
-            Some(to) => relocate::begin(from, to, &chunk),
+            Some(to) => relocate::copy_to_disk(from, to, &chunk),
             None => Ok(None),
         }
     }
@@ -419,9 +403,13 @@ impl Store {
         found.min_by_key(|(disk, _)| disk.check_not_failed().is_err()).ok_or(Error::NoSuchChunk { handle })
     }
 
+    fn find_on_working_disk(&self, handle: ChunkHandle) -> Result<(&Arc<Disk>, Arc<Chunk>)> {
+        self.find(handle).and_then(|(disk, chunk)| disk.check_not_failed().map(|()| (disk, chunk)))
+    }
+
     /// The disk for a new replica: the one with the most free space.
     fn emptiest_disk(&self) -> Result<&Arc<Disk>> {
-        let emptiest = self.responsive_disks().max_by_key(|disk| disk.state().free_bytes);
+        let emptiest = self.responsive_disks().max_by_key(|disk| disk.space_report().free_bytes);
         emptiest.ok_or_else(|| match self.healthy_disks().next() {
             Some(disk) => Error::DiskHangs { disk: disk.name() },
             None => Error::Closed,
@@ -430,14 +418,11 @@ impl Store {
 
     /// The next chunk in the order of handles, or the first one after the last.
     fn next_chunk(&self, handle: ChunkHandle) -> Option<ChunkHandle> {
-        let after = (std::ops::Bound::Excluded(handle), std::ops::Bound::Unbounded);
-        let next = self
-            .responsive_disks()
-            .filter_map(|disk| disk.chunks.read().range(after).next().map(|(next, _)| *next))
-            .min();
-        next.or_else(|| {
-            self.responsive_disks().filter_map(|disk| disk.chunks.read().keys().next().copied()).min()
-        })
+        let first_from = |start| {
+            let first = |disk: &Arc<Disk>| Some(*disk.chunks.read().range((start, Unbounded)).next()?.0);
+            self.responsive_disks().filter_map(first).min()
+        };
+        first_from(Excluded(handle)).or_else(|| first_from(Unbounded))
     }
 
     /// Makes an empty replica on the disk with the most free space, or calls `again` for the existing one.
@@ -449,9 +434,7 @@ impl Store {
         again: impl Fn(&Arc<Disk>, &Arc<Chunk>, ChunkVersion) -> Result<ReplicaState>,
     ) -> Result<ReplicaState> {
         for _ in 0..MAKE_TRIES {
-            if let Ok((disk, chunk)) = self.find(handle)
-                && disk.check_not_failed().is_ok()
-            {
+            if let Ok((disk, chunk)) = self.find_on_working_disk(handle) {
                 match again(disk, &chunk, version) {
                     // The replica was deleted after `find`: try again.
                     Err(Error::NoSuchChunk { .. }) => continue,

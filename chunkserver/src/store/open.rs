@@ -171,14 +171,8 @@ fn tolerate_only_disk_failure(path: &Path, error: Error) -> Result<DiskSpaceRepo
         return Err(error);
     }
     tracing::error!(disk = %path.display(), %error, "opening disk failed: starting without it");
-    Ok(DiskSpaceReport {
-        directory: path.to_owned(),
-        total_bytes: 0,
-        free_bytes: 0,
-        reserved_bytes: 0,
-        chunks: 0,
-        failure: Some(error.to_string()),
-    })
+    let failure = Some(error.to_string());
+    Ok(DiskSpaceReport { directory: path.to_owned(), failure, ..DiskSpaceReport::default() })
 }
 
 fn lock_directory(files: &dyn Files, path: &Path) -> Result<LockedDirectory> {
@@ -216,11 +210,10 @@ impl LockedDirectory {
                 left.push((*handle, state.meta.adopted));
             }
         }
-        self.history.set_restored_replicas(left.into_iter());
+        self.history.set_restored_replicas(left);
         self.history.add_start_stamp(stamp);
-        self.history
-            .save(files, &self.path)
-            .map_err(|error| Error::failed(&self.path, "writing the history", &error))
+        let saved = self.history.save(files, &self.path);
+        saved.map_err(|error| Error::failed(&self.path, "writing the history", &error))
     }
 }
 
@@ -246,16 +239,11 @@ fn check_or_create_identities(
     let uuid = known.as_ref().map_or_else(|| Uuid::from_bytes(random.bits128()), |known| known.uuid);
     // Take the registration from any directory that has it: an interrupted registration was stored only in
     // some directories.
-    let registered = directories
-        .iter()
-        .find_map(|directory| directory.identity.as_ref().and_then(IdentityFile::registration));
+    let registered = directories.iter().find_map(|directory| directory.identity.as_ref()?.registration());
     let mut agreed: Vec<IdentityFile> = Vec::new();
     for directory in &*directories {
-        let wrong = |reason: &str| {
-            let disk = directory.path.display().to_string();
-            let reason = reason.to_owned();
-            Err(Error::WrongDirectory { disk, reason })
-        };
+        let disk = || directory.path.display().to_string();
+        let wrong = |reason: &str| Err(Error::WrongDirectory { disk: disk(), reason: reason.to_owned() });
         let tables = table::load(files, &directory.path);
         let identity = match (&directory.identity, &tables) {
             (Some(_), Ok(None)) => {
@@ -374,20 +362,19 @@ fn remove_duplicate_replicas(disks: &[Arc<Disk>]) {
 }
 
 fn remove_worse_replica(both: [(&Arc<Disk>, Arc<Chunk>); 2]) {
-    let [(worse, less), (better, more)] = {
-        let [one, other] = both;
-        let worth = |chunk: &Chunk| {
-            let it = chunk.summary();
-            (it.version, !it.partial, it.adopted, it.serial, it.length, !it.corrupt)
-        };
-        if worth(&one.1) < worth(&other.1) { [one, other] } else { [other, one] }
+    let quality = |chunk: &Chunk| {
+        let it = chunk.replica_state();
+        (it.version, !it.partial, it.adopted, it.serial, it.length, !it.corrupt)
     };
+    let [one, other] = both;
+    let [(worse, less), (better, more)] =
+        if quality(&one.1) < quality(&other.1) { [one, other] } else { [other, one] };
     let fail = |disk: &Disk, error: Error| {
         // Stop the disk: if both replicas stayed, lookups could find either of them.
         drop(disk.fail("removing a duplicate replica", &io::Error::other(error.to_string())));
     };
-    let old = less.summary();
-    let new = more.summary();
+    let old = less.replica_state();
+    let new = more.replica_state();
     // The newer replica only joined a grant and is empty. Keep the content of the older one, which may be the
     // last copy.
     if new.adopted == ChunkVersion::NONE && old.adopted > new.adopted {

@@ -56,7 +56,7 @@ pub(crate) fn read(disk: &Arc<Disk>, chunk: &Arc<Chunk>, offset: u32, length: u3
     Ok(VerifiedRead { data, crcs })
 }
 
-fn read_locked(disk: &Arc<Disk>, chunk: &Arc<Chunk>, offset: u32, length: u32) -> Result<Vec<u8>> {
+fn read_locked(disk: &Disk, chunk: &Arc<Chunk>, offset: u32, length: u32) -> Result<Vec<u8>> {
     let mut state = chunk.state.lock();
     check_range(chunk, &state, offset, length)?;
     let result = read_verified_blocks(disk, chunk, &state, block::blocks_in(offset, length));
@@ -68,12 +68,7 @@ fn read_locked(disk: &Arc<Disk>, chunk: &Arc<Chunk>, offset: u32, length: u32) -
 
 /// Whole blocks, to be sent from the file. Refused if existing bytes of the file have been overwritten.
 /// Appends don't matter.
-pub(crate) fn file_range(
-    disk: &Arc<Disk>,
-    chunk: &Arc<Chunk>,
-    offset: u32,
-    length: u32,
-) -> Result<FileRange> {
+pub(crate) fn file_range(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -> Result<FileRange> {
     disk.check_not_failed()?;
     let mut state = chunk.state.lock();
     check_range(chunk, &state, offset, length)?;
@@ -90,7 +85,7 @@ pub(crate) fn file_range(
 }
 
 /// Marks a replica as corrupt. The mark is written to the log later.
-pub(crate) fn mark_corrupt(disk: &Arc<Disk>, chunk: &Arc<Chunk>, state: &mut State) {
+pub(crate) fn mark_corrupt(disk: &Disk, chunk: &Arc<Chunk>, state: &mut State) {
     if !state.removed && !std::mem::replace(&mut state.meta.corrupt, true) {
         tracing::warn!(handle = %chunk.handle, disk = %disk.name(), "damaged block found, to be replaced from another replica: checksum mismatch");
         disk.unlogged_marks.lock().insert(chunk.handle, chunk.clone());
@@ -113,8 +108,8 @@ fn check_range(chunk: &Chunk, state: &State, offset: u32, length: u32) -> Result
 
 /// Verified bytes of whole blocks of a locked chunk. The last block may be shorter.
 pub(crate) fn read_verified_blocks(
-    disk: &Arc<Disk>,
-    chunk: &Arc<Chunk>,
+    disk: &Disk,
+    chunk: &Chunk,
     state: &State,
     blocks: Range<u32>,
 ) -> Result<Vec<u8>> {
@@ -122,12 +117,7 @@ pub(crate) fn read_verified_blocks(
     read_and_verify(disk, chunk, &snapshot)
 }
 
-fn take_read_snapshot(
-    disk: &Arc<Disk>,
-    chunk: &Arc<Chunk>,
-    state: &State,
-    blocks: Range<u32>,
-) -> Result<ReadSnapshot> {
+fn take_read_snapshot(disk: &Disk, chunk: &Chunk, state: &State, blocks: Range<u32>) -> Result<ReadSnapshot> {
     let missing = || Error::Corrupt { handle: chunk.handle, block: blocks.start };
     // Too many open files don't mean that the bytes are damaged.
     let file = disk
@@ -139,22 +129,18 @@ fn take_read_snapshot(
     let overlaps = |offset: u32, bytes: usize| {
         u64::from(offset) < u64::from(length) && u64::from(offset) + bytes as u64 > u64::from(start)
     };
+    let overlays = state.overlays.iter().filter(|overlay| overlaps(overlay.offset, overlay.data.len()));
     Ok(ReadSnapshot {
         file,
         length: length - start,
         first_block: blocks.start,
         crcs: crcs.ok_or_else(missing)?.to_vec(),
-        overlays: state
-            .overlays
-            .iter()
-            .filter(|overlay| overlaps(overlay.offset, overlay.data.len()))
-            .map(|overlay| (overlay.offset, overlay.data.clone()))
-            .collect(),
+        overlays: overlays.map(|overlay| (overlay.offset, overlay.data.clone())).collect(),
     })
 }
 
 /// Reads bytes from the file and the overlays without the chunk's lock, and verifies them.
-fn read_and_verify(disk: &Arc<Disk>, chunk: &Chunk, snapshot: &ReadSnapshot) -> Result<Vec<u8>> {
+fn read_and_verify(disk: &Disk, chunk: &Chunk, snapshot: &ReadSnapshot) -> Result<Vec<u8>> {
     let mut bytes = vec![0; snapshot.length as usize];
     let start = block::start_of(snapshot.first_block);
     if let Some(file) = &snapshot.file {
@@ -168,12 +154,9 @@ fn read_and_verify(disk: &Arc<Disk>, chunk: &Chunk, snapshot: &ReadSnapshot) -> 
     for (offset, data) in &snapshot.overlays {
         block::copy_overlap(&mut bytes, start, data, *offset);
     }
-    for ((block, piece), crc) in
-        (snapshot.first_block..).zip(bytes.chunks(BLOCK_BYTES as usize)).zip(&snapshot.crcs)
-    {
-        if crc32fast::hash(piece) != *crc {
-            return Err(Error::Corrupt { handle: chunk.handle, block });
-        }
+    let mut pieces = (snapshot.first_block..).zip(bytes.chunks(BLOCK_BYTES as usize).zip(&snapshot.crcs));
+    match pieces.find(|(_, (piece, crc))| crc32fast::hash(piece) != **crc) {
+        Some((block, _)) => Err(Error::Corrupt { handle: chunk.handle, block }),
+        None => Ok(bytes),
     }
-    Ok(bytes)
 }

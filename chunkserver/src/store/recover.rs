@@ -17,7 +17,7 @@ use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use super::block;
 use super::chunk::{Chunk, State};
 use super::content::Content;
-use super::error::{Error, Result};
+use super::error::{Error, Result, is_disk_full};
 use super::files::{File, Files, Open};
 use super::format::{Change, Meta, Record, TableEntry, TableHeader};
 use super::names::{ChunkFileNames, chunk_directory, chunk_file_name};
@@ -76,34 +76,28 @@ struct ReplayedChunk {
 impl Recovery<'_> {
     /// Recovers a disk. A disk without tables is a new one.
     pub(crate) fn recover(&self) -> Result<RecoveredDisk> {
+        let failed = |error| self.recovery_error(&error);
         let loaded = table::load(self.files, self.directory)?;
-        let found = self.open_segments().map_err(|error| self.recovery_error(&error))?;
+        let found = self.open_segments().map_err(failed)?;
         let all: Vec<_> = found.iter().map(|(segment, _)| segment.clone()).collect();
         let header = loaded.as_ref().map(|loaded| loaded.header.clone());
         let mut replay = None;
         let mut chunks = BTreeMap::new();
         if let Some(LoadedTables { header, chunks: known }) = loaded {
-            let replayed = |(handle, (as_of, meta)): (_, (u64, Meta))| {
-                let promised = meta.has_unsynced_acks;
-                (
-                    handle,
-                    ReplayedChunk { meta, as_of, has_unsynced_acks: promised, ..ReplayedChunk::default() },
-                )
-            };
+            let replayed = |(handle, (as_of, meta))| (handle, ReplayedChunk::new(meta, as_of));
             chunks = known.into_iter().map(replayed).collect();
             if !header.clean {
                 replay = Some(self.replay_log(all, &header, &mut chunks)?);
             }
         }
-        fault::try_at("store::recover::replayed").map_err(|error| self.recovery_error(&error))?;
+        fault::try_at("store::recover::replayed").map_err(failed)?;
         // A power cut after a clean close loses nothing.
         let page_cache_survived =
             header.as_ref().is_none_or(|header| header.clean || header.boot_id == self.boot_id);
-        let names =
-            ChunkFileNames::list(self.files, self.directory).map_err(|error| self.recovery_error(&error))?;
+        let names = ChunkFileNames::list(self.files, self.directory).map_err(failed)?;
         let generation = self
             .restore_and_prune_chunk_files(&mut chunks, replay.as_mut(), &names, page_cache_survived)
-            .map_err(|error| self.recovery_error(&error))?
+            .map_err(failed)?
             .max(header.as_ref().map_or(1, |header| header.generation));
         let beyond = replay.as_ref().map_or(1, |replay| replay.next_unused_sequence);
         let next_sequence = beyond.max(header.as_ref().map_or(1, |header| header.log_from)) + 1;
@@ -118,13 +112,11 @@ impl Recovery<'_> {
             clean: false,
             boot_id: self.boot_id.clone(),
         };
-        fault::try_at("store::recover::before_table").map_err(|error| self.recovery_error(&error))?;
-        let full_bytes =
-            self.write_full_table(header, &chunks).map_err(|error| self.recovery_error(&error))?;
-        let segments = self.reuse_or_replace_segments(found).map_err(|error| self.recovery_error(&error))?;
-        let life = self.life;
-        let boot_id = self.boot_id.clone();
-        let tables = Tables { number, life, boot_id, full_bytes, changes_bytes: 0 };
+        fault::try_at("store::recover::before_table").map_err(failed)?;
+        let full_bytes = self.write_full_table(header, &chunks).map_err(failed)?;
+        let segments = self.reuse_or_replace_segments(found).map_err(failed)?;
+        let tables =
+            Tables { number, life: self.life, boot_id: self.boot_id.clone(), full_bytes, changes_bytes: 0 };
         let chunks = chunks.into_iter().map(|(handle, replayed)| {
             let state = State { meta: replayed.meta, created: replayed.created, ..State::default() };
             (handle, Chunk::new(handle, state))
@@ -153,11 +145,8 @@ impl Recovery<'_> {
     /// Removes the others. Makes a new segment if none can be reused.
     fn reuse_or_replace_segments(&self, found: Vec<(Arc<Segment>, u64)>) -> io::Result<Vec<Arc<Segment>>> {
         let count = found.len();
-        let mut kept: Vec<Arc<Segment>> = found
-            .into_iter()
-            .take_while(|(_, bytes)| *bytes == u64::from(self.segment_bytes))
-            .map(|(segment, _)| segment)
-            .collect();
+        let fitting = found.into_iter().take_while(|(_, bytes)| *bytes == u64::from(self.segment_bytes));
+        let mut kept: Vec<Arc<Segment>> = fitting.map(|(segment, _)| segment).collect();
         // Remove the last segment first, so that a crash leaves no gap in the names.
         for index in (kept.len()..count).rev() {
             self.files.remove(&segment_path(self.directory, index))?;
@@ -177,15 +166,13 @@ impl Recovery<'_> {
     ) -> Result<Replay> {
         let damaged =
             || Error::Damaged { disk: self.directory.display().to_string(), what: "the log".into() };
-        let scanned = Replay::scan(segments, header.life, header.log_from)
-            .map_err(|error| self.recovery_error(&error))?;
+        let failed = |error| self.recovery_error(&error);
+        let scanned = Replay::scan(segments, header.life, header.log_from).map_err(failed)?;
         let mut replay = scanned.map_err(|_| damaged())?;
         // The records may be in the page cache only. Make them durable before files are changed or removed because of
         // them: a second crash could take back the record, but not the change (guard logged_first).
         replay.make_durable()?;
-        while let Some((sequence, bytes)) =
-            replay.next_record().map_err(|error| self.recovery_error(&error))?
-        {
+        while let Some((sequence, bytes)) = replay.next_record().map_err(failed)? {
             let record = Record::decode(&mut &bytes[..]).ok_or_else(damaged)?;
             replay_record(chunks, sequence, record).ok_or_else(damaged)?;
         }
@@ -307,66 +294,61 @@ fn replay_record(
     sequence: u64,
     record: Record,
 ) -> Option<()> {
-    // If there is no such chunk, ignore the record: the chunk was deleted later, and a table was written after that.
-    let mut with =
-        |handle: ChunkHandle, change: &mut dyn FnMut(&mut ReplayedChunk) -> Option<()>| match chunks
-            .get_mut(&handle)
-        {
-            Some(chunk) if chunk.as_of < sequence => change(chunk),
-            _ => Some(()),
-        };
+    // A record is ignored if a table includes it. If there is no such chunk, the chunk was deleted later, and a
+    // table was written after that.
+    let is_behind = |chunk: &&mut ReplayedChunk| chunk.as_of < sequence;
     match record {
         Record::Full { handle, meta } => {
             if chunks.get(&handle).is_none_or(|chunk| chunk.as_of < sequence) {
-                let promised = meta.has_unsynced_acks;
-                let chunk = ReplayedChunk {
-                    meta,
-                    as_of: sequence,
-                    has_unsynced_acks: promised,
-                    ..ReplayedChunk::default()
-                };
-                chunks.insert(handle, chunk);
+                chunks.insert(handle, ReplayedChunk::new(meta, sequence));
             }
-            Some(())
         }
-        Record::Version { handle, version } => with(handle, &mut |chunk| {
-            chunk.meta.version = chunk.meta.version.max(version);
-            Some(())
-        }),
+        Record::Version { handle, version } => {
+            if let Some(chunk) = chunks.get_mut(&handle).filter(is_behind) {
+                chunk.meta.version = chunk.meta.version.max(version);
+            }
+        }
         Record::Change(change) => {
-            with(change.handle, &mut |chunk| chunk.replay_change(sequence, change.clone()))
+            if let Some(chunk) = chunks.get_mut(&change.handle).filter(is_behind) {
+                chunk.replay_change(sequence, change)?;
+            }
         }
-        Record::Synced { handle, through, promised } => with(handle, &mut |chunk| {
-            chunk.replay_sync(through, promised);
-            Some(())
-        }),
-        Record::Mark { handle, adopted, commit_mark, corrupt } => with(handle, &mut |chunk| {
-            if chunk.meta.adopted == adopted {
+        Record::Synced { handle, through, promised } => {
+            if let Some(chunk) = chunks.get_mut(&handle).filter(is_behind) {
+                chunk.replay_sync(through, promised);
+            }
+        }
+        Record::Mark { handle, adopted, commit_mark, corrupt } => {
+            if let Some(chunk) = chunks.get_mut(&handle).filter(is_behind)
+                && chunk.meta.adopted == adopted
+            {
                 chunk.meta.commit_mark = chunk.meta.commit_mark.max(commit_mark);
                 chunk.meta.corrupt |= corrupt;
             }
-            Some(())
-        }),
+        }
         Record::Delete { handle } => {
-            if chunks.get(&handle).is_some_and(|chunk| chunk.as_of < sequence) {
+            if chunks.get_mut(&handle).filter(is_behind).is_some() {
                 chunks.remove(&handle);
             }
-            Some(())
         }
-        Record::Forget { clients } if clients.is_empty() => Some(()),
+        Record::Forget { clients } if clients.is_empty() => {}
         Record::Forget { clients } => {
-            for chunk in chunks.values_mut().filter(|chunk| chunk.as_of < sequence) {
+            for chunk in chunks.values_mut().filter(is_behind) {
                 chunk.meta.content.requests.forget_clients(&clients);
                 for change in &mut chunk.pending {
                     change.request = change.request.filter(|request| !clients.contains(&request.client));
                 }
             }
-            Some(())
         }
     }
+    Some(())
 }
 
 impl ReplayedChunk {
+    fn new(meta: Meta, as_of: u64) -> Self {
+        Self { has_unsynced_acks: meta.has_unsynced_acks, meta, as_of, ..Self::default() }
+    }
+
     fn replay_change(&mut self, sequence: u64, change: Change) -> Option<()> {
         let last = self.pending.last().map_or(self.meta.content.serial, |pending| pending.serial);
         let follows = change.serial == last.next() && change.generation == self.meta.generation;
@@ -470,11 +452,8 @@ impl ReplayedChunk {
             .collect();
         let mut buffer = vec![0; BLOCK_BYTES as usize];
         for index in touched {
-            let (Some(file), Some(crc), false) =
-                (file, meta.content.block_crcs.get(index as usize), self.unreadable)
-            else {
-                return Ok(false);
-            };
+            let crc = meta.content.block_crcs.get(index as usize);
+            let (Some(file), Some(crc), false) = (file, crc, self.unreadable) else { return Ok(false) };
             let bytes = &mut buffer[..block::block_length(index, meta.content.length) as usize];
             let read = match file.read_at(bytes, block::start_of(index).into()) {
                 Ok(read) => read,
@@ -507,8 +486,4 @@ fn is_consistent_change(change: &Change, before: u32) -> bool {
         && u64::from(change.first_block) <= here
         && reached == wanted
         && u64::from(change.offset) + u64::from(change.length) <= u64::from(change.chunk_length)
-}
-
-fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -4,18 +4,16 @@
 //! disk logs its removal. After a crash in between, both disks have the replica, and the next start removes
 //! one of the two (`open.rs`).
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use gfs_proto::id::ChunkHandle;
 
-use super::adopt::write_replacement_file;
+use super::adopt::ReplacementFile;
 use super::chunk::{Chunk, State};
 use super::content::DiskSpaceReport;
 use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
-use super::files::Open;
-use super::format::{Meta, Record};
+use super::format::Meta;
 use super::log::AppendOptions;
 use super::{read, replica};
 
@@ -32,9 +30,7 @@ pub struct Relocation {
     chunk: Arc<Chunk>,
     /// The metadata of the replica when it was copied.
     meta: Meta,
-    generation: u64,
-    path: PathBuf,
-    name_change: u64,
+    file: ReplacementFile,
     is_used: bool,
 }
 
@@ -60,7 +56,11 @@ fn can_move(state: &State) -> bool {
 }
 
 /// Copies a replica to another disk, with every byte verified. `None` if it can't move now.
-pub(crate) fn begin(from: &Arc<Disk>, to: &Arc<Disk>, chunk: &Arc<Chunk>) -> Result<Option<Relocation>> {
+pub(crate) fn copy_to_disk(
+    from: &Arc<Disk>,
+    to: &Arc<Disk>,
+    chunk: &Arc<Chunk>,
+) -> Result<Option<Relocation>> {
     let meta = {
         let state = chunk.state.lock();
         if !can_move(&state) {
@@ -68,34 +68,20 @@ pub(crate) fn begin(from: &Arc<Disk>, to: &Arc<Disk>, chunk: &Arc<Chunk>) -> Res
         }
         state.meta.clone()
     };
-    let handle = chunk.handle;
     let length = meta.content.length;
-    to.check_space(length.into())?;
-    let generation = to.next_generation();
-    let path = to.path_of(handle, generation);
-    let file = to
-        .open_file(&path, Open::Create)
-        .map_err(|error| to.stop_disk_unless_full("creating a chunk", &error))?;
-    let name_change = to.name_changes.fetch_add(1, std::sync::atomic::Ordering::SeqCst) + 1;
-    let from = from.clone();
-    let to = to.clone();
-    let chunk = chunk.clone();
-    let relocation = Relocation { from, to, chunk, meta, generation, path, name_change, is_used: false };
-    let mut at = 0;
-    while at < length {
-        let piece = PIECE_BYTES.min(length - at);
-        let data = match read::read(&relocation.from, &relocation.chunk, at, piece) {
-            Ok(read) => read.data,
+    let file = ReplacementFile::create(to, chunk.handle, length)?;
+    let relocation =
+        Relocation { from: from.clone(), to: to.clone(), chunk: chunk.clone(), meta, file, is_used: false };
+    for at in (0..length).step_by(PIECE_BYTES as usize) {
+        let data = match read::read(from, chunk, at, PIECE_BYTES.min(length - at)) {
             // The replica was truncated or removed meanwhile.
             Err(Error::OutOfRange { .. } | Error::NoSuchChunk { .. }) => return Ok(None),
-            Err(error) => return Err(error),
+            read => read?.data,
         };
-        relocation.to.reserve_space(data.len() as u64)?;
-        write_replacement_file(&relocation.to, &file, at, &data)?;
-        at += piece;
+        to.reserve_space(data.len() as u64)?;
+        relocation.file.write(to, at, &data)?;
     }
-    file.sync_all().map_err(|error| relocation.to.fail("syncing a chunk", &error))?;
-    relocation.to.sync_chunk_directory(relocation.name_change)?;
+    relocation.file.sync(to)?;
     Ok(Some(relocation))
 }
 
@@ -121,34 +107,16 @@ impl Relocation {
                 return Ok(false);
             }
             // The copy is synced, so a power cut can't undo acknowledged mutations.
-            Meta { generation: self.generation, has_unsynced_acks: false, ..state.meta.clone() }
+            Meta { generation: self.file.generation, has_unsynced_acks: false, ..state.meta.clone() }
         };
-        let to = self.to.clone();
-        let handle = self.chunk.handle;
         let version = meta.version;
-        let mut permit = to.log.reserve(meta.content.encoded_bytes() + SMALL_RECORD_BYTES)?;
-        let state =
-            State { meta: meta.clone(), created: true, name_change: self.name_change, ..State::default() };
-        let chunk = Chunk::new(handle, state);
-        let sequence = {
-            let mut chunks = to.chunks.write();
-            if chunks.contains_key(&handle) {
-                return Ok(false);
-            }
-            chunks.insert(handle, chunk.clone());
-            // This lock is free: no other thread knows the chunk yet.
-            let mut state = chunk.state.lock();
-            to.log_record(
-                &chunk,
-                &mut state,
-                &mut permit,
-                &Record::Full { handle, meta },
-                AppendOptions::with_sync(),
-            )
-        };
-        drop(permit);
+        let bytes = meta.content.encoded_bytes() + SMALL_RECORD_BYTES;
+        let state = State { meta, created: true, name_change: self.file.name_change, ..State::default() };
+        let added =
+            replica::add_to_disk(&self.to, self.chunk.handle, state, bytes, AppendOptions::with_sync())?;
+        let Some((_, sequence)) = added else { return Ok(false) };
         self.is_used = true;
-        to.log.wait_durable(sequence)?;
+        self.to.log.wait_durable(sequence)?;
         // Guard relocated_first: the old disk deletes its replica only after the copy on the new disk is durable.
         replica::delete(&self.from, &self.chunk, version)
     }
@@ -157,13 +125,10 @@ impl Relocation {
 impl Drop for Relocation {
     fn drop(&mut self) {
         if !self.is_used
-            && let Err(error) = self.to.remove_file(&self.path)
+            && let Err(error) = self.to.remove_file(&self.file.path)
         {
-            tracing::debug!(
-                handle = %self.chunk.handle,
-                %error,
-                "could not remove an unused copy: the next start removes it"
-            );
+            let handle = self.chunk.handle;
+            tracing::debug!(%handle, %error, "could not remove an unused copy: the next start removes it");
         }
     }
 }

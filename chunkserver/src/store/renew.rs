@@ -3,7 +3,6 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 use gfs_proto::size::BLOCK_BYTES;
 
@@ -20,9 +19,7 @@ impl Disk {
         let beside = self.path_of(chunk.handle, self.next_generation());
         // Copy one file at a time, so that the space for one copy is enough.
         let turn = self.renewing.lock();
-        let file = self
-            .open_or_create_file(chunk, state)
-            .map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))?;
+        let file = self.open_file_or_stop(chunk, state)?;
         // Sync the old file first: the kernel reports failed writes only to processes that have it open (trap T32).
         file.sync_data().map_err(|error| self.fail("syncing a chunk", &error))?;
         // The copy may use the headroom. Check first that it fits: an attempt that fills the disk would take
@@ -40,7 +37,7 @@ impl Disk {
         drop(turn);
         // Make the new name durable before anything is written to the file: a power cut could bring back the
         // old file, which lacks those writes.
-        state.name_change = self.name_changes.fetch_add(1, Ordering::SeqCst) + 1;
+        state.name_change = self.count_name_change();
         self.sync_chunk_directory(state.name_change)?;
         state.lent_blocks = LentBlocks::Over(0..0);
         tracing::debug!(handle = %chunk.handle, "copied a chunk file before a change, because readers may still be receiving it");

@@ -42,35 +42,34 @@ pub(crate) fn create_empty(
 ) -> Result<Option<ReplicaState>> {
     disk.check_space(0)?;
     let meta = empty.meta(version, disk.next_generation());
-    let Some((chunk, sequence)) = add(disk, handle, meta, AppendOptions::with_sync())? else {
-        return Ok(None);
-    };
-    let summary = chunk.summary();
+    let state = State { meta, ..State::default() };
+    let added = add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, AppendOptions::with_sync())?;
+    let Some((chunk, sequence)) = added else { return Ok(None) };
+    let summary = chunk.replica_state();
     fault::at("store::replica::made");
     disk.log.wait_durable(sequence)?;
     Ok(Some(summary))
 }
 
-/// Adds a replica with this metadata, and returns it with the sequence of its record. `None` if the disk has
-/// one of this chunk already.
-pub(crate) fn add(
-    disk: &Arc<Disk>,
+/// Adds a replica, and returns it with the sequence of its record, which takes at most `record_bytes`. `None` if
+/// the disk has one of this chunk already.
+pub(crate) fn add_to_disk(
+    disk: &Disk,
     handle: ChunkHandle,
-    meta: Meta,
+    state: State,
+    record_bytes: usize,
     options: AppendOptions,
 ) -> Result<Option<(Arc<Chunk>, u64)>> {
-    let mut permit = disk.log.reserve(SMALL_RECORD_BYTES)?;
-    let chunk = Chunk::new(handle, State { meta: meta.clone(), ..State::default() });
-    let sequence = {
-        let mut chunks = disk.chunks.write();
-        if chunks.contains_key(&handle) {
-            return Ok(None);
-        }
-        chunks.insert(handle, chunk.clone());
-        // This lock is free: no other thread knows the chunk yet.
-        let mut state = chunk.state.lock();
-        disk.log_record(&chunk, &mut state, &mut permit, &Record::Full { handle, meta }, options)
-    };
+    let mut permit = disk.log.reserve(record_bytes)?;
+    let record = Record::Full { handle, meta: state.meta.clone() };
+    let chunk = Chunk::new(handle, state);
+    let mut chunks = disk.chunks.write();
+    if chunks.contains_key(&handle) {
+        return Ok(None);
+    }
+    chunks.insert(handle, chunk.clone());
+    // This lock is free: no other thread knows the chunk yet.
+    let sequence = disk.log_record(&chunk, &mut chunk.state.lock(), &mut permit, &record, options);
     Ok(Some((chunk, sequence)))
 }
 
@@ -81,14 +80,14 @@ struct OldFileCleanup {
     waiters: Vec<Completion>,
 }
 
-/// Empties a locked replica. Its old file is removed later, when the log record about that is durable.
+/// Empties a locked replica, durably. Its old file is removed when the log record about that is durable.
 fn clear_replica_content(
     disk: &Arc<Disk>,
     chunk: &Arc<Chunk>,
-    state: &mut State,
+    mut state: MutexGuard<'_, State>,
     permit: &mut LogPermit<'_>,
     meta: Meta,
-) -> OldFileCleanup {
+) -> Result<ReplicaState> {
     let old = state.created.then(|| disk.path_of(chunk.handle, state.meta.generation));
     let waiters = std::mem::take(&mut state.sync_waiters);
     state.meta = meta.clone();
@@ -101,8 +100,11 @@ fn clear_replica_content(
     state.writes = 0;
     state.writes_synced = 0;
     let record = Record::Full { handle: chunk.handle, meta };
-    let sequence = disk.log_record(chunk, state, permit, &record, AppendOptions::with_sync());
-    OldFileCleanup { sequence, old, waiters }
+    let sequence = disk.log_record(chunk, &mut state, permit, &record, AppendOptions::with_sync());
+    let summary = state.replica_state(chunk.handle);
+    drop(state);
+    OldFileCleanup { sequence, old, waiters }.finish(disk, chunk.handle)?;
+    Ok(summary)
 }
 
 impl OldFileCleanup {
@@ -131,7 +133,7 @@ fn lock_and_compare_version(chunk: &Chunk, version: ChunkVersion) -> Result<Vers
     }
     match here.cmp(&version) {
         Ordering::Less => Ok(VersionComparison::Lower(state)),
-        Ordering::Equal => Ok(VersionComparison::Same(state.last_sequence, state.summary(handle))),
+        Ordering::Equal => Ok(VersionComparison::Same(state.last_sequence, state.replica_state(handle))),
         Ordering::Greater => Err(Error::VersionMismatch { handle, asked: version, here }),
     }
 }
@@ -144,7 +146,7 @@ pub(crate) fn recreate_empty(
 ) -> Result<ReplicaState> {
     let mut permit = disk.log.reserve(SMALL_RECORD_BYTES)?;
     let handle = chunk.handle;
-    let mut state = match lock_and_compare_version(chunk, version)? {
+    let state = match lock_and_compare_version(chunk, version)? {
         VersionComparison::Lower(state) => state,
         VersionComparison::Same(sequence, summary) if summary.adopted == version => {
             return sync_log_for_repeated_order(disk, sequence, summary);
@@ -154,11 +156,7 @@ pub(crate) fn recreate_empty(
         }
     };
     let meta = EmptyReplicaKind::Fresh.meta(version, disk.next_generation());
-    let emptied = clear_replica_content(disk, chunk, &mut state, &mut permit, meta);
-    let summary = state.summary(handle);
-    drop(state);
-    emptied.finish(disk, handle)?;
-    Ok(summary)
+    clear_replica_content(disk, chunk, state, &mut permit, meta)
 }
 
 pub(crate) fn store_version(
@@ -176,37 +174,24 @@ pub(crate) fn store_version(
         }
     };
     state.adoption += 1;
-    match membership {
-        Membership::Base => {
-            fault::at("store::version::before_record");
-            state.meta.version = version;
-            let record = Record::Version { handle, version };
-            let sequence =
-                disk.log_record(chunk, &mut state, &mut permit, &record, AppendOptions::with_sync());
-            let summary = state.summary(handle);
-            drop(state);
-            disk.log.wait_durable(sequence)?;
-            fault::at("store::version::stored");
-            Ok(summary)
-        }
-        Membership::Joiner => {
-            let empty = EmptyReplicaKind::Partial.meta(version, disk.next_generation());
-            let emptied = clear_replica_content(disk, chunk, &mut state, &mut permit, empty);
-            let summary = state.summary(handle);
-            drop(state);
-            emptied.finish(disk, handle)?;
-            Ok(summary)
-        }
+    if membership == Membership::Joiner {
+        let empty = EmptyReplicaKind::Partial.meta(version, disk.next_generation());
+        return clear_replica_content(disk, chunk, state, &mut permit, empty);
     }
+    fault::at("store::version::before_record");
+    state.meta.version = version;
+    let record = Record::Version { handle, version };
+    let sequence = disk.log_record(chunk, &mut state, &mut permit, &record, AppendOptions::with_sync());
+    let summary = state.replica_state(handle);
+    drop(state);
+    disk.log.wait_durable(sequence)?;
+    fault::at("store::version::stored");
+    Ok(summary)
 }
 
 /// Raises a replica's version to that of an empty duplicate on another disk. The replica may lack mutations that were
 /// acknowledged since, so it becomes partial. If no other replica is left, an operator may accept this one.
-pub(crate) fn raise_version_as_partial(
-    disk: &Arc<Disk>,
-    chunk: &Arc<Chunk>,
-    version: ChunkVersion,
-) -> Result<()> {
+pub(crate) fn raise_version_as_partial(disk: &Disk, chunk: &Arc<Chunk>, version: ChunkVersion) -> Result<()> {
     let bytes = chunk.state.lock().meta.content.encoded_bytes() + SMALL_RECORD_BYTES;
     let mut permit = disk.log.reserve(bytes)?;
     let mut state = chunk.state.lock();
@@ -219,16 +204,11 @@ pub(crate) fn raise_version_as_partial(
 }
 
 /// Answers a repeated order after the log record of the original order is durable.
-fn sync_log_for_repeated_order(
-    disk: &Arc<Disk>,
-    sequence: u64,
-    summary: ReplicaState,
-) -> Result<ReplicaState> {
+fn sync_log_for_repeated_order(disk: &Disk, sequence: u64, summary: ReplicaState) -> Result<ReplicaState> {
     if disk.log.durable_sequence() < sequence {
         let mut permit = disk.log.reserve(SMALL_RECORD_BYTES)?;
         let nothing = Record::Forget { clients: Vec::new() }.encode();
-        let options = AppendOptions::with_sync();
-        let sequence = disk.log.append(&mut permit, nothing, options);
+        let sequence = disk.log.append(&mut permit, nothing, AppendOptions::with_sync());
         disk.log.wait_durable(sequence)?;
     }
     Ok(summary)

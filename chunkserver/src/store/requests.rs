@@ -7,7 +7,7 @@ use gfs_proto::id::{ChunkIndex, ClientId, EntryId, RequestId};
 
 /// A reserved client id, whose entry holds the file and index for which the chunk was copied. They are stored as a fake
 /// request, so that they reach every replica with the content and older releases keep them.
-const PLACE: ClientId = ClientId::from_raw(u64::MAX);
+const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
 
 /// Where the data of a request is in the chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ impl Requests {
     }
     /// The position after the last byte that any request has written.
     pub(crate) fn end(&self) -> u64 {
-        let written = self.outcomes().filter(|(request, _)| request.client != PLACE);
+        let written = self.outcomes().filter(|(request, _)| request.client != FILE_POSITION_CLIENT);
         written.map(|(_, at)| u64::from(at.offset) + u64::from(at.length)).max().unwrap_or(0)
     }
     /// The clients that have given up requests, each with the lowest request number that is still kept.
@@ -93,16 +93,16 @@ impl Requests {
 
     /// Stores the file for which the chunk was copied, and the index of the chunk in that file.
     pub(crate) fn set_file_position(&mut self, place: Option<(EntryId, ChunkIndex)>) {
-        self.forget_clients(&[PLACE]);
+        self.forget_clients(&[FILE_POSITION_CLIENT]);
         if let Some((file, index)) = place {
-            let request = RequestId { client: PLACE, sequence: file.raw() };
+            let request = RequestId { client: FILE_POSITION_CLIENT, sequence: file.raw() };
             self.outcomes.insert(request, Outcome { offset: index.raw(), length: 0 });
         }
     }
     /// The file and the index for which the chunk was copied, if it is a copy.
     pub(crate) fn file_position(&self) -> Option<(EntryId, ChunkIndex)> {
         let (request, outcome) =
-            self.outcomes.last_key_value().filter(|(request, _)| request.client == PLACE)?;
+            self.outcomes.last_key_value().filter(|(request, _)| request.client == FILE_POSITION_CLIENT)?;
         Some((EntryId::from_raw(request.sequence), ChunkIndex::from_raw(outcome.offset)))
     }
 
@@ -113,11 +113,7 @@ impl Requests {
         let first = first_unacked.min(sequence);
         let of = |sequence| RequestId { client, sequence };
         let comes_again = self.outcomes.range(of(0)..=of(u64::MAX)).next().is_some();
-        let gone: Vec<RequestId> =
-            self.outcomes.range(of(0)..of(first)).map(|(request, _)| *request).collect();
-        for request in &gone {
-            self.outcomes.remove(request);
-        }
+        self.outcomes.extract_if(of(0)..of(first), |_, _| true).for_each(drop);
         // Guard given_up_repeated: a late copy of a forgotten request must not be taken for a new one.
         if comes_again && first > 0 {
             let kept = self.first_kept.entry(client).or_default();
@@ -134,10 +130,9 @@ impl Requests {
         // than requests.
         while let Some((next, _)) = self.outcomes.range((Bound::Excluded(after), Bound::Unbounded)).next() {
             let client = next.client;
-            if client == PLACE {
-                return;
-            }
-            if all.len() >= limit && all.last().is_some_and(|highest| client > *highest) {
+            if client == FILE_POSITION_CLIENT
+                || (all.len() >= limit && all.last().is_some_and(|highest| client > *highest))
+            {
                 return;
             }
             all.insert(client);
@@ -153,11 +148,7 @@ impl Requests {
         let before = self.len();
         for client in clients {
             let of = |sequence| RequestId { client: *client, sequence };
-            let gone: Vec<RequestId> =
-                self.outcomes.range(of(0)..=of(u64::MAX)).map(|(request, _)| *request).collect();
-            for request in &gone {
-                self.outcomes.remove(request);
-            }
+            self.outcomes.extract_if(of(0)..=of(u64::MAX), |_, _| true).for_each(drop);
             self.first_kept.remove(client);
         }
         before != self.len()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use gfs_proto::fault;
 
 use super::error::{Error, Result};
-use super::files::{File, Files, Open};
+use super::files::{File, Files, Open, read_all};
 use super::format::{ALIGN, HEAD_BYTES, PartHead, parse_part, parse_part_with_life, part_bytes};
 
 /// Bytes written at a time when a new segment is filled with zeros.
@@ -51,10 +51,7 @@ impl Segment {
             at += piece as u64;
         }
         file.sync_all()?;
-        if let Some(directory) = path.parent() {
-            files.sync_directory(directory)?;
-        }
-        Ok(())
+        path.parent().map_or(Ok(()), |directory| files.sync_directory(directory))
     }
     /// Opens a segment and returns its length. If the segment is too short, its creation was interrupted.
     pub(crate) fn open(files: &dyn Files, path: PathBuf) -> io::Result<(Self, u64)> {
@@ -73,10 +70,8 @@ impl Segment {
         let mut at = start;
         while at < end {
             let piece = window.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
-            let read = self
-                .file
-                .read_at(&mut window[..piece], at)
-                .map_err(|error| Error::failed(&self.path, "reading the log", &error))?;
+            let read = self.file.read_at(&mut window[..piece], at);
+            let read = read.map_err(|error| Error::failed(&self.path, "reading the log", &error))?;
             if read == 0 {
                 break;
             }
@@ -266,13 +261,6 @@ fn for_each_part(bytes: &[u8], life: u64, mut found: impl FnMut(u64, PartHead)) 
             at += ALIGN;
         }
     }
-}
-
-fn read_all(file: &dyn File) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(usize::MAX)];
-    let read = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(read);
-    Ok(bytes)
 }
 
 pub(crate) fn segment_name(index: usize) -> String {

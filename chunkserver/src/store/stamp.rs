@@ -72,7 +72,7 @@ impl Store {
             cause: "no data directory has this id".into(),
         };
         let disk = self.inner.disks.get(index.unwrap_or(usize::MAX)).ok_or_else(unknown)?;
-        let chunks: Vec<_> = disk.chunks.read().values().cloned().collect();
+        let chunks = disk.all_chunks();
         for chunk in &chunks {
             let mut state = chunk.state.lock();
             state.restored = !state.removed;
@@ -86,9 +86,12 @@ impl Disk {
     /// Changes the stamps of the directory, and notes which replicas still have to be compared with other members.
     fn change_and_save_history(&self, change: impl FnOnce(&mut History)) -> Result<()> {
         let mut history = self.history.lock();
-        let chunks: Vec<_> = self.chunks.read().values().cloned().collect();
-        let restored = chunks.iter().map(|chunk| chunk.summary()).filter(|replica| replica.restored);
-        history.set_restored_replicas(restored.map(|replica| (replica.handle, replica.adopted)));
+        let restored = self
+            .all_chunks()
+            .into_iter()
+            .map(|chunk| chunk.replica_state())
+            .filter(|replica| replica.restored);
+        history.set_restored_replicas(restored.map(|replica| (replica.handle, replica.adopted)).collect());
         change(&mut history);
         let saved = history.save(&*self.files, &self.directory);
         saved.map_err(|error| self.stop_disk_unless_full("writing the history", &error))

@@ -14,7 +14,7 @@ use gfs_proto::files::create_temporary;
 use gfs_proto::id::ChunkHandle;
 
 use super::error::{Error, Result};
-use super::files::{File, Files, Open};
+use super::files::{File, Files, Open, read_all};
 use super::format::{Meta, TABLE_HEADER_BYTES, TableEntry, TableHeader};
 
 /// Entries are collected to about this size before they are written.
@@ -100,13 +100,9 @@ fn remove_tables_before(files: &dyn Files, directory: &Path, number: u64) -> io:
 
 /// Reads the newest full table and the tables after it. `None` if there is no table.
 pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedTables>> {
-    let failed = |error: &io::Error| Error::failed(directory, "reading the tables", error);
-    let mut numbers: Vec<u64> = files
-        .list(directory)
-        .map_err(|error| failed(&error))?
-        .iter()
-        .filter_map(|name| table_number(name))
-        .collect();
+    let names =
+        files.list(directory).map_err(|error| Error::failed(directory, "reading the tables", &error))?;
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| table_number(name)).collect();
     numbers.sort_unstable();
     // Go backwards from the newest table to a full table. Older tables are no longer needed.
     let mut tables = Vec::new();
@@ -127,12 +123,8 @@ pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedT
 }
 
 fn read_table(files: &dyn Files, path: &Path) -> Result<(TableHeader, Vec<u8>)> {
-    let failed = |error: &io::Error| Error::failed(path, "reading a table", error);
-    let file = files.open(path, Open::Existing).map_err(|error| failed(&error))?;
-    let length = file.len().map_err(|error| failed(&error))?;
-    let mut bytes = vec![0; usize::try_from(length).map_err(|_| damaged_table_error(path))?];
-    let read = file.read_at(&mut bytes, 0).map_err(|error| failed(&error))?;
-    bytes.truncate(read);
+    let bytes = files.open(path, Open::Existing).and_then(|file| read_all(&*file));
+    let bytes = bytes.map_err(|error| Error::failed(path, "reading a table", &error))?;
     let header = TableHeader::decode(&bytes).map_err(|found| match found {
         Some(found) => {
             Error::NewerFormat { disk: path.display().to_string(), found, known: super::format::FORMAT }

@@ -35,12 +35,21 @@ impl Ticket {
     }
     /// Blocks until the mutation is durable. After an error, it is unknown whether the mutation is durable.
     pub fn wait(self) -> Result<()> {
-        self.completion.wait()
+        let mut state = self.completion.0.state.lock();
+        loop {
+            if let Some(result) = &state.result {
+                return result.clone();
+            }
+            self.completion.0.done.wait(&mut state);
+        }
     }
     /// Calls `callback` when the mutation is durable or has failed. If the result is known already, calls
     /// `callback` at once. The callback runs on a thread of the store: it must not block or call the store.
     pub fn on_durable(self, callback: Callback) {
-        self.completion.on_done(callback);
+        let mut state = self.completion.0.state.lock();
+        let Some(result) = state.result.clone() else { return state.callbacks.push(callback) };
+        drop(state);
+        callback(result);
     }
 }
 
@@ -48,26 +57,24 @@ impl Future for Ticket {
     type Output = Result<()>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
-        let mut state = self.completion.inner.state.lock();
-        match &mut *state {
-            State::Done(result) => Poll::Ready(result.clone()),
-            State::Waiting(waiting) => {
-                waiting.waker = Some(context.waker().clone());
-                Poll::Pending
-            }
+        let mut state = self.completion.0.state.lock();
+        if let Some(result) = &state.result {
+            return Poll::Ready(result.clone());
         }
+        state.waker = Some(context.waker().clone());
+        Poll::Pending
     }
 }
 
 #[derive(Default)]
-struct Waiting {
+struct State {
+    /// `None` while the mutation is not durable.
+    result: Option<Result<()>>,
     callbacks: Vec<Callback>,
     waker: Option<Waker>,
 }
-enum State {
-    Waiting(Waiting),
-    Done(Result<()>),
-}
+
+#[derive(Default)]
 struct Inner {
     /// Never held while a callback runs.
     state: Mutex<State>,
@@ -75,64 +82,24 @@ struct Inner {
 }
 
 /// Completes a ticket. All clones complete the same ticket. Only the first result counts.
-#[derive(Clone)]
-pub(crate) struct Completion {
-    inner: Arc<Inner>,
-}
+#[derive(Clone, Default)]
+pub(crate) struct Completion(Arc<Inner>);
 
 impl Completion {
-    pub(crate) fn new() -> Self {
-        let state = Mutex::new(State::Waiting(Waiting::default()));
-        Self { inner: Arc::new(Inner { state, done: Condvar::new() }) }
-    }
-
     pub(crate) fn finish(&self, result: Result<()>) {
-        let before = {
-            let mut state = self.inner.state.lock();
-            if matches!(*state, State::Done(_)) {
-                return;
-            }
-            std::mem::replace(&mut *state, State::Done(result.clone()))
-        };
-        self.inner.done.notify_all();
-        if let State::Waiting(waiting) = before {
-            for callback in waiting.callbacks {
-                callback(result.clone());
-            }
-            if let Some(waker) = waiting.waker {
-                waker.wake();
-            }
-        }
-    }
-
-    pub(crate) fn wait(&self) -> Result<()> {
-        let mut state = self.inner.state.lock();
-        loop {
-            if let State::Done(result) = &*state {
-                return result.clone();
-            }
-            self.inner.done.wait(&mut state);
-        }
-    }
-
-    pub(crate) fn on_done(&self, callback: Callback) {
-        let mut state = self.inner.state.lock();
-        match &mut *state {
-            State::Waiting(waiting) => waiting.callbacks.push(callback),
-            State::Done(result) => {
-                let result = result.clone();
-                drop(state);
-                callback(result);
-            }
-        }
+        let mut state = self.0.state.lock();
+        let result = state.result.get_or_insert(result).clone();
+        let callbacks = std::mem::take(&mut state.callbacks);
+        let waker = state.waker.take();
+        drop(state);
+        self.0.done.notify_all();
+        callbacks.into_iter().for_each(|callback| callback(result.clone()));
+        waker.into_iter().for_each(Waker::wake);
     }
 }
 
 impl std::fmt::Debug for Completion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &*self.inner.state.lock() {
-            State::Waiting(_) => f.write_str("Waiting"),
-            State::Done(result) => write!(f, "Done({result:?})"),
-        }
+        write!(f, "Completion({:?})", self.0.state.lock().result)
     }
 }

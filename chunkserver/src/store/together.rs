@@ -16,11 +16,8 @@ pub(super) fn for_each_in_parallel<T, E: Send>(
     let work = || -> Result<(), E> {
         loop {
             // Take the next item in its own statement. In a `while let`, the lock would be held during `act`.
-            let next = things.lock().next();
-            match next {
-                Some(thing) => act(thing)?,
-                None => return Ok(()),
-            }
+            let Some(thing) = things.lock().next() else { return Ok(()) };
+            act(thing)?;
         }
     };
     let failed = Mutex::new(None);

@@ -10,10 +10,10 @@ use gfs_proto::work::{Pace, Workers};
 
 use super::checkpoint;
 use super::chunk::Chunk;
-use super::disk::{Disk, SMALL_RECORD_BYTES};
+use super::disk::{Disk, SMALL_RECORD_BYTES, put_back};
 use super::error::{Error, Result};
-use super::format::Record;
-use super::log::{AppendOptions, SyncLevel};
+use super::format::{Meta, Record};
+use super::log::AppendOptions;
 use super::segment::{Segment, segment_path};
 use super::ticket::Completion;
 use super::work::{Job, LAZY_PERIOD, WorkQueue};
@@ -89,10 +89,8 @@ async fn run_keeper_task(disk: Weak<Disk>) {
     loop {
         tokio::time::sleep(LAZY_PERIOD).await;
         let Some(disk) = disk.upgrade() else { return };
-        if disk.check_not_failed().is_ok() {
-            let room_wanted = false;
-            checkpoint_and_log_marks(&disk, room_wanted);
-        }
+        let room_wanted = false;
+        checkpoint_and_log_marks(&disk, room_wanted);
     }
 }
 
@@ -104,7 +102,7 @@ fn do_pending_work(disk: &Arc<Disk>) -> bool {
     let (jobs, room_wanted) = disk.work.take_all_jobs();
     let worked = !jobs.is_empty();
     jobs.into_iter().for_each(|job| do_job(disk, job));
-    if room_wanted && disk.check_not_failed().is_ok() {
+    if room_wanted {
         checkpoint_and_log_marks(disk, room_wanted);
     }
     wrote || worked
@@ -131,11 +129,10 @@ fn do_job(disk: &Arc<Disk>, job: Job) {
 /// Syncs a chunk's file once for all waiting mutations, logs the sync, and completes the mutations.
 fn sync_for_waiters(disk: &Arc<Disk>, chunk: &Arc<Chunk>) {
     if let Err(error) = sync_and_log_for_waiters(disk, chunk) {
-        let waiters = {
-            let mut state = chunk.state.lock();
-            state.sync_queued = false;
-            std::mem::take(&mut state.sync_waiters)
-        };
+        let mut state = chunk.state.lock();
+        state.sync_queued = false;
+        let waiters = std::mem::take(&mut state.sync_waiters);
+        drop(state);
         complete_waiters(waiters, &Err(error));
     }
 }
@@ -165,10 +162,8 @@ fn sync_and_log_for_waiters(disk: &Arc<Disk>, chunk: &Arc<Chunk>) -> Result<()> 
         state.meta.has_unsynced_acks = promised;
         state.unsynced &= !all;
         let record = Record::Synced { handle: chunk.handle, through, promised };
-        let options = AppendOptions::with_callback(
-            SyncLevel::Durable,
-            Box::new(move |result| complete_waiters(waiters, &result)),
-        );
+        let done = Box::new(move |result| complete_waiters(waiters, &result));
+        let options = AppendOptions { done: Some(done), ..AppendOptions::with_sync() };
         disk.log_record(chunk, &mut state, &mut permit, &record, options);
     }
     if state.sync_waiters.is_empty() {
@@ -186,14 +181,14 @@ fn complete_waiters(waiters: Vec<Completion>, result: &Result<()>) {
 /// The keeper: keeps the log short, and writes the commit marks.
 fn run_keeper(disk: &Arc<Disk>) {
     while let Some(room_wanted) = disk.work.wait_for_keeper_work() {
-        if disk.check_not_failed().is_err() {
-            continue;
-        }
         checkpoint_and_log_marks(disk, room_wanted);
     }
 }
 
 fn checkpoint_and_log_marks(disk: &Arc<Disk>, room_wanted: bool) {
+    if disk.check_not_failed().is_err() {
+        return;
+    }
     if (room_wanted || disk.log.wants_checkpoint())
         && let Err(error) = make_room_in_log(disk)
     {
@@ -255,16 +250,9 @@ fn log_pending_marks(disk: &Arc<Disk>) {
             continue;
         }
         fault::at("store::marks::before_record");
-        let record = Record::Mark {
-            handle: chunk.handle,
-            adopted: state.meta.adopted,
-            commit_mark: state.meta.commit_mark,
-            corrupt: state.meta.corrupt,
-        };
+        let Meta { adopted, commit_mark, corrupt, .. } = state.meta;
+        let record = Record::Mark { handle, adopted, commit_mark, corrupt };
         disk.log_record(&chunk, &mut state, &mut permit, &record, AppendOptions::without_sync());
     }
-    let mut now = disk.unlogged_marks.lock();
-    for (handle, chunk) in lazy {
-        now.entry(handle).or_insert(chunk);
-    }
+    put_back(&disk.unlogged_marks, lazy);
 }

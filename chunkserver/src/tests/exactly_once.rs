@@ -191,7 +191,7 @@ impl Run {
     }
 
     /// Finishes all outstanding requests.
-    async fn settle(&mut self) {
+    async fn finish_outstanding(&mut self) {
         self.regrant().await;
         for client in 0..CLIENTS {
             let outstanding: Vec<Sent> = self.client(client).outstanding.values().cloned().collect();
@@ -246,7 +246,7 @@ async fn repeated_and_late_requests_are_applied_once() {
         for _ in 0..STEPS {
             run.step().await;
         }
-        run.settle().await;
+        run.finish_outstanding().await;
         run.judge().await;
     }
 }

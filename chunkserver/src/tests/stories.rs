@@ -95,8 +95,8 @@ async fn a_seal_is_reported_only_when_committed() {
     // One append seals the chunk, the others find it sealed. None of them reports the seal before it is
     // committed.
     let late: Vec<_> = (0..8).map(|_| cluster.mutation(1)).collect();
-    let told = late.iter().map(|mutation| cluster.append(1, mutation, b"too long"));
-    assert!(futures::future::join_all(told).await.iter().all(|told| *told == failed));
+    let appends = late.iter().map(|mutation| cluster.append(1, mutation, b"too long"));
+    assert!(futures::future::join_all(appends).await.iter().all(|result| *result == failed));
     let (second, third) = (late[0].clone(), cluster.mutation(1));
     assert_eq!(cluster.append(1, &third, b"too long").await, failed);
     let version = ChunkVersion::from_raw(1);
@@ -202,7 +202,7 @@ impl Cluster {
         files.flip_bit(files.paths().iter().find(holds).unwrap(), 8 * at_byte);
     }
 
-    async fn until_damage_is_told(&self) {
+    async fn until_damage_is_reported(&self) {
         let corrupt = |report: &pb::ReportRequest| report.replicas.iter().any(|replica| replica.corrupt);
         until("the damage was reported", || self.master.0.lock().reports.iter().any(corrupt)).await;
     }
@@ -219,7 +219,7 @@ async fn a_flipped_bit_is_found_and_reported() {
     cluster.rot(2, 70_000);
     let error = cluster.read_once(2, 1).await.unwrap_err();
     assert!(matches!(error, Error::Corrupt { .. } | Error::NotValidated { .. }), "{error}");
-    cluster.until_damage_is_told().await;
+    cluster.until_damage_is_reported().await;
     // Every later read reports the damage, even if the scrubber found it first.
     assert_eq!(cluster.read_once(2, 1).await, Err(Error::NotValidated { handle: CHUNK, damaged: true }));
     // Joining a grant repairs the damaged replica.
@@ -241,7 +241,7 @@ async fn grant_to_a_single_damaged_member_fails() {
     cluster.rot(1, 170_000);
     let failed = Err(Error::MemberFailed { handle: CHUNK, server: ServerId::from_raw(1) });
     assert_eq!(cluster.grant(2, &[1], &[1]).await, failed);
-    cluster.until_damage_is_told().await;
+    cluster.until_damage_is_reported().await;
     // The leader falls back to the replica of server 2, which it would otherwise have dropped.
     cluster.grant(3, &[2], &[2]).await.unwrap();
     assert_eq!(cluster.read(2, 3).await, data);

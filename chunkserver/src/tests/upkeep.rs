@@ -81,7 +81,7 @@ fn fail(server: &Chunkserver, handle: u64) {
 }
 
 /// The chunks whose failures are in a heartbeat.
-fn told(server: &Chunkserver, sequence: u64) -> BTreeSet<u64> {
+fn reported_handles(server: &Chunkserver, sequence: u64) -> BTreeSet<u64> {
     let epoch = server.fence.lock().epoch();
     let heartbeat = server.build_heartbeat(epoch, sequence, 0).unwrap();
     heartbeat.failures.iter().map(|failure| failure.handle).collect()
@@ -103,11 +103,11 @@ fn failures_at_ended_versions_are_not_reported() {
     }
     lead(&server, 2000);
     fail(&server, 2000);
-    assert_eq!(told(&server, 1), BTreeSet::from([2000]));
+    assert_eq!(reported_handles(&server, 1), BTreeSet::from([2000]));
     // Chunk 3 has no replica on this server any more, as after the loss of a disk.
     fail(&server, 3);
     server.prune_lists_and_lost_chunks();
-    assert_eq!(told(&server, 2), BTreeSet::from([2000]));
+    assert_eq!(reported_handles(&server, 2), BTreeSet::from([2000]));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn many_failures_are_spread_over_heartbeats() {
     let all: BTreeSet<u64> = (1..=1500).collect();
     all.iter().for_each(|handle| fail(&server, *handle));
     for sequence in 1..=5 {
-        let (one, next) = (told(&server, sequence), told(&server, sequence + 1));
+        let (one, next) = (reported_handles(&server, sequence), reported_handles(&server, sequence + 1));
         assert!(one.len() == 1024 && next.len() == 1024);
         assert_eq!(&one | &next, all, "heartbeats {sequence} and the next");
     }

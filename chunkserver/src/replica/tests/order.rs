@@ -239,7 +239,7 @@ fn silent_member_is_blamed_only_if_others_answer() {
 }
 
 #[test]
-fn a_reported_failure_settles_which_member_is_blamed() {
+fn a_reported_failure_decides_which_member_is_blamed() {
     // Member 3 reports a failure. So the primary is not cut off, and member 2, which failed first, is blamed.
     check(
         &mut primary_of_three(),

@@ -37,9 +37,4 @@ impl AppendOptions {
     pub(crate) fn with_sync() -> Self {
         Self { sync_level: SyncLevel::Durable, ..Self::without_sync() }
     }
-
-    /// Calls `done` when the record is written or durable, as `sync_level` says.
-    pub(crate) fn with_callback(sync_level: SyncLevel, done: RecordCallback) -> Self {
-        Self { data: Bytes::new(), sync_level, done: Some(done) }
-    }
 }

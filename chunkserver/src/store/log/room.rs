@@ -2,12 +2,12 @@
 
 use gfs_proto::net::blocking;
 
-use super::{ALIGN, HEAD_BYTES, Log, QUEUE_BYTES_MAX, Queue, Shared};
+use super::{ALIGN, HEAD_BYTES, Log, QUEUE_BYTES_MAX, Queue, SharedLogState};
 use crate::store::error::{Error, Result};
 
 /// Reserved space in the log. Dropping it returns the unused rest.
 pub(crate) struct LogPermit<'a> {
-    shared: &'a Shared,
+    shared: &'a SharedLogState,
     pub(super) left: u64,
 }
 

@@ -113,13 +113,13 @@ impl Run {
             self.check_lent();
             if ends_well {
                 store.close().unwrap();
-                self.settle_tickets();
+                self.wait_for_tickets();
             }
             self.crash(store);
         }
     }
 
-    fn settle_tickets(&mut self) {
+    fn wait_for_tickets(&mut self) {
         for (chunk, serial, durability, ticket) in std::mem::take(&mut self.waiting) {
             let done = ticket.wait().is_ok();
             self.note(chunk, serial, durability, done);
@@ -247,7 +247,7 @@ impl Run {
             1 => self.regrant(store, chunk, world, Membership::Base),
             2 => self.regrant(store, chunk, world, Membership::Joiner),
             3 if !self.waiting.is_empty() => {
-                self.settle_tickets();
+                self.wait_for_tickets();
                 Ok(())
             }
             4 => {
@@ -295,7 +295,7 @@ impl Run {
 
     /// Replaces a replica. If that fails, the old or the new one may be there.
     fn change(&mut self, chunk: u64, new: Option<World>, act: impl FnOnce() -> Result<()>) -> Result<()> {
-        self.settle_tickets();
+        self.wait_for_tickets();
         let result = act();
         let worlds = self.worlds.get_mut(&chunk).unwrap();
         if result.is_ok() {

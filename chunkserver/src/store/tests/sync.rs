@@ -53,11 +53,11 @@ fn parallel_syncs_of_one_file_all_report_its_failure() {
     let disk = store.inner.disks[0].clone();
     let chunk = disk.chunk(handle(1)).unwrap();
     let sync = || disk.sync_file(&chunk, chunk.state.lock()).map(drop);
-    let told = std::thread::scope(|threads| {
+    let outcome = std::thread::scope(|threads| {
         let all: Vec<_> = (0..8).map(|_| threads.spawn(sync)).collect();
         all.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
     });
-    assert!(told.iter().all(Result::is_err), "{told:?}");
+    assert!(outcome.iter().all(Result::is_err), "{outcome:?}");
 }
 
 /// Makes a sync fail, and restarts the process without a reboot. The content that the replica reports

@@ -23,12 +23,12 @@ pub struct BlockedOperations(pub(super) Arc<Gate>);
 pub(super) struct Gate {
     step: FileOperation,
     part: String,
-    state: Mutex<Waiting>,
+    state: Mutex<GateState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct GateState {
     count: usize,
     open: bool,
 }
