@@ -113,28 +113,17 @@ impl OpenFile {
     /// there is none. The others wait and then find it locally.
     async fn find_or_add_chunk_after(&self, sealed: ChunkIndex) -> Result<ChunkIndex> {
         let next = sealed.next();
-        if let Ok(_first) = self.state.next_chunk_lock.try_lock() {
-            return match self.last_known_chunk_at_least(next) {
-                Some(known) => Ok(known),
-                None => self.lease_last_or_add_chunk(next).await,
-            };
+        let first = self.state.next_chunk_lock.try_lock();
+        if first.is_err() {
+            let turn = self.state.next_chunk_lock.lock();
+            drop(acquire_within(&*self.core.environment.clock, turn, self.core.patience()).await?);
         }
-        let first = self.state.next_chunk_lock.lock();
-        drop(acquire_within(&*self.core.environment.clock, first, self.core.patience()).await?);
         // If the first appender failed, each waiting one asks the master itself.
-        match self.last_known_chunk_at_least(next) {
-            Some(known) => Ok(known),
-            None => self.lease_last_or_add_chunk(next).await,
-        }
-    }
-
-    /// The last known chunk, if it is `next` or later. It may be sealed too: then its primary refuses the append.
-    fn last_known_chunk_at_least(&self, next: ChunkIndex) -> Option<ChunkIndex> {
         let seen = self.state.chunk_count();
-        (seen > next.raw()).then(|| ChunkIndex::from_raw(seen - 1))
-    }
-
-    async fn lease_last_or_add_chunk(&self, next: ChunkIndex) -> Result<ChunkIndex> {
+        if seen > next.raw() {
+            // This chunk may be sealed too: then its primary refuses the append.
+            return Ok(ChunkIndex::from_raw(seen - 1));
+        }
         let located = self.core.locate_chunks(&self.state, next, self.core.patience()).await?;
         let last = ChunkIndex::from_raw(located.chunk_count.saturating_sub(1)).max(next);
         self.core.lease_or_regrow_file(&self.state, last, self.core.patience()).await?;

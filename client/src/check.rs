@@ -4,7 +4,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::leader::Master;
 use gfs_proto::{Error, Result, pb};
 
-use crate::core::{Core, unimplemented_to_not_upgraded};
+use crate::core::Core;
 
 /// Number of chunks on one page. Most files have fewer.
 const PAGE_CHUNKS: u32 = 1024;
@@ -24,10 +24,8 @@ impl Core {
         after: Option<pb::SurveyCursor>,
     ) -> Result<pb::SurveyReply> {
         let request = pb::SurveyRequest { directory: directory.raw(), after };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.servers().survey(request).await)
-        };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let ask = move |master: Master| async move { master.servers().survey(request).await };
+        let reply = self.ask_upgraded_leader(ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply)
     }
@@ -45,9 +43,7 @@ impl Core {
             let message = pb::SetMinReplicasRequest { request: Some(request), replicas };
             async move { master.set_min_replicas(message).await }
         };
-        let reply = self.sessions.change_once(self.patience(), change).await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        self.change_and_observe(self.patience(), change).await
     }
 
     pub(crate) async fn accept_replica(
@@ -58,19 +54,17 @@ impl Core {
         given_up: &[ServerId],
     ) -> Result<ChunkVersion> {
         let given_up: Vec<u64> = given_up.iter().map(|server| server.raw()).collect();
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let message = pb::AcceptReplicaRequest {
-                    request: Some(request),
-                    handle: handle.raw(),
-                    version: version.raw(),
-                    server: server.raw(),
-                    given_up: given_up.clone(),
-                };
-                async move { master.accept_replica(message).await }
-            })
-            .await?;
+        let change = |mut master: Master, request| {
+            let message = pb::AcceptReplicaRequest {
+                request: Some(request),
+                handle: handle.raw(),
+                version: version.raw(),
+                server: server.raw(),
+                given_up: given_up.clone(),
+            };
+            async move { master.accept_replica(message).await }
+        };
+        let reply = self.sessions.change_once(self.patience(), change).await?;
         self.observe_rev(reply.rev);
         Ok(ChunkVersion::from_raw(reply.version))
     }

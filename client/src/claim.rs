@@ -116,8 +116,8 @@ impl DirectoryClaim {
         }
     }
 
-    /// Makes a file locally; `OpenFile::publish_with_content_or_empty` tells the masters later. The caller must know that the name is
-    /// free, from an answer not older than the claim. `None` if the claim is invalid or no reserved id is left.
+    /// Makes a file locally; [`OpenFile::publish_with_content_or_empty`] tells the masters later. The caller must know
+    /// that the name is free, from an answer not older than the claim. `None` if the claim is invalid or no reserved id is left.
     pub(crate) fn create_unpublished(
         &self,
         name: &str,
@@ -170,13 +170,11 @@ impl OpenFile {
         let core = &self.core;
         let options =
             MoveOptions { changes: changes.clone(), reserved: Some(self.id()), ..MoveOptions::new() };
-        let stored = match core.try_store_in_one_step(target, &options, content).await? {
-            Some(stored) => stored,
-            None => {
-                let stored = core.try_store_in_one_step(target, &options, &Bytes::new()).await?;
-                stored.ok_or_else(|| Error::unavailable("the masters can't make the file now"))?
-            }
-        };
+        let mut stored = core.try_store_in_one_step(target, &options, content).await?;
+        if stored.is_none() {
+            stored = core.try_store_in_one_step(target, &options, &Bytes::new()).await?;
+        }
+        let stored = stored.ok_or_else(|| Error::unavailable("the masters can't make the file now"))?;
         core.cache.purge(self.id());
         self.state.update_chunk_count(stored.chunk_count, core.sessions.min_rev());
         Ok(stored)

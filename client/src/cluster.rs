@@ -196,23 +196,21 @@ impl ClusterDetails {
         let master_releases = reply.masters.iter().filter(|master| !master.release.is_empty());
         let master_releases =
             master_releases.map(|master| (MasterId::from_raw(master.id), master.release.clone())).collect();
-        let server_releases = reply.servers.iter().filter(|server| !server.release.is_empty());
-        let server_releases =
-            server_releases.map(|server| (ServerId::from_raw(server.id), server.release.clone())).collect();
         let texts = |text: fn(&pb::ServerDetails) -> &str| {
             let texts =
                 reply.servers.iter().map(|server| (ServerId::from_raw(server.id), text(server).to_owned()));
             texts.filter(|(_, text)| !text.is_empty()).collect()
         };
+        let server_releases = texts(|server| &server.release);
         let waiting_drains = texts(|server| &server.drain_waits_for);
         let unreachable = texts(|server| &server.unreachable);
         // A leader that reports versions knows at least version 1. A 0 comes from an older leader.
-        let tells = reply.version_known > 0;
+        let has_versions = reply.version_known > 0;
         Ok(Self {
-            version: tells.then_some(reply.version),
-            version_known: tells.then_some(reply.version_known),
-            version_held: tells.then_some(reply.version_held),
-            min_replicas: tells.then_some(reply.min_replicas),
+            version: has_versions.then_some(reply.version),
+            version_known: has_versions.then_some(reply.version_known),
+            version_held: has_versions.then_some(reply.version_held),
+            min_replicas: has_versions.then_some(reply.min_replicas),
             master_releases,
             server_releases,
             slow,

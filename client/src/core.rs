@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_proto::id::{ClusterId, EntryId};
 use gfs_proto::leader::{Master, MasterChannel};
@@ -22,7 +23,7 @@ use crate::cache::Cache;
 use crate::claimed::ClaimedDirectories;
 use crate::opened::KeyedLocks;
 use crate::options::Options;
-use crate::session::Sessions;
+use crate::session::{Answer, Sessions};
 use crate::spare::SpareDrafts;
 
 pub(crate) struct Core {
@@ -81,45 +82,48 @@ impl Core {
 
     /// Sends a read-only request to the leader. If `freshness` allows an older state, any master whose state
     /// is recent enough can answer.
-    pub(crate) async fn ask_master_with_freshness<T, F>(
+    pub(crate) async fn ask_master_with_freshness<T: Send, F: Answer<T>>(
         &self,
         freshness: pb::Freshness,
         patience: Duration,
         call: impl Fn(Master) -> F + Send + Sync,
-    ) -> Result<T>
-    where
-        T: Send,
-        F: Future<Output = Result<Response<T>, Status>> + Send,
-    {
+    ) -> Result<T> {
         if freshness.max_staleness_ms == 0 {
             return self.ask_leader(patience, call).await;
         }
-        self.masters
-            .ask_any_then_leader(patience, |master: Master| {
-                let answer = call(master);
-                // Boxed to keep the callers' futures small.
-                Box::pin(async move { self.sessions.unwrap_and_note_error_rev(answer.await) })
-            })
-            .await
+        self.masters.ask_any_then_leader(patience, |master| self.unwrap_answer(call(master))).await
     }
 
     /// Sends a read-only request to the leader.
-    pub(crate) async fn ask_leader<T, F>(
+    pub(crate) async fn ask_leader<T: Send, F: Answer<T>>(
         &self,
         patience: Duration,
         call: impl Fn(Master) -> F + Send + Sync,
-    ) -> Result<T>
-    where
-        T: Send,
-        F: Future<Output = Result<Response<T>, Status>> + Send,
-    {
-        self.masters
-            .call(patience, |master: Master| {
-                let answer = call(master);
-                // Boxed to keep the callers' futures small.
-                Box::pin(async move { self.sessions.unwrap_and_note_error_rev(answer.await) })
-            })
-            .await
+    ) -> Result<T> {
+        self.masters.call(patience, |master| self.unwrap_answer(call(master))).await
+    }
+
+    /// Boxed to keep the callers' futures small.
+    fn unwrap_answer<T>(&self, answer: impl Answer<T>) -> impl Future<Output = Result<T>> + Send {
+        Box::pin(async move { self.sessions.unwrap_and_note_error_rev(answer.await) })
+    }
+
+    /// Sends the leader a request that older masters don't know. They fail it with [`Error::NotUpgraded`].
+    pub(crate) async fn ask_upgraded_leader<T: Send, F: Answer<T>>(
+        &self,
+        call: impl Fn(Master) -> F + Send + Sync,
+    ) -> Result<T> {
+        self.ask_leader(self.patience(), |master| call(master).map(unimplemented_to_not_upgraded)).await
+    }
+
+    /// Makes a change exactly once, and notes its log index.
+    pub(crate) async fn change_and_observe<F: Answer<pb::RevReply>>(
+        &self,
+        patience: Duration,
+        change: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
+    ) -> Result<()> {
+        self.observe_rev(self.sessions.change_once(patience, change).await?.rev);
+        Ok(())
     }
 
     /// Streams a listing page by page. `page` fetches the page at a position, and returns the next position if any.
@@ -154,7 +158,7 @@ impl Core {
 }
 
 /// How long a client avoids a call that the servers have refused because they are too old.
-const OLDER_FOR: Duration = Duration::from_secs(60);
+const UNSUPPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// When servers last refused a call as unknown. Locked briefly, never across `.await`.
 #[derive(Debug, Default)]
@@ -166,7 +170,7 @@ impl UnsupportedCallMemo {
     }
     /// Whether servers refused the call a short time ago. Optional calls are skipped then.
     pub(crate) fn is_missing(&self, now: Moment) -> bool {
-        self.0.lock().is_some_and(|since| now.since(since) < OLDER_FOR)
+        self.0.lock().is_some_and(|since| now.since(since) < UNSUPPORTED_FOR)
     }
 }
 

@@ -86,15 +86,13 @@ impl Core {
         value: impl Into<Bytes>,
         replace: Replace,
     ) -> Result<Attributes> {
-        let must_be_new = replace == Replace::Never;
-        let must_exist = replace == Replace::Always;
         self.send_set_extended(pb::SetExtendedRequest {
             request: None,
             at: Some(at.into().to_request_address(true)?),
             name: name.to_owned(),
             value: Some(value.into()),
-            must_be_new,
-            must_exist,
+            must_be_new: replace == Replace::Never,
+            must_exist: replace == Replace::Always,
         })
         .await
     }

@@ -80,9 +80,9 @@ impl OpenFile {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));
             let LocatedChunks { chunks, chunk_count } =
                 self.core.locate_chunks(&self.state, next, self.core.patience()).await?;
-            let came = !chunks.is_empty();
+            let is_end = chunks.is_empty();
             all.extend(chunks);
-            if !came || all.len() >= chunk_count as usize {
+            if is_end || all.len() >= chunk_count as usize {
                 return Ok(all);
             }
         }

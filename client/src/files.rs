@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::BoxStream;
 use gfs_proto::leader::{Files, Master};
 use gfs_proto::{Error, Result, pb};
-use tonic::{Response, Status};
 
 use crate::at::At;
 use crate::attributes::{Attributes, LookupReply};
 use crate::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
 use crate::core::{Core, unimplemented_to_not_upgraded};
+use crate::session::Answer;
 
 /// Which names of a directory [`Client::browse_with`](crate::Client::browse_with) returns. By default all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,19 +55,12 @@ impl Names {
 
 impl Core {
     /// Sends a read-only request to the service `Files`.
-    pub(crate) async fn query_files_service<T, F>(
+    pub(crate) async fn query_files_service<T: Send, F: Answer<T>>(
         &self,
         freshness: pb::Freshness,
         call: impl Fn(Files) -> F + Send + Sync,
-    ) -> Result<T>
-    where
-        T: Send,
-        F: Future<Output = Result<Response<T>, Status>> + Send,
-    {
-        let ask = |master: Master| {
-            let answer = call(master.files());
-            async move { unimplemented_to_not_upgraded(answer.await) }
-        };
+    ) -> Result<T> {
+        let ask = |master: Master| call(master.files()).map(unimplemented_to_not_upgraded);
         self.mark_if_files_missing(self.ask_master_with_freshness(freshness, self.patience(), ask).await)
     }
     fn mark_if_files_missing<T>(&self, answer: Result<T>) -> Result<T> {
@@ -77,19 +71,12 @@ impl Core {
     }
 
     /// Makes one change through the service `Files`, exactly once. Each repeat of `call` gets the same request id.
-    pub(crate) async fn change_via_files_service<T, F>(
+    pub(crate) async fn change_via_files_service<T: Send, F: Answer<T>>(
         &self,
         patience: Duration,
         call: impl Fn(Files, Option<pb::RequestId>) -> F + Send + Sync,
-    ) -> Result<T>
-    where
-        T: Send,
-        F: Future<Output = Result<Response<T>, Status>> + Send,
-    {
-        let change = |master: Master, request| {
-            let answer = call(master.files(), Some(request));
-            async move { unimplemented_to_not_upgraded(answer.await) }
-        };
+    ) -> Result<T> {
+        let change = |master: Master, id| call(master.files(), Some(id)).map(unimplemented_to_not_upgraded);
         self.mark_if_files_missing(self.sessions.change_once(patience, change).await)
     }
 
@@ -100,11 +87,8 @@ impl Core {
         chunks: u32,
         max_staleness: Duration,
     ) -> Result<LookupReply> {
-        self.send_look_request(
-            pb::LookRequest { at: Some(at), chunks, ..pb::LookRequest::default() },
-            max_staleness,
-        )
-        .await
+        let request = pb::LookRequest { at: Some(at), chunks, ..pb::LookRequest::default() };
+        self.send_look_request(request, max_staleness).await
     }
     pub(crate) async fn send_look_request(
         &self,
@@ -271,11 +255,7 @@ impl Core {
             Err(refused @ Error::NotUpgraded { .. }) => {
                 self.remove_on_old_masters(at, options, patience, refused).await
             }
-            Err(error) => Err(error),
-            Ok(pb::RevReply { rev }) => {
-                self.observe_rev(rev);
-                Ok(())
-            }
+            reply => reply.map(|reply| self.observe_rev(reply.rev)),
         }
     }
 

@@ -162,9 +162,9 @@ pub fn replies(data: &[u8]) {
 }
 
 /// Checks that an entry is parsed as a file or a directory, or rejected.
-fn entry(told: Option<pb::Entry>) {
-    if let Ok(parsed) = Entry::parse(told.clone()) {
-        assert_eq!(Some(parsed.id.raw()), told.map(|told| told.id));
+fn entry(sent: Option<pb::Entry>) {
+    if let Ok(parsed) = Entry::parse(sent.clone()) {
+        assert_eq!(Some(parsed.id.raw()), sent.map(|sent| sent.id));
         assert!(parsed.is_file() != parsed.is_directory());
     }
 }

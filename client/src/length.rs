@@ -68,10 +68,7 @@ async fn exact_length(core: &Core, file: &FileState) -> Result<u64> {
             core.locate_chunks(file, ChunkIndex::from_raw(guess), core.patience()).await?
         }
     };
-    let mut index = located.chunk_count;
-    while index > 0 {
-        index -= 1;
-        let index = ChunkIndex::from_raw(index);
+    for index in (0..located.chunk_count).rev().map(ChunkIndex::from_raw) {
         if !located.chunks.iter().any(|chunk| chunk.index == index) {
             located = core.locate_chunks(file, index, core.patience()).await?;
         }

@@ -61,18 +61,14 @@ impl Backup {
 impl Core {
     pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::PromoteMasterRequest { master: master.raw() };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.masters().promote(request).await)
-        };
-        Ok(self.ask_leader(self.patience(), ask).await?.members)
+        let ask = move |master: Master| async move { master.masters().promote(request).await };
+        Ok(self.ask_upgraded_leader(ask).await?.members)
     }
 
     pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::RemoveMasterRequest { master: master.raw() };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.masters().remove(request).await)
-        };
-        Ok(self.ask_leader(self.patience(), ask).await?.members)
+        let ask = move |master: Master| async move { master.masters().remove(request).await };
+        Ok(self.ask_upgraded_leader(ask).await?.members)
     }
 
     pub(crate) async fn transfer_leader(&self, master: Option<MasterId>) -> Result<String> {
@@ -82,10 +78,8 @@ impl Core {
             None => self.choose_next_leader().await?,
         };
         let request = pb::TransferLeaderRequest { master };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.masters().transfer_leader(request).await)
-        };
-        Ok(self.ask_leader(self.patience(), ask).await?.leader)
+        let ask = move |master: Master| async move { master.masters().transfer_leader(request).await };
+        Ok(self.ask_upgraded_leader(ask).await?.leader)
     }
 
     async fn choose_next_leader(&self) -> Result<u64> {

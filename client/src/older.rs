@@ -14,62 +14,53 @@ use crate::attributes::{Attributes, Kind, LookupReply};
 use crate::changes::{Changes, MoveOptions, New, RemoveOptions};
 use crate::core::Core;
 use crate::entry::Entry;
+use crate::session::Answer;
 
 impl Core {
-    pub(crate) async fn create_entry(&self, path: &str, replication: u32) -> Result<Entry> {
-        let path = parse_path(path)?;
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let message =
-                    pb::CreateRequest { request: Some(request), path: path.to_string(), replication };
-                async move { master.create(message).await }
-            })
-            .await?;
+    /// Makes a change exactly once, and returns the entry that it has made.
+    pub(crate) async fn change_and_get_entry<F: Answer<pb::EntryReply>>(
+        &self,
+        change: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
+    ) -> Result<Entry> {
+        let reply = self.sessions.change_once(self.patience(), change).await?;
         self.observe_rev(reply.rev);
         Entry::parse(reply.entry)
+    }
+
+    pub(crate) async fn create_entry(&self, path: &str, replication: u32) -> Result<Entry> {
+        let path = parse_path(path)?;
+        let change = |mut master: Master, request| {
+            let message = pb::CreateRequest { request: Some(request), path: path.to_string(), replication };
+            async move { master.create(message).await }
+        };
+        self.change_and_get_entry(change).await
     }
     pub(crate) async fn make_directory(&self, path: &str, parents: bool) -> Result<Entry> {
         let path = parse_path(path)?;
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let message = pb::MkdirRequest { request: Some(request), path: path.to_string(), parents };
-                async move { master.mkdir(message).await }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Entry::parse(reply.entry)
+        let change = |mut master: Master, request| {
+            let message = pb::MkdirRequest { request: Some(request), path: path.to_string(), parents };
+            async move { master.mkdir(message).await }
+        };
+        self.change_and_get_entry(change).await
     }
     pub(crate) async fn delete_entry(&self, path: &str, recursive: bool, patience: Duration) -> Result<()> {
         let path = parse_path(path)?;
-        let reply = self
-            .sessions
-            .change_once(patience, |mut master, request| {
-                let message = pb::DeleteRequest { request: Some(request), path: path.to_string(), recursive };
-                async move { master.delete(message).await }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let change = |mut master: Master, request| {
+            let message = pb::DeleteRequest { request: Some(request), path: path.to_string(), recursive };
+            async move { master.delete(message).await }
+        };
+        self.change_and_observe(patience, change).await
     }
     pub(crate) async fn rename_entry(&self, source: &str, target: &str, replace: bool) -> Result<()> {
         let source = parse_path(source)?;
         let target = parse_path(target)?;
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let message = pb::RenameRequest {
-                    request: Some(request),
-                    source: source.to_string(),
-                    target: target.to_string(),
-                    replace,
-                };
-                async move { master.rename(message).await }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let change = |mut master: Master, request| {
+            let source = source.to_string();
+            let target = target.to_string();
+            let message = pb::RenameRequest { request: Some(request), source, target, replace };
+            async move { master.rename(message).await }
+        };
+        self.change_and_observe(self.patience(), change).await
     }
     pub(crate) async fn list_page(
         &self,
@@ -83,12 +74,11 @@ impl Core {
             limit: 0,
             freshness: Some(freshness),
         };
-        let reply = self
-            .ask_master_with_freshness(freshness, self.patience(), |mut master| {
-                let request = request.clone();
-                async move { master.list(request).await }
-            })
-            .await?;
+        let ask = |mut master: Master| {
+            let request = request.clone();
+            async move { master.list(request).await }
+        };
+        let reply = self.ask_master_with_freshness(freshness, self.patience(), ask).await?;
         self.observe_rev(reply.rev);
         let entries = reply.entries.into_iter().map(|entry| Entry::parse(Some(entry)));
         let entries: Vec<Entry> = entries.collect::<Result<_>>()?;
@@ -108,25 +98,21 @@ impl Core {
     ) -> Result<Entry> {
         let source = parse_path(source)?;
         let target = parse_path(target)?;
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let source = source.to_string();
-                let target = target.to_string();
-                let message = pb::SnapshotRequest { request: Some(request), source, target };
-                async move {
-                    let answer = master.snapshot(message).await;
-                    if let Err(Error::SnapshotRuns { copied, .. }) =
-                        answer.as_ref().map_err(|it| it.clone().into())
-                    {
-                        progress(copied);
-                    }
-                    answer
+        let change = |mut master: Master, request| {
+            let source = source.to_string();
+            let target = target.to_string();
+            let message = pb::SnapshotRequest { request: Some(request), source, target };
+            async move {
+                let answer = master.snapshot(message).await;
+                if let Err(Error::SnapshotRuns { copied, .. }) =
+                    answer.as_ref().map_err(|it| it.clone().into())
+                {
+                    progress(copied);
                 }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Entry::parse(reply.entry)
+                answer
+            }
+        };
+        self.change_and_get_entry(change).await
     }
     /// Looks up an entry by `path`, or by `id` if `path` is empty. Also returns the log index of the answer.
     pub(crate) async fn stat_entry(
@@ -206,15 +192,11 @@ impl Core {
     }
 
     pub(crate) async fn remove_from_trash(&self, id: EntryId, patience: Duration) -> Result<()> {
-        let reply = self
-            .sessions
-            .change_once(patience, |mut master, request| {
-                let message = pb::ExpediteRequest { request: Some(request), id: id.raw() };
-                async move { master.expedite(message).await }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let change = |mut master: Master, request| {
+            let message = pb::ExpediteRequest { request: Some(request), id: id.raw() };
+            async move { master.expedite(message).await }
+        };
+        self.change_and_observe(patience, change).await
     }
 
     /// Removes an unfinished file for good: deletes it, then removes it from the trash. If the second step

@@ -31,14 +31,10 @@ impl Core {
     }
 
     pub(crate) async fn release_orphans(&self) -> Result<()> {
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let message = pb::ReleaseOrphansRequest { request: Some(request) };
-                async move { master.release_orphans(message).await }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        let change = |mut master: Master, request| {
+            let message = pb::ReleaseOrphansRequest { request: Some(request) };
+            async move { master.release_orphans(message).await }
+        };
+        self.change_and_observe(self.patience(), change).await
     }
 }

@@ -118,10 +118,8 @@ fn stream_pieces(
             // A separate task keeps reading while the consumer is busy. Dropping the stream aborts it.
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let watch = Watch::default();
-                watch
-                    .observe(read_full_piece(&core, &file, piece))
-                    .await
-                    .map_err(|error| (error, watch.last_error()))
+                let read = watch.observe(read_full_piece(&core, &file, piece)).await;
+                read.map_err(|error| (error, watch.last_error()))
             }))
         })
         .buffered(window)

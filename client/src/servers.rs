@@ -6,7 +6,8 @@ use gfs_proto::id::{EntryId, ServerId};
 use gfs_proto::leader::Master;
 use gfs_proto::{Error, Result, pb};
 
-use crate::core::{Core, unimplemented_to_not_upgraded};
+use crate::core::Core;
+use crate::session::Answer;
 
 /// A chunkserver in the cluster's list.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -77,11 +78,18 @@ impl StopCheck {
 }
 
 impl Core {
+    /// Asks the leader to change a setting. Repeating such a request does no harm, so it needs no request id.
+    async fn change_setting<F: Answer<pb::RevReply>>(
+        &self,
+        call: impl Fn(Master) -> F + Send + Sync,
+    ) -> Result<()> {
+        self.observe_rev(self.ask_upgraded_leader(call).await?.rev);
+        Ok(())
+    }
+
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
-        let ask = |master: Master| async move {
-            unimplemented_to_not_upgraded(master.servers().list(pb::ListServersRequest {}).await)
-        };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let ask = |master: Master| async move { master.servers().list(pb::ListServersRequest {}).await };
+        let reply = self.ask_upgraded_leader(ask).await?;
         self.observe_rev(reply.rev);
         let listed = |server: pb::ListedServer| {
             let status =
@@ -98,44 +106,25 @@ impl Core {
 
     pub(crate) async fn drain_server(&self, server: ServerId, cancel: bool) -> Result<()> {
         let request = pb::DrainRequest { server: server.raw(), cancel };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.servers().drain(request).await)
-        };
-        let reply = self.ask_leader(self.patience(), ask).await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        self.change_setting(move |master| async move { master.servers().drain(request).await }).await
     }
 
     pub(crate) async fn maintain_server(&self, server: ServerId, duration: Duration) -> Result<()> {
         let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let request = pb::MaintainRequest { server: server.raw(), duration_ms };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.servers().maintain(request).await)
-        };
-        let reply = self.ask_leader(self.patience(), ask).await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        self.change_setting(move |master| async move { master.servers().maintain(request).await }).await
     }
 
     pub(crate) async fn set_lost_after(&self, time: Duration) -> Result<()> {
         let lost_after_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let request = pb::SetLostAfterRequest { lost_after_ms };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.servers().set_lost_after(request).await)
-        };
-        let reply = self.ask_leader(self.patience(), ask).await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        self.change_setting(move |master| async move { master.servers().set_lost_after(request).await }).await
     }
 
     pub(crate) async fn set_repair_rate(&self, bytes_per_second: u64) -> Result<()> {
         let request = pb::SetRepairRateRequest { bytes_per_second };
-        let ask = move |master: Master| async move {
-            unimplemented_to_not_upgraded(master.servers().set_repair_rate(request).await)
-        };
-        let reply = self.ask_leader(self.patience(), ask).await?;
-        self.observe_rev(reply.rev);
-        Ok(())
+        self.change_setting(move |master| async move { master.servers().set_repair_rate(request).await })
+            .await
     }
 
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
@@ -143,9 +132,9 @@ impl Core {
         let request = pb::CheckStopRequest { servers, enough: enough.unwrap_or(0) };
         let ask = |master: Master| {
             let request = request.clone();
-            async move { unimplemented_to_not_upgraded(master.servers().check_stop(request).await) }
+            async move { master.servers().check_stop(request).await }
         };
-        let reply = self.ask_leader(self.patience(), ask).await?;
+        let reply = self.ask_upgraded_leader(ask).await?;
         self.observe_rev(reply.rev);
         let file = |file: pb::AffectedFile| AffectedFile {
             id: EntryId::from_raw(file.id),

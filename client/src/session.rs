@@ -33,6 +33,10 @@ const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
 const CHANGES_MAX: usize = 256;
 /// How many times one operation may open a new session because the old one has expired.
 const REOPEN_MAX: u32 = 3;
+/// The future of a call to a master.
+pub(crate) trait Answer<T>: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send {}
+
+impl<T, F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send> Answer<T> for F {}
 
 /// Provides request ids and keeps their session alive.
 #[derive(Debug)]
@@ -114,7 +118,7 @@ impl Sessions {
     /// Asks the masters for the cluster's id and chunk size. Fails if they belong to different clusters.
     pub(crate) async fn discover_cluster(&self) -> Result<(ClusterId, ChunkBytes)> {
         let reply = self.masters.identify_cluster(self.patience).await?;
-        let met = if reply.chunk_bytes == 0 {
+        let cluster = if reply.chunk_bytes == 0 {
             // The master did not report its cluster: it has just started or is of an older release. The
             // answer to opening a session also names the cluster.
             self.open_new_session(self.patience).await?
@@ -123,7 +127,7 @@ impl Sessions {
         };
         // Remember the other masters, in case the configured ones are lost.
         self.masters.remember_leader_and_members(&reply);
-        Ok(met)
+        Ok(cluster)
     }
 
     /// Binds this client to the first cluster that it meets. In another cluster, the session's number would
@@ -266,15 +270,11 @@ impl Sessions {
     ///
     /// If the session has expired and no attempt can have succeeded, opens a new session and repeats the
     /// change. Otherwise returns the error, because a repeat under a new id could make the change twice.
-    pub(crate) async fn change_once<T, F>(
+    pub(crate) async fn change_once<T: Send, F: Answer<T>>(
         self: &Arc<Self>,
         patience: Duration,
         call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
-    ) -> Result<T>
-    where
-        T: Send,
-        F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send,
-    {
+    ) -> Result<T> {
         let mut deadline = Backoff::new(&self.environment, patience);
         let mut reopened = 0;
         let _place = self.wait_for_change_permit(patience).await?;
@@ -372,10 +372,6 @@ impl Sessions {
     }
 }
 
-fn deadline_exceeded(waited: Duration, last: String) -> Error {
-    Error::DeadlineExceeded { waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX), last }
-}
-
 /// Waits at most `patience` for a lock or a permit, and returns it with the time left. So callers that queue behind an
 /// unanswered call all give up together. After a timeout nothing was sent.
 pub(crate) async fn acquire_within<T>(
@@ -386,11 +382,9 @@ pub(crate) async fn acquire_within<T>(
     let began = clock.moment();
     let turn = tokio::time::timeout(patience, turn).await;
     let waited = clock.moment().since(began);
-    let turn = turn.map_err(|_| {
-        deadline_exceeded(
-            waited,
-            "an earlier call, which must end first, is still waiting for an answer".to_owned(),
-        )
+    let turn = turn.map_err(|_| Error::DeadlineExceeded {
+        waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
+        last: "an earlier call, which must end first, is still waiting for an answer".to_owned(),
     })?;
     Ok((turn, patience.saturating_sub(waited)))
 }

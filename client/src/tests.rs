@@ -57,13 +57,13 @@ async fn put(client: &Client, path: &str, bytes: &[u8]) -> Result<u64, TransferE
 /// ends.
 async fn creations_give_up_together(client: &Client, count: u32) {
     let began = Instant::now();
-    let told = join_all((0..count).map(|at| {
+    let outcomes = join_all((0..count).map(|at| {
         let (client, path) = (client.clone(), format!("/{at}"));
         async move { client.create(&path, 0).await.map(drop) }
     }))
     .await;
-    for told in told {
-        assert!(matches!(told, Err(Error::DeadlineExceeded { .. })), "{told:?}");
+    for outcome in outcomes {
+        assert!(matches!(outcome, Err(Error::DeadlineExceeded { .. })), "{outcome:?}");
     }
     assert!(began.elapsed() < Duration::from_secs(35), "{:?}", began.elapsed());
 }
@@ -173,9 +173,12 @@ async fn leftovers_of_a_put_are_logged() {
     let left = || {
         fake.with(|cluster| cluster.names.keys().filter(|name| *name != "/a").cloned().collect::<Vec<_>>())
     };
-    let (told, hidden) = (warnings.0.lock().clone(), left());
-    assert_eq!((told.len(), hidden.len()), (1, 1), "{told:?} {hidden:?}");
-    assert!(told[0].contains(hidden[0].as_str()) && is_unfinished(&hidden[0][1..]), "{told:?} {hidden:?}");
+    let (logged, hidden) = (warnings.0.lock().clone(), left());
+    assert_eq!((logged.len(), hidden.len()), (1, 1), "{logged:?} {hidden:?}");
+    assert!(
+        logged[0].contains(hidden[0].as_str()) && is_unfinished(&hidden[0][1..]),
+        "{logged:?} {hidden:?}"
+    );
     // The unfinished file of a cancelled put is removed in the background.
     fake.judge(|call, _| if call.contains("write") { Verdict::Silence } else { Verdict::Go });
     tokio::time::timeout(Duration::from_secs(1), put(&client, "/a", b"x")).await.unwrap_err();

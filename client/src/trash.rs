@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::stream::{BoxStream, TryStreamExt};
 use gfs_proto::id::EntryId;
+use gfs_proto::leader::Master;
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
@@ -64,12 +65,11 @@ impl Core {
         let freshness = self.freshness(max_staleness);
         let request =
             pb::ListTrashRequest { path: path.to_string(), after, limit: 0, freshness: Some(freshness) };
-        let reply = self
-            .ask_master_with_freshness(freshness, self.patience(), |mut master| {
-                let request = request.clone();
-                async move { master.list_trash(request).await }
-            })
-            .await?;
+        let ask = |mut master: Master| {
+            let request = request.clone();
+            async move { master.list_trash(request).await }
+        };
+        let reply = self.ask_master_with_freshness(freshness, self.patience(), ask).await?;
         self.observe_rev(reply.rev);
         let page = reply.entries.into_iter().map(Trashed::parse).collect::<Result<_>>()?;
         // End the listing if a page does not advance: the same page would be requested for ever.
@@ -120,15 +120,11 @@ impl Core {
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
     pub(crate) async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
         let target = parse_path(target)?;
-        let reply = self
-            .sessions
-            .change_once(self.patience(), |mut master, request| {
-                let target = target.to_string();
-                let message = pb::UndeleteRequest { request: Some(request), id: id.raw(), target };
-                async move { master.undelete(message).await }
-            })
-            .await?;
-        self.observe_rev(reply.rev);
-        Entry::parse(reply.entry)
+        let change = |mut master: Master, request| {
+            let target = target.to_string();
+            let message = pb::UndeleteRequest { request: Some(request), id: id.raw(), target };
+            async move { master.undelete(message).await }
+        };
+        self.change_and_get_entry(change).await
     }
 }

@@ -22,7 +22,6 @@ use crate::mutate::{PendingMutation, UnsyncedMutations};
 use crate::read::UNIT_BYTES;
 use crate::session::DataRequestIdGuard;
 use crate::transfer::unfinished_name;
-use crate::write::write_at;
 
 /// How long a client may take to write across a chunk border before it gives up.
 const CROSSING_MS_MAX: u64 = 10_000;
@@ -181,7 +180,7 @@ impl OpenFile {
                 return Ok(None);
             }
             append.crossed = Some(length);
-            write_at(self, length, append.data.clone()).await?;
+            self.write_at(length, append.data.clone()).await?;
             Ok(Some(length))
         };
         self.with_border_lock(crossing).await
@@ -201,7 +200,7 @@ impl OpenFile {
             // Other clients may have appended their own data there.
             let is_ours = length >= offset && length - offset < size && data.starts_with(&present);
             if is_ours {
-                write_at(self, offset, data).await?;
+                self.write_at(offset, data).await?;
             }
             Ok(is_ours.then_some(offset))
         };

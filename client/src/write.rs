@@ -31,7 +31,33 @@ const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 impl OpenFile {
     /// Writes at `offset`. The file grows as needed; gaps read as zeros.
     pub(crate) async fn write_at(&self, offset: u64, data: Bytes) -> Result<()> {
-        write_at(self, offset, data).await
+        let Some(end) = offset.checked_add(data.len() as u64).filter(|_| !data.is_empty()) else {
+            return if data.is_empty() {
+                Ok(())
+            } else {
+                Err(Error::bad_argument("the offset is too large"))
+            };
+        };
+        let (index, within) = self.locate_offset(offset)?;
+        let room = self.core.chunk_bytes.raw() - within;
+        if data.len() > room.min(UNIT_BYTES) as usize {
+            self.locate_offset(end - 1)?;
+            let mut writer = self.writer(offset);
+            writer.write(&data).await?;
+            return writer.finish_without_length_report().await.map(drop);
+        }
+        let durability = self.core.options.durability;
+        let request = self.core.sessions.begin_data_request().await?;
+        let unit =
+            PendingMutation::new(request, MutationKind::Write, Payload::new(within, data), durability.into());
+        let mut queue = UnsyncedMutations::new(index);
+        let reply = queue.commit(&self.core, &self.state, unit).await?;
+        self.state.add_write(queue.index, queue.grant().handle, reply.committed_length);
+        self.state.update_end(queue.file_end_at(end));
+        if durability == Durability::Replicated {
+            self.state.unsynced.lock().add_write(queue.index, queue.grant());
+        }
+        Ok(())
     }
 
     /// Syncs the data that was written through this file with [`crate::Durability::Replicated`], and reports
@@ -187,7 +213,7 @@ impl Writer {
         let ((from, _), (to, _)) =
             (self.file.locate_offset(self.position)?, self.file.locate_offset(position)?);
         if from != to {
-            // Flush before changing to another chunk, because a [`UnsyncedMutations`] covers only one chunk.
+            // Flush before changing to another chunk, because an `UnsyncedMutations` covers only one chunk.
             self.flush_data().await?;
             self.begin = position;
         } else if !self.buffer.is_empty() {
@@ -234,7 +260,7 @@ impl Writer {
         if self.buffer.is_empty() || !within.is_multiple_of(UNIT_BYTES.into()) {
             return Ok(());
         }
-        // Sync at the end of a chunk, because a [`UnsyncedMutations`] covers only one chunk.
+        // Sync at the end of a chunk, because an `UnsyncedMutations` covers only one chunk.
         self.submit_buffer(within == 0).await
     }
 
@@ -386,7 +412,8 @@ impl SharedStream {
                 };
                 self.write(&mut queue, waited, &job, payload, pushed).await
             }
-            None => self.sync(&mut queue).await,
+            None if queue.is_synced() => Ok(()),
+            None => sync_chunk(&self.core, &self.file, &mut queue).await,
         };
         match written {
             Ok(()) => {
@@ -446,46 +473,12 @@ impl SharedStream {
         }
         Ok(())
     }
-
-    async fn sync(&self, queue: &mut UnsyncedMutations) -> Result<()> {
-        if queue.is_synced() {
-            return Ok(());
-        }
-        sync_chunk(&self.core, &self.file, queue).await
-    }
 }
 
 async fn sync_chunk(core: &Core, file: &FileState, queue: &mut UnsyncedMutations) -> Result<()> {
     let request = core.sessions.begin_data_request().await?;
     let unit = PendingMutation::new(request, MutationKind::Sync, Payload::default(), pb::Durability::Synced);
     queue.commit(core, file, unit).await.map(drop)
-}
-
-/// Writes at an offset, in one or more units.
-pub(crate) async fn write_at(file: &OpenFile, offset: u64, data: Bytes) -> Result<()> {
-    let Some(end) = offset.checked_add(data.len() as u64).filter(|_| !data.is_empty()) else {
-        return if data.is_empty() { Ok(()) } else { Err(Error::bad_argument("the offset is too large")) };
-    };
-    let (index, within) = file.locate_offset(offset)?;
-    let room = file.core.chunk_bytes.raw() - within;
-    if data.len() > room.min(UNIT_BYTES) as usize {
-        file.locate_offset(end - 1)?;
-        let mut writer = file.writer(offset);
-        writer.write(&data).await?;
-        return writer.finish_without_length_report().await.map(drop);
-    }
-    let durability = file.core.options.durability;
-    let request = file.core.sessions.begin_data_request().await?;
-    let unit =
-        PendingMutation::new(request, MutationKind::Write, Payload::new(within, data), durability.into());
-    let mut queue = UnsyncedMutations::new(index);
-    let reply = queue.commit(&file.core, &file.state, unit).await?;
-    file.state.add_write(queue.index, queue.grant().handle, reply.committed_length);
-    file.state.update_end(queue.file_end_at(end));
-    if durability == Durability::Replicated {
-        file.state.unsynced.lock().add_write(queue.index, queue.grant());
-    }
-    Ok(())
 }
 
 /// Syncs every chunk that has unsynced writes when this call begins.

@@ -344,7 +344,7 @@ impl Master for FakeMaster {
                     "the file has {count} chunks, not {expected_count}"
                 )));
             }
-            cluster.unsettle(file);
+            cluster.mark_length_inexact(file);
             let handle = cluster.files[&file][expected_count as usize];
             let rev = cluster.next_rev();
             Ok(pb::AddChunkReply { index: expected_count, lease: Some(cluster.lease(handle)), rev })
@@ -368,7 +368,7 @@ impl Master for FakeMaster {
                 cluster.regrant(handle);
             }
             if !request.reads {
-                cluster.unsettle(request.file);
+                cluster.mark_length_inexact(request.file);
             }
             Ok(pb::FindLeaseReply { lease: Some(cluster.lease(handle)), rev: cluster.next_rev() })
         })

@@ -139,7 +139,7 @@ impl Cluster {
         Ok(id)
     }
     /// Marks the length of a file as uncertain, because a client got a lease to write.
-    fn unsettle(&mut self, file: u64) {
+    fn mark_length_inexact(&mut self, file: u64) {
         if let Some(attributes) = self.attributes.get_mut(&file) {
             attributes.settled = false;
         }

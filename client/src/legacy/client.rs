@@ -125,10 +125,8 @@ impl Client {
     /// The file or directory at a path.
     #[deprecated(note = "use `Gfs::attributes`")]
     pub async fn stat(&self, path: &str) -> Result<Entry> {
-        self.core
-            .stat_entry(parse_path(path)?.to_string(), 0, self.core.options.max_staleness)
-            .await
-            .map(|(entry, _)| entry)
+        let path = parse_path(path)?.to_string();
+        Ok(self.core.stat_entry(path, 0, self.core.options.max_staleness).await?.0)
     }
     /// Whether a path exists.
     #[deprecated(note = "use `Gfs::exists`")]
@@ -235,10 +233,8 @@ impl Client {
     /// Opens a file as [`Client::open_at`] does, and also returns up to four of its extended attributes.
     #[deprecated(note = "use `Gfs::open_with_attributes`")]
     pub async fn open_with(&self, at: impl Into<At>, extended: &[&str]) -> Result<(File, Attributes)> {
-        self.core
-            .open_with_extended(at, extended)
-            .await
-            .map(|(file, attributes)| (File::new(file), attributes))
+        let (file, attributes) = self.core.open_with_extended(at, extended).await?;
+        Ok((File::new(file), attributes))
     }
     /// Opens the file with these attributes without asking a master.
     #[deprecated(note = "use `Gfs::file_from_attributes`")]

@@ -252,10 +252,8 @@ impl Claim {
     /// Makes a file that the masters don't know before [`Claim::store`]. `None` if the claim is not valid any more.
     #[deprecated(note = "use `fs::Claim::create_unpublished`")]
     pub fn draw(&self, name: &str, changes: &Changes) -> Result<Option<(File, Attributes)>> {
-        Ok(self
-            .inner
-            .create_unpublished(name, changes)?
-            .map(|(file, attributes)| (File::new(file), attributes)))
+        let created = self.inner.create_unpublished(name, changes)?;
+        Ok(created.map(|(file, attributes)| (File::new(file), attributes)))
     }
     /// Gives a file from [`Claim::draw`] its name, attributes and content in one step.
     #[deprecated(note = "use `fs::File::publish`")]

@@ -139,9 +139,9 @@ async fn put_ends_within_its_time_limit() {
             let client = fake.client(Options { patience, ..Options::default() }).await;
             fake.judge(move |call, _| judge(call));
             let began = Instant::now();
-            let told = put(&client, "/a", &pattern(bytes)).await.unwrap_err();
+            let error = put(&client, "/a", &pattern(bytes)).await.unwrap_err();
             let took = began.elapsed();
-            assert!(matches!(told, TransferError::Gfs(Error::DeadlineExceeded { .. })), "{told}");
+            assert!(matches!(error, TransferError::Gfs(Error::DeadlineExceeded { .. })), "{error}");
             assert!(took < patience + Duration::from_millis(500), "{what}, {bytes} bytes: {took:?}");
         }
     }

@@ -170,8 +170,8 @@ async fn older_masters_serve_basic_file_calls() {
         client.usage("/").await.map(drop),
     ];
     for refused in refused {
-        let told = refused.unwrap_err().to_string();
-        assert_eq!(told, "the masters are older than this client: upgrade them");
+        let error = refused.unwrap_err().to_string();
+        assert_eq!(error, "the masters are older than this client: upgrade them");
     }
     assert_eq!(names(&client, Names::new()).await, ["c", "d"], "nothing was changed");
 }

@@ -58,14 +58,14 @@ async fn no_write_is_sent_under_an_expired_lease() {
     // The primary refuses writes for longer than a lease lasts, which is a minute.
     let busy_until = Instant::now() + Duration::from_secs(200);
     let longest = Arc::new(Mutex::new(Duration::ZERO));
-    let (seen, mut told) = (longest.clone(), Instant::now());
+    let (seen, mut last_progress) = (longest.clone(), Instant::now());
     fake.judge(move |call, _| {
         if call.contains("add_chunk") || call.contains("find_lease") {
-            told = Instant::now();
+            last_progress = Instant::now();
         }
         if call.contains(" write ") {
             let mut seen = seen.lock();
-            *seen = seen.max(told.elapsed());
+            *seen = seen.max(last_progress.elapsed());
             if Instant::now() < busy_until {
                 return Verdict::Refuse(Error::Busy { what: "queue".into() });
             }
@@ -93,9 +93,9 @@ async fn answer_after_the_end_of_a_lease_is_ignored() {
         }
         Verdict::Go
     });
-    let told = file.write_at(1, Bytes::from_static(b"b")).await;
+    let outcome = file.write_at(1, Bytes::from_static(b"b")).await;
     assert!(
-        matches!(&told, Err(Error::DeadlineExceeded { last, .. }) if last.contains("not found")),
-        "{told:?}"
+        matches!(&outcome, Err(Error::DeadlineExceeded { last, .. }) if last.contains("not found")),
+        "{outcome:?}"
     );
 }

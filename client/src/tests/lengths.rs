@@ -92,14 +92,14 @@ async fn write_succeeds_if_masters_do_not_store_its_length() {
 async fn flush_reports_the_latest_write_and_the_length() {
     let (fake, client) = start().await;
     let file = client.create("/a", 0).await.unwrap();
-    let settled = || fake.with(|cluster| cluster.calls(" settle ").len());
+    let reports = || fake.with(|cluster| cluster.calls(" settle ").len());
     for (offset, calls) in [(u64::from(CHUNK_BYTES), 1), (0, 2)] {
         fake.with(|cluster| cluster.log.clear());
         file.write_at(u64::from(CHUNK_BYTES), Bytes::from_static(b"abc")).await.unwrap();
         // The masters may know the first write already, but not the second one.
         file.write_at(offset, Bytes::from_static(b"def")).await.unwrap();
         file.flush().await.unwrap();
-        assert_eq!(settled(), calls);
+        assert_eq!(reports(), calls);
         assert_eq!(client.attributes("/a").await.unwrap().length, Some(u64::from(CHUNK_BYTES) + 3));
     }
 }

@@ -108,9 +108,9 @@ async fn callers_waiting_for_one_lease_fail_together() {
         false => Verdict::Go,
     });
     let began = Instant::now();
-    let told = join_all((0..10).map(|at| file.write_at(at, Bytes::from_static(b"a")))).await;
-    for told in told {
-        assert!(matches!(told, Err(Error::DeadlineExceeded { .. })), "{told:?}");
+    let outcomes = join_all((0..10).map(|at| file.write_at(at, Bytes::from_static(b"a")))).await;
+    for outcome in outcomes {
+        assert!(matches!(outcome, Err(Error::DeadlineExceeded { .. })), "{outcome:?}");
     }
     assert!(began.elapsed() < Duration::from_secs(35), "{:?}", began.elapsed());
 }
@@ -145,8 +145,8 @@ async fn client_finds_new_masters_if_all_configured_ones_fail() {
 async fn internal_error_of_a_master_means_unknown_outcome() {
     let (fake, client) = start().await;
     fake.once("create", Verdict::Refuse(Error::internal("broke")));
-    let told = client.create("/a", 0).await.unwrap_err();
-    assert!(matches!(&told, Error::DeadlineExceeded { last, .. } if last.contains("broke")), "{told}");
+    let error = client.create("/a", 0).await.unwrap_err();
+    assert!(matches!(&error, Error::DeadlineExceeded { last, .. } if last.contains("broke")), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -116,10 +116,10 @@ async fn few_sessions_are_opened_if_each_ends_at_once() {
     let file = client.create("/a", 0).await.unwrap();
     fake.with(|cluster| cluster.session_ms = 0);
     tokio::time::sleep(Duration::from_secs(700)).await;
-    let told = file.write_at(0, bytes::Bytes::from_static(b"a")).await.unwrap_err();
+    let error = file.write_at(0, bytes::Bytes::from_static(b"a")).await.unwrap_err();
     assert!(
-        matches!(&told, Error::DeadlineExceeded { last, .. } if last.contains("ended at once")),
-        "{told}"
+        matches!(&error, Error::DeadlineExceeded { last, .. } if last.contains("ended at once")),
+        "{error}"
     );
     let opened = fake.with(|cluster| cluster.nonces.len());
     assert!(opened < 8, "{opened} sessions");

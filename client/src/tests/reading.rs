@@ -176,8 +176,8 @@ async fn stream_continues_at_its_position_after_an_error() {
     let mut reader = file.reader(0).await.unwrap();
     assert!(reader.next().await.unwrap().unwrap() == bytes[..UNIT]);
     for _ in 0..2 {
-        let told = reader.next().await.unwrap_err();
-        assert!(matches!(told, Error::DeadlineExceeded { .. }), "{told}");
+        let error = reader.next().await.unwrap_err();
+        assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
         assert_eq!(reader.position(), UNIT as u64);
     }
     fake.judge(|_, _| Verdict::Go);
@@ -269,8 +269,8 @@ async fn read_reports_damage_if_all_replicas_are_damaged() {
     };
     let mut first = true;
     fake.judge(move |call, _| if call.contains(" read ") { damaged(&mut first) } else { Verdict::Go });
-    let told = file.read_at(0, 3).await.unwrap_err();
-    assert!(told.is_damage(), "{told}");
+    let error = file.read_at(0, 3).await.unwrap_err();
+    assert!(error.is_damage(), "{error}");
 
     // Replicas that don't answer may have good data, so the read must not report damage.
     fake.judge(move |call, _| match call.contains(" read ") {
@@ -278,14 +278,14 @@ async fn read_reports_damage_if_all_replicas_are_damaged() {
         true => Verdict::Refuse(Error::unavailable("no answer")),
         false => Verdict::Go,
     });
-    let told = file.read_at(0, 3).await.unwrap_err();
-    assert!(matches!(told, Error::DeadlineExceeded { .. }), "{told}");
+    let error = file.read_at(0, 3).await.unwrap_err();
+    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
 
     // A member that is down may also have good data. The master does not return its address.
     fake.with(|cluster| cluster.dead = [2].into());
     fake.judge(move |call, _| if call.contains(" read ") { damaged(&mut true) } else { Verdict::Go });
-    let told = file.read_at(0, 3).await.unwrap_err();
-    assert!(matches!(told, Error::DeadlineExceeded { .. }), "{told}");
+    let error = file.read_at(0, 3).await.unwrap_err();
+    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
     fake.with(|cluster| cluster.dead.clear());
 
     // A replica may be repaired before the patience ends.

@@ -58,7 +58,7 @@ async fn too_large_payload_is_refused_with_the_limit() {
     let file = client.create("/a", 0).await.unwrap();
     let limit = client.chunk_bytes().record_bytes_max() as usize - crate::record::HEAD_BYTES;
     let error = file.append_record(&vec![1; limit + 1]).await.unwrap_err();
-    assert!(matches!(error, Error::TooLarge { limit: told, .. } if told == limit as u64), "{error}");
+    assert!(matches!(error, Error::TooLarge { limit: reported, .. } if reported == limit as u64), "{error}");
     file.append_record(&vec![1; limit]).await.unwrap();
 }
 

@@ -84,5 +84,8 @@ async fn unpadded_append_refuses_too_large_records() {
     let limit = file.appended_bytes_max();
     file.append_unpadded(vec![1; limit].into()).await.unwrap();
     let refused = file.append_unpadded(vec![1; limit + 1].into()).await.unwrap_err();
-    assert!(matches!(refused, Error::TooLarge { limit: told, .. } if told == limit as u64), "{refused}");
+    assert!(
+        matches!(refused, Error::TooLarge { limit: reported, .. } if reported == limit as u64),
+        "{refused}"
+    );
 }

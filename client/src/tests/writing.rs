@@ -337,10 +337,10 @@ async fn flush_reports_data_loss_accepted_by_an_operator() {
     let (handle, server) = (ChunkHandle::from_raw(1), gfs_proto::id::ServerId::from_raw(2));
     client.accept_replica(handle, gfs_proto::id::ChunkVersion::from_raw(2), server, &[]).await.unwrap();
     for _ in 0..2 {
-        let told = file.flush().await.unwrap_err();
+        let error = file.flush().await.unwrap_err();
         assert!(
-            matches!(&told, Error::DeadlineExceeded { last, .. } if last.contains("lost power")),
-            "{told}"
+            matches!(&error, Error::DeadlineExceeded { last, .. } if last.contains("lost power")),
+            "{error}"
         );
     }
     // A file that is opened later can be flushed normally.
@@ -418,7 +418,7 @@ async fn refused_repeat_does_not_prove_the_first_try_failed() {
     let version = gfs_proto::id::ChunkVersion::from_raw(1);
     let server = gfs_proto::id::ServerId::from_raw(2);
     let refusal = Error::bad_argument("no");
-    for (first, settled) in [
+    for (first, is_refusal_final) in [
         (Error::unavailable("x"), false),
         (Error::MemberFailed { handle, server }, false),
         (Error::NotPrimary { handle, version }, false),
@@ -432,22 +432,22 @@ async fn refused_repeat_does_not_prove_the_first_try_failed() {
             true => answers.pop().map_or(Verdict::Go, Verdict::Refuse),
             false => Verdict::Go,
         });
-        let told = file.write_at(0, Bytes::from_static(b"a")).await.unwrap_err();
-        match settled {
-            true => assert_eq!(told, refusal, "after {first}"),
-            false => assert!(matches!(told, Error::DeadlineExceeded { .. }), "after {first}: {told}"),
+        let error = file.write_at(0, Bytes::from_static(b"a")).await.unwrap_err();
+        match is_refusal_final {
+            true => assert_eq!(error, refusal, "after {first}"),
+            false => assert!(matches!(error, Error::DeadlineExceeded { .. }), "after {first}: {error}"),
         }
     }
     // The outcome is unknown after an internal error.
     let (fake, client) = start().await;
     let file = client.create("/a", 0).await.unwrap();
     fake.once(" write ", Verdict::Refuse(Error::internal("broke")));
-    let told = file.write_at(0, Bytes::from_static(b"a")).await.unwrap_err();
-    assert!(matches!(told, Error::DeadlineExceeded { .. }), "{told}");
+    let error = file.write_at(0, Bytes::from_static(b"a")).await.unwrap_err();
+    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
     // The outcome is unknown after an unreadable answer.
     fake.once(" write ", Verdict::Corrupt);
-    let told = file.write_at(0, Bytes::from_static(b"b")).await.unwrap_err();
-    assert!(matches!(told, Error::DeadlineExceeded { .. }), "{told}");
+    let error = file.write_at(0, Bytes::from_static(b"b")).await.unwrap_err();
+    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
     assert_eq!(fake.with(|cluster| cluster.content("/a")), b"b");
 }
 
@@ -499,8 +499,8 @@ async fn failed_members_are_retried_until_the_patience_ends() {
         false => Verdict::Go,
     });
     let began = tokio::time::Instant::now();
-    let told = file.write_at(2, Bytes::from_static(b"c")).await.unwrap_err();
-    assert!(matches!(told, Error::DeadlineExceeded { .. }), "{told}");
+    let error = file.write_at(2, Bytes::from_static(b"c")).await.unwrap_err();
+    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error}");
     assert!((18..=22).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
 }
 
@@ -510,9 +510,9 @@ async fn write_past_the_maximum_size_is_refused_locally() {
     let file = client.create("/a", 0).await.unwrap();
     let limit = client.chunk_bytes().file_bytes_max();
     for offset in [limit, limit - 1] {
-        let told = file.write_at(offset, Bytes::from_static(b"ab")).await.unwrap_err();
+        let error = file.write_at(offset, Bytes::from_static(b"ab")).await.unwrap_err();
         let expected = Error::TooLarge { what: "file".into(), size: limit, limit };
-        assert_eq!(told, expected, "at {offset}");
+        assert_eq!(error, expected, "at {offset}");
     }
     assert!(
         fake.with(|cluster| cluster.calls("add_chunk").is_empty() && cluster.calls(" write ").is_empty())
