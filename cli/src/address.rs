@@ -30,9 +30,7 @@ pub(crate) fn parse(flag: &str, text: &str) -> Result<String> {
         let bare = rest.split('/').next().unwrap_or_default();
         return Err(usage_error(format!("{flag}: write {bare} without {scheme}://")));
     }
-    let parts =
-        address.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    if parts.is_none() {
+    if !address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
         return Err(usage_error(format!("{flag}: {address:?} is not HOST:PORT, for example 10.0.0.1:7000")));
     }
     Ok(address.to_owned())

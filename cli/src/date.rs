@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::units::parse_unambiguous_duration;
+use rustix::fs::Timespec;
+
+use crate::units::{is_digits, parse_unambiguous_duration};
 
 const DAY_SECONDS: i64 = 86_400;
 /// Masters can store dates up to this many seconds before or after 1970: from 1678 to 2262.
@@ -94,8 +96,7 @@ fn parse_calendar(text: &str) -> Option<SystemTime> {
 
 /// Parses a number without a sign that has this many digits.
 fn parse_digits(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i64> {
-    let is_number = digits.contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_digit());
-    is_number.then(|| text.parse().ok())?
+    (digits.contains(&text.len()) && is_digits(text)).then(|| text.parse().ok())?
 }
 
 /// Splits `59.25` into the whole part and nanoseconds.
@@ -141,16 +142,22 @@ fn to_year_month_day(days: i64) -> (i64, i64, i64) {
     (era_year + era * 400 + i64::from(month <= 2), month, day)
 }
 
-/// Formats a date without its fraction of a second: `2026-11-22 11:07:13`.
-pub(crate) fn show_date(time: SystemTime) -> String {
-    let seconds = match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => i64::try_from(after.as_secs()).unwrap_or(i64::MAX),
-        // Round down: half a second before 1970 still belongs to 1969.
+pub(crate) fn to_timespec(time: SystemTime) -> Timespec {
+    let (seconds, nanos) = match time.duration_since(UNIX_EPOCH) {
+        Ok(after) => (i64::try_from(after.as_secs()).unwrap_or(i64::MAX), after.subsec_nanos()),
         Err(before) => {
-            let before = before.duration();
-            -i64::try_from(before.as_secs()).unwrap_or(i64::MAX) - i64::from(before.subsec_nanos() > 0)
+            // Before 1970 the seconds are negative, but the nanoseconds still count forwards.
+            let (whole, nanos) = (before.duration().as_secs(), before.duration().subsec_nanos());
+            let whole = -i64::try_from(whole).unwrap_or(i64::MAX);
+            if nanos == 0 { (whole, 0) } else { (whole - 1, 1_000_000_000 - nanos) }
         }
     };
+    Timespec { tv_sec: seconds, tv_nsec: nanos.into() }
+}
+
+/// Formats a date without its fraction of a second: `2026-11-22 11:07:13`.
+pub(crate) fn show_date(time: SystemTime) -> String {
+    let seconds = to_timespec(time).tv_sec;
     let (year, month, day) = to_year_month_day(seconds.div_euclid(DAY_SECONDS));
     let second = seconds.rem_euclid(DAY_SECONDS);
     let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);

@@ -1,5 +1,6 @@
 //! Exit codes, and the advice that is printed with an error. `gfs --help` lists the codes.
 
+use std::fmt::Display;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -27,7 +28,7 @@ pub(crate) const INTERRUPTED: u8 = 130;
 #[error("{0}")]
 pub(crate) struct UsageError(pub(crate) String);
 
-pub(crate) fn usage_error(text: impl std::fmt::Display) -> anyhow::Error {
+pub(crate) fn usage_error(text: impl Display) -> anyhow::Error {
     UsageError(text.to_string()).into()
 }
 
@@ -54,6 +55,10 @@ pub(crate) struct ErrorWithAdvice {
     pub(crate) code: u8,
 }
 
+pub(crate) fn error_with_advice(code: u8, what: impl Display, step: impl Into<String>) -> anyhow::Error {
+    ErrorWithAdvice { what: what.to_string(), step: step.into(), code }.into()
+}
+
 /// A signal stopped the command.
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted")]
@@ -67,10 +72,21 @@ macro_rules! failed_with {
 }
 pub(crate) use failed_with;
 
+pub(crate) trait IfFound<T> {
+    /// Turns the error "not found" into `None`.
+    fn if_found(self) -> Result<Option<T>, fs::Error>;
+}
+
+impl<T> IfFound<T> for Result<T, fs::Error> {
+    fn if_found(self) -> Result<Option<T>, fs::Error> {
+        self.map(Some).or_else(|error| if failed_with!(error, NotFound) { Ok(None) } else { Err(error) })
+    }
+}
+
 /// Replaces the usual advice for an error.
 pub(crate) fn with_advice(error: fs::Error, step: &str) -> anyhow::Error {
     let error = error.into();
-    ErrorWithAdvice { what: message_of(&error), step: step.into(), code: code_of(&error) }.into()
+    error_with_advice(code_of(&error), message_of(&error), step)
 }
 
 /// The text of an error with its context. For an SDK error, shows only the cause: commands print the path themselves.

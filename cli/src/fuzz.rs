@@ -43,7 +43,7 @@ fn clusters(data: &[u8]) {
                 assert_eq!(shown["server"], server.id);
             }
         }
-        _ => fsck::fuzz_page(from, &CheckChunksReply::decode(dice.rest()).unwrap_or_default()),
+        _ => fsck::fuzz::fuzz_page(from, &CheckChunksReply::decode(dice.rest()).unwrap_or_default()),
     }
 }
 

@@ -41,10 +41,8 @@ pub fn main(commit: &str) -> ExitCode {
     );
     let verbosity = if server { Verbosity::Server } else { Verbosity::Command };
     if cli.command.lacks_target() {
-        return exit::report_error(
-            &exit::usage_error("two paths are needed: the source and the target"),
-            verbosity,
-        );
+        let error = exit::usage_error("two paths are needed: the source and the target");
+        return exit::report_error(&error, verbosity);
     }
     match run(cli, verbosity) {
         Ok(()) => ExitCode::from(exit::OK),

@@ -55,10 +55,8 @@ fn expand_variables(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
     let mut rest = text.trim();
     if let Some(below) = rest.strip_prefix('~') {
         if !below.is_empty() && !below.starts_with('/') {
-            return Err(format!(
-                "{text}: write the whole path instead of {}",
-                rest.split('/').next().unwrap_or(rest)
-            ));
+            let home = rest.split('/').next().unwrap_or(rest);
+            return Err(format!("{text}: write the whole path instead of {home}"));
         }
         (path, rest) = (value("HOME")?, below);
     }

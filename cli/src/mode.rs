@@ -130,12 +130,10 @@ fn parse_bits(letters: &str) -> Option<PermissionSource> {
 impl ModeStep {
     fn apply(self, mode: u32, is_directory: bool, umask: u32) -> u32 {
         let bits = match self.bits {
-            PermissionSource::These { bits, x_if_used }
-                if x_if_used && (is_directory || mode & EXECUTE != 0) =>
-            {
-                bits | EXECUTE
+            PermissionSource::These { bits, x_if_used } => {
+                let is_used = is_directory || mode & EXECUTE != 0;
+                if x_if_used && is_used { bits | EXECUTE } else { bits }
             }
-            PermissionSource::These { bits, .. } => bits,
             PermissionSource::Of(shift) => (mode >> shift & 7) * EXECUTE,
         };
         let bits = bits & self.classes_mask.unwrap_or(!umask);

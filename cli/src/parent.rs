@@ -8,16 +8,12 @@ pub(crate) const VARIABLE: &str = "GFS_PARENT_PID";
 
 /// Asks the kernel to kill this process when its parent ends, if [`VARIABLE`] is set.
 pub(crate) fn exit_with_parent() -> Result<()> {
-    let Ok(text) = std::env::var(VARIABLE) else {
-        return Ok(());
-    };
+    let Ok(text) = std::env::var(VARIABLE) else { return Ok(()) };
     let parent = text.parse().ok().and_then(Pid::from_raw);
     let parent = parent.with_context(|| format!("{VARIABLE}={text:?} is not a process id"))?;
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     // The kernel sends no signal if the parent had ended before this request.
-    anyhow::ensure!(
-        rustix::process::getppid() == Some(parent),
-        "the process that started this one has ended"
-    );
+    let is_alive = rustix::process::getppid() == Some(parent);
+    anyhow::ensure!(is_alive, "the process that started this one has ended");
     Ok(())
 }

@@ -56,16 +56,6 @@ pub(crate) struct SettingValue {
     line: usize,
 }
 
-impl SettingValue {
-    /// The text of a setting that has only one value.
-    fn single_text(&self) -> Result<&str, String> {
-        match &self.texts[..] {
-            [text] => Ok(text),
-            texts => Err(format!("{} values are given, but only one can be used", texts.len())),
-        }
-    }
-}
-
 /// The settings in a file that have not been used yet.
 #[derive(Debug)]
 pub(crate) struct SettingsFile {
@@ -123,11 +113,8 @@ impl SettingsFile {
         // Settings in the program's own section override those at the top level.
         let mut general = std::mem::take(&mut file.settings);
         for (key, value) in own.into_iter().flatten() {
-            file.add_setting(
-                normalize_key(key.get_ref()),
-                value.get_ref(),
-                line_number_at(text.as_bytes(), key.span().start),
-            )?;
+            let line = line_number_at(text.as_bytes(), key.span().start);
+            file.add_setting(normalize_key(key.get_ref()), value.get_ref(), line)?;
         }
         general.append(&mut file.settings);
         file.settings = general;
@@ -170,7 +157,10 @@ impl SettingsFile {
         key: &str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<T>> {
-        self.take(key, |setting| parse(setting.single_text()?))
+        self.take(key, |setting| match &setting.texts[..] {
+            [text] => parse(text),
+            texts => Err(format!("{} values are given, but only one can be used", texts.len())),
+        })
     }
 
     /// As [`SettingsFile::take_one`], for a setting that can be any text.
@@ -185,12 +175,10 @@ impl SettingsFile {
 
     /// Whether a server reads a file for user commands, or a user command reads a file for a server.
     fn is_for_other_programs(&self) -> bool {
-        let others = ProgramKind::ALL
-            .iter()
-            .filter(|other| (**other == ProgramKind::Commands) != (self.program == ProgramKind::Commands));
-        others
-            .map(|other| other.setting_names())
-            .any(|keys| self.settings.keys().all(|key| keys.contains(key)))
+        let is_server = |program| program != ProgramKind::Commands;
+        let others =
+            ProgramKind::ALL.into_iter().filter(|other| is_server(*other) != is_server(self.program));
+        others.map(ProgramKind::setting_names).any(|keys| self.settings.keys().all(|key| keys.contains(key)))
     }
 
     pub(crate) fn refuse_unused(self) -> Result<()> {

@@ -41,7 +41,7 @@ pub(crate) fn suggest_binary_size(bytes: u64) -> Option<String> {
 /// Parses `500ms`, `30s`, `1h30m`, `3 days`. A number alone is refused: it could be seconds or days.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let mut rest = text.trim();
-    if !rest.is_empty() && rest.bytes().all(|digit| digit.is_ascii_digit()) {
+    if is_digits(rest) {
         return Err(format!("{text:?} has no unit: write {rest}s, {rest}min, {rest}h or {rest}d"));
     }
     let mut total = (!rest.is_empty()).then_some(0_u64);
@@ -76,8 +76,11 @@ fn ms_per_unit(unit: &str) -> Option<u64> {
 
 /// Parses how long a command may wait. As in most programs, a number alone means seconds.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let is_number = !text.trim().is_empty() && text.trim().bytes().all(|digit| digit.is_ascii_digit());
-    let time = if is_number { parse_duration(&format!("{}s", text.trim()))? } else { parse_duration(text)? };
+    let time = if is_digits(text.trim()) {
+        parse_duration(&format!("{}s", text.trim()))?
+    } else {
+        parse_duration(text)?
+    };
     if time.is_zero() {
         return Err("no command ends in no time: write 30s, or 1d to wait for as long as it takes".to_owned());
     }
@@ -107,6 +110,10 @@ pub(crate) fn parse_switch(text: &str) -> Result<bool, String> {
     }
 }
 
+pub(crate) fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_digit())
+}
+
 /// Splits `1.5GiB` into the number and the rest.
 fn split_number(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len()))
@@ -114,9 +121,8 @@ fn split_number(text: &str) -> (&str, &str) {
 
 /// `None` if the text is no number, if the result is too large, or for a fraction of the smallest unit.
 fn multiply_decimal(number: &str, factor: u64) -> Option<u64> {
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_digit());
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    if !is_number(whole) || !is_number(fraction) || (factor == 1 && number.contains('.')) {
+    if !is_digits(whole) || !is_digits(fraction) || (factor == 1 && number.contains('.')) {
         return None;
     }
     let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;

@@ -84,11 +84,11 @@ fn find_user(name: &str) -> Result<(u32, Option<u32>), String> {
 }
 
 fn find_group(name: &str) -> Result<u32, String> {
-    match parse_id(name).map_or_else(
-        || Group::from_name(name).map(|group| group.map(|it| it.gid.as_raw())),
-        |id| Ok(Some(id)),
-    ) {
-        Ok(Some(group)) => Ok(group),
+    if let Some(id) = parse_id(name) {
+        return Ok(id);
+    }
+    match Group::from_name(name) {
+        Ok(Some(group)) => Ok(group.gid.as_raw()),
         Ok(None) => Err(format!("this machine has no group {name:?}: give the number")),
         Err(error) => Err(format!("the group {name:?} can't be looked up ({error}): give the number")),
     }
@@ -96,8 +96,7 @@ fn find_group(name: &str) -> Result<u32, String> {
 
 /// Reads an id. The largest number is not an id: `chown` takes it as "leave unchanged".
 fn parse_id(text: &str) -> Option<u32> {
-    let is_number = text.bytes().all(|digit| digit.is_ascii_digit());
-    text.parse().ok().filter(|id| is_number && *id != u32::MAX)
+    text.parse().ok().filter(|id| crate::units::is_digits(text) && *id != u32::MAX)
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn long_flags_of_find_may_have_one_dash() {
-        let told = |line: &str| {
+        let translated = |line: &str| {
             let args = normalize_arguments(line.split(' ').map(OsString::from));
             args.iter().map(|arg| arg.to_str().unwrap()).collect::<Vec<_>>().join(" ")
         };
@@ -70,7 +70,7 @@ mod tests {
             ("gfs --json ls -name", "gfs --json ls -name"),
             ("gfs", "gfs"),
         ] {
-            assert_eq!(told(typed), meant);
+            assert_eq!(translated(typed), meant);
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReade
 
 use crate::args::{Append, Durability, Split};
 use crate::cmd::{Session, normalize_path, shell_quote};
-use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::exit::{self, error_with_advice, failed_with};
 
 pub(crate) async fn run(session: &Session, args: &Append) -> Result<()> {
     let file = append_input(session, args).await?;
@@ -100,12 +100,7 @@ async fn read_whole_record(source: impl AsyncRead + Unpin, limit: u32) -> Result
 
 fn too_large_error(what: &str, size: u64, limit: u64) -> anyhow::Error {
     let error = Cause::TooLarge { what: what.into(), size, limit };
-    ErrorWithAdvice {
-        what: error.to_string(),
-        step: "split the input, or store it as a file with `gfs put`".into(),
-        code: exit::USAGE,
-    }
-    .into()
+    error_with_advice(exit::USAGE, error, "split the input, or store it as a file with `gfs put`")
 }
 
 struct AppendTarget {

@@ -83,8 +83,8 @@ mod tests {
         sink.write_all(b"fetched").await.unwrap();
         sink.flush().await.unwrap();
         std::fs::write(&local, "another's").unwrap();
-        let told = second.sync_and_rename(&sink, &local, false).await.unwrap_err();
-        assert_eq!(crate::exit::code_of(&told), crate::exit::EXISTS);
+        let error = second.sync_and_rename(&sink, &local, false).await.unwrap_err();
+        assert_eq!(crate::exit::code_of(&error), crate::exit::EXISTS);
         assert_eq!(std::fs::read(&local).unwrap(), b"another's");
         second.sync_and_rename(&sink, &local, true).await.unwrap();
         assert_eq!(std::fs::read(&local).unwrap(), b"fetched");

@@ -6,9 +6,8 @@ use gfs_client::fs::{At, Attributes, Changes};
 
 use crate::cmd::Session;
 use crate::cmd::each::{PathTally, REQUESTS_AT_A_TIME};
-use crate::cmd::reach::is_leader_reachable;
 use crate::cmd::stat::print_if_json;
-use crate::exit::{self, failed_with};
+use crate::exit::failed_with;
 
 /// Changes the entry at a path; with `recursive` also everything below it. `changes` gets each entry and returns the
 /// changes to make, or `None` if there are none. One failure below a directory does not stop the other changes.
@@ -50,10 +49,7 @@ pub(crate) async fn change(
             // The entry was removed after the search had found it.
             Err(error) if failed_with!(error, NotFound) => {}
             Err(error) => {
-                let error = anyhow::Error::from(error);
-                outcome.report_failure(&path, &error);
-                if exit::code_of(&error) == exit::UNAVAILABLE && !is_leader_reachable(fs).await {
-                    outcome.mark_rest_skipped();
+                if outcome.report_and_check_given_up(fs, &path, &error.into()).await {
                     break;
                 }
             }

@@ -55,13 +55,13 @@ fn comparison_as_json(compared: &Comparison) -> Value {
         "handle": compared.chunk.handle.raw(),
         "version": compared.chunk.version.raw(),
         "goal": compared.chunk.goal,
-        "verdict": verdict(compared),
+        "verdict": describe_comparison(compared),
         "differing_blocks": compared.differing_blocks(),
         "replicas": replicas.collect::<Vec<_>>(),
     })
 }
 
-fn verdict(compared: &Comparison) -> &'static str {
+fn describe_comparison(compared: &Comparison) -> &'static str {
     match (compared.is_corrupt(), compared.is_complete()) {
         (true, _) => "corrupt",
         (false, false) => "incomplete",
@@ -77,13 +77,14 @@ fn comparison_as_text(compared: &Comparison) -> String {
     let replicas: Vec<String> = compared.replicas.iter().map(replica).collect();
     let differing: Vec<String> =
         compared.differing_blocks().iter().take(BLOCKS_SHOWN).map(ToString::to_string).collect();
-    let blocks = if differing.is_empty() {
-        String::new()
-    } else {
-        format!("; blocks that differ: {}", differing.join(" "))
-    };
+    let label = if differing.is_empty() { "" } else { "; blocks that differ: " };
+    let blocks = differing.join(" ");
     let Chunk { index, handle, version, .. } = compared.chunk;
-    format!("{index} {handle} {version}  {}: {}{blocks}", verdict(compared), replicas.join(", "))
+    format!(
+        "{index} {handle} {version}  {}: {}{label}{blocks}",
+        describe_comparison(compared),
+        replicas.join(", ")
+    )
 }
 
 fn as_json(chunk: &Chunk) -> Value {

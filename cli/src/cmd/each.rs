@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
+use gfs_client::fs::Gfs;
 
 use crate::cmd::escape_controls;
+use crate::cmd::reach::is_leader_reachable;
 use crate::exit::{self, PartialFailure};
 
 /// Maximum number of requests that a command has under way at the masters.
@@ -30,6 +32,19 @@ impl PathTally {
         self.all += 1;
         self.failed += 1;
         self.code.get_or_insert(exit::code_of(error));
+    }
+
+    /// Reports a failure. Returns whether to skip the remaining paths, because no leader answers.
+    pub(crate) async fn report_and_check_given_up(
+        &mut self,
+        fs: &Gfs,
+        path: &str,
+        error: &anyhow::Error,
+    ) -> bool {
+        self.report_failure(path, error);
+        let is_given_up = exit::code_of(error) == exit::UNAVAILABLE && !is_leader_reachable(fs).await;
+        self.given_up |= is_given_up;
+        is_given_up
     }
 
     pub(crate) fn mark_rest_skipped(&mut self) {

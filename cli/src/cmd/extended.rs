@@ -37,13 +37,12 @@ pub(crate) async fn mirror_xattrs_to_cluster(
     fs: &Gfs,
     local: &Path,
     entry: &Attributes,
-    age: EntryOrigin,
+    origin: EntryOrigin,
 ) -> Result<()> {
     let wanted = read_local_xattrs(local).context("can't read the extended attributes")?;
-    let existing = if age == EntryOrigin::New {
-        ExtendedAttributes::new()
-    } else {
-        read_remote_xattrs(fs, entry).await?
+    let existing = match origin {
+        EntryOrigin::New => ExtendedAttributes::new(),
+        EntryOrigin::Existing => read_remote_xattrs(fs, entry).await?,
     };
     for (name, value) in wanted.iter().filter(|(name, value)| existing.get(*name) != Some(value)) {
         let stored = fs.set_extended(entry, name, value).await;
@@ -72,20 +71,14 @@ pub(crate) async fn mirror_xattrs_if_changed(
 /// machine refuses are left out, and the user is told.
 pub(crate) async fn mirror_xattrs_to_local(fs: &Gfs, entry: &Attributes, local: &Path) -> Result<()> {
     let wanted = read_remote_xattrs(fs, entry).await?;
+    static WARNED: Once = Once::new();
+    let warn = |what: &str| print_to_stderr(&format!("gfs: {}: {what}", local.display()));
     match replace_local_xattrs(local, &wanted) {
         Ok(()) => {}
         Err(Errno::NOTSUP) => {
-            static WARNED: Once = Once::new();
-            WARNED.call_once(|| {
-                print_to_stderr(&format!(
-                    "gfs: {}: this filesystem has no extended attributes: they are left out",
-                    local.display()
-                ));
-            });
+            WARNED.call_once(|| warn("this filesystem has no extended attributes: they are left out"))
         }
-        Err(error) => {
-            print_to_stderr(&format!("gfs: {}: extended attributes are left out: {error}", local.display()))
-        }
+        Err(error) => warn(&format!("extended attributes are left out: {error}")),
     }
     Ok(())
 }

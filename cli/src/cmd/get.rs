@@ -27,7 +27,7 @@ use crate::cmd::transfer::{
     FileSearch, Progress, SearchResult, SearchSender, print_report, stop_on_signal, transfer_all,
 };
 use crate::cmd::{Session, base_name, join_path, shell_quote, utf8_remote_path};
-use crate::exit::{failed_with, print_to_stderr, usage_error};
+use crate::exit::{IfFound, print_to_stderr, usage_error};
 use fetch::fetch_until_stopped;
 
 /// Prefix of the marker files in local directories that are incomplete (`resume.rs`).
@@ -121,7 +121,7 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
     let fetch = |job| fetch_until_stopped(context.clone(), job);
     let mut report =
         transfer_all(search, is_reachable, &args.transfer, &context.progress, is_single_file, fetch).await;
-    if !report.rerun_can_transfer_more() {
+    if !report.rerun_can_transfer_more {
         for marker in &context.fixups.lock().markers {
             std::fs::remove_file(marker).ok();
         }
@@ -165,11 +165,8 @@ async fn job_for_argument(fs: &Gfs, args: &Get, path: &str, local: &OsStr) -> Re
         && !ends_with_slash(local)
         && !args.transfer.quiet
     {
-        print_to_stderr(&format!(
-            "gfs: {} exists: writing {remote} to {}",
-            target.display(),
-            below.display()
-        ));
+        let (target, below) = (target.display(), below.display());
+        print_to_stderr(&format!("gfs: {target} exists: writing {remote} to {below}"));
     }
     Ok(job(below))
 }
@@ -301,15 +298,10 @@ async fn create_dir_and_queue_entries(
 /// Replaces a link by the file that it leads to. If there is nothing to fetch, returns the reason.
 async fn follow_link_or_skip_reason(fs: &Gfs, job: &mut FetchJob) -> Result<Option<&'static str>> {
     if job.entry.is_symlink() {
-        match fs.attributes(At::from(&job.remote).followed()).await {
-            Ok(target) if target.is_directory() => {
-                return Ok(Some("a link to a directory; -a copies the link"));
-            }
-            Ok(target) => job.entry = target,
-            Err(error) if failed_with!(error, NotFound) => {
-                return Ok(Some("a link without a target; -a copies the link"));
-            }
-            Err(error) => return Err(error.into()),
+        match fs.attributes(At::from(&job.remote).followed()).await.if_found()? {
+            Some(target) if !target.is_directory() => job.entry = target,
+            Some(_) => return Ok(Some("a link to a directory; -a copies the link")),
+            None => return Ok(Some("a link without a target; -a copies the link")),
         }
     }
     let has_content = job.entry.is_file() || job.entry.is_directory();

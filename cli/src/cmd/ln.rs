@@ -10,7 +10,7 @@ use crate::cmd::reach::leader_probe;
 use crate::cmd::resume::remote_temporary_path_beside;
 use crate::cmd::stat::print_if_json;
 use crate::cmd::{Session, base_name, join_path, normalize_path, not_a_directory_error};
-use crate::exit::{self, failed_with, usage_error};
+use crate::exit::{self, IfFound, failed_with, usage_error};
 
 pub(crate) async fn run(session: &Session, args: &Ln) -> Result<()> {
     let fs = &session.fs;
@@ -40,12 +40,7 @@ pub(crate) async fn run(session: &Session, args: &Ln) -> Result<()> {
 async fn is_target_directory(fs: &Gfs, args: &Ln, typed_target: &str, target: &str) -> Result<bool> {
     let at = At::from(target);
     let at = if args.no_dereference && !typed_target.ends_with('/') { at.itself() } else { at.followed() };
-    match fs.attributes(at).await {
-        Ok(entry) => Ok(entry.is_directory()),
-        // There is nothing at the target, or a symbolic link to nothing.
-        Err(error) if failed_with!(error, NotFound) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    Ok(fs.attributes(at).await.if_found()?.is_some_and(|entry| entry.is_directory()))
 }
 
 async fn create_link(fs: &Gfs, args: &Ln, source: &str, target: &str) -> Result<Attributes, Error> {

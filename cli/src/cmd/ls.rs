@@ -45,9 +45,7 @@ pub(crate) async fn run(session: &Session, args: &Ls) -> Result<()> {
         if !several || exit::is_closed_pipe(&error) {
             return Err(error);
         }
-        listing.outcome.report_failure(&path, &error);
-        if exit::code_of(&error) == exit::UNAVAILABLE && !is_leader_reachable(&session.fs).await {
-            listing.outcome.mark_rest_skipped();
+        if listing.outcome.report_and_check_given_up(&session.fs, &path, &error).await {
             break;
         }
     }

@@ -114,10 +114,10 @@ mod tests {
 
     #[test]
     fn gfs_dev_is_only_suggested_for_local_addresses() {
-        let told =
+        let hint =
             |masters: &[&str]| dev_cluster_hint(&masters.iter().map(ToString::to_string).collect::<Vec<_>>());
-        assert!(told(&["127.0.0.1:7000", "[::1]:7001", "localhost:7002"]).contains("gfs dev"));
-        assert_eq!(told(&["127.0.0.1:7000", "10.0.0.1:7000"]), "");
+        assert!(hint(&["127.0.0.1:7000", "[::1]:7001", "localhost:7002"]).contains("gfs dev"));
+        assert_eq!(hint(&["127.0.0.1:7000", "10.0.0.1:7000"]), "");
     }
 
     #[test]

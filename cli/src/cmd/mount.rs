@@ -13,7 +13,7 @@ use gfs_mount::{Mount, MountError};
 
 use crate::args::{self, ClientSettings, TopSettings};
 use crate::cmd::{Session, print_line};
-use crate::exit::{self, ErrorWithAdvice};
+use crate::exit::{self, error_with_advice};
 use crate::signal::StopSignal;
 use crate::{config, parent};
 
@@ -27,7 +27,7 @@ const MACHINE_SETTINGS: &str = "/etc/gfs/client.toml";
 const BOOT_PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Appended to the message "is mounted at" if no master answers yet.
-const WAITS: &str = "but no master answers yet: programs wait for one";
+const NO_MASTER_YET: &str = "but no master answers yet: programs wait for one";
 
 pub(crate) async fn run(top: &TopSettings, args: args::Mount) -> Result<()> {
     let wanted = MountRequest::parse(&args)?;
@@ -101,7 +101,7 @@ async fn serve_without_masters(settings: config::CommandSettings, wanted: MountR
     };
     let mount = Mount::start_unconnected(client, &directory, &point, &options, patience).await;
     let mount = mount.map_err(unwrap_cluster_error)?;
-    print_mounted(&format!("{directory} is mounted at {}, {WAITS}", point.display()));
+    print_mounted(&format!("{directory} is mounted at {}, {NO_MASTER_YET}", point.display()));
     serve_then_save_and_unmount(mount, stop).await
 }
 
@@ -136,7 +136,7 @@ async fn serve_then_save_and_unmount(mut mount: Mount, mut stop: StopSignal) -> 
 fn swapped_arguments_error(directory: &str, point: &Path) -> anyhow::Error {
     let what = format!("{directory}: not found in the cluster");
     let step = format!("the directory of the cluster comes first: gfs mount {} {directory}", point.display());
-    ErrorWithAdvice { what, step, code: exit::NOT_FOUND }.into()
+    error_with_advice(exit::NOT_FOUND, what, step)
 }
 
 /// Unwraps an error of the cluster, so that `exit.rs` finds its exit code and advice.

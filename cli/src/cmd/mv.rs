@@ -9,7 +9,7 @@ use crate::cmd::each::for_each_path;
 use crate::cmd::paths::{PathUse, expand_patterns};
 use crate::cmd::reach::leader_probe;
 use crate::cmd::{Session, base_name, join_path, normalize_path, not_a_directory_error};
-use crate::exit::{failed_with, usage_error};
+use crate::exit::{IfFound, usage_error};
 
 pub(crate) async fn run(session: &Session, args: &Mv) -> Result<()> {
     let fs = &session.fs;
@@ -17,11 +17,7 @@ pub(crate) async fn run(session: &Session, args: &Mv) -> Result<()> {
         return Err(usage_error("nothing to move"));
     };
     let target = normalize_path(typed_target);
-    let existing = match fs.attributes(&target).await {
-        Ok(entry) => Some(entry),
-        Err(error) if failed_with!(error, NotFound) => None,
-        Err(error) => return Err(error.into()),
-    };
+    let existing = fs.attributes(&target).await.if_found()?;
     let into = existing.as_ref().is_some_and(Attributes::is_directory);
     let is_directory =
         async |path: &str| Ok::<_, Error>(fs.attributes(At::from(path).itself()).await?.is_directory());

@@ -10,7 +10,7 @@ use gfs_proto::pattern::{PathPattern, Pattern};
 
 use crate::cmd::each::REQUESTS_AT_A_TIME;
 use crate::cmd::{join_path, normalize_path};
-use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
+use crate::exit::{self, error_with_advice, failed_with, usage_error};
 
 /// Maximum number of paths that a pattern may match, because all of them are kept in memory.
 const MATCHES_MAX: usize = 1_000_000;
@@ -78,22 +78,13 @@ fn is_pattern(path: &str, purpose: PathUse) -> bool {
 }
 
 fn no_match_error(argument: &str) -> anyhow::Error {
-    ErrorWithAdvice {
-        what: format!("{argument}: nothing matches this pattern"),
-        step: "`gfs ls` lists the names of a directory; `gfs find` searches below it, too".into(),
-        code: exit::NOT_FOUND,
-    }
-    .into()
+    let step = "`gfs ls` lists the names of a directory; `gfs find` searches below it, too";
+    error_with_advice(exit::NOT_FOUND, format!("{argument}: nothing matches this pattern"), step)
 }
 
 fn literal_brackets_error(argument: &str) -> anyhow::Error {
-    ErrorWithAdvice {
-        what: format!("{argument}: not found"),
-        step: "brackets alone are no pattern here; `gfs ls` with the same argument lists what they match"
-            .into(),
-        code: exit::NOT_FOUND,
-    }
-    .into()
+    let step = "brackets alone are no pattern here; `gfs ls` with the same argument lists what they match";
+    error_with_advice(exit::NOT_FOUND, format!("{argument}: not found"), step)
 }
 
 /// The path itself if it exists, else the paths that match it.
@@ -117,12 +108,10 @@ async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<
         is_certain = name.literal().is_none();
     }
     if !is_certain {
-        let existing = stream::iter(found).map(async |path| Ok(exists(fs, &path).await?.then_some(path)));
-        found = existing
-            .buffered(REQUESTS_AT_A_TIME)
-            .try_filter_map(async |path| Ok::<_, anyhow::Error>(path))
-            .try_collect()
-            .await?;
+        let check = async |path: String| anyhow::Ok(exists(fs, &path).await?.then_some(path));
+        let checked: Vec<_> =
+            stream::iter(found).map(check).buffered(REQUESTS_AT_A_TIME).try_collect().await?;
+        found = checked.into_iter().flatten().collect();
     }
     Ok(found.into_iter().map(|path| path + end).collect())
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, lchown, symlin
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::date::to_timespec;
 use anyhow::{Context, Result};
 use gfs_client::fs::{Attributes, Changes, Kind, New};
 use rustix::fs::{
@@ -68,19 +69,6 @@ pub(crate) fn apply_attributes(path: &Path, entry: &Attributes) -> io::Result<()
         last_modification: to_timespec(entry.modified),
     };
     Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
-}
-
-fn to_timespec(time: SystemTime) -> Timespec {
-    let (seconds, nanos) = match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => (i64::try_from(after.as_secs()).unwrap_or(i64::MAX), after.subsec_nanos()),
-        Err(before) => {
-            // Before 1970 the seconds are negative, but the nanoseconds still count forwards.
-            let (whole, nanos) = (before.duration().as_secs(), before.duration().subsec_nanos());
-            let whole = -i64::try_from(whole).unwrap_or(i64::MAX);
-            if nanos == 0 { (whole, 0) } else { (whole - 1, 1_000_000_000 - nanos) }
-        }
-    };
-    Timespec { tv_sec: seconds, tv_nsec: nanos.into() }
 }
 
 /// How to store a local link, FIFO, socket or device; `None` for a file or directory.

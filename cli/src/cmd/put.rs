@@ -30,7 +30,7 @@ use crate::cmd::transfer::{
 use crate::cmd::{
     Session, escape_controls, join_path, normalize_path, not_a_directory_error, utf8_remote_path,
 };
-use crate::exit::{self, failed_with, print_to_stderr, usage_error};
+use crate::exit::{self, IfFound, failed_with, print_to_stderr, usage_error};
 use store::{store_job, store_stdin};
 
 /// Prefix of the marker files in remote directories that are incomplete (`resume.rs`). Incomplete files have
@@ -141,7 +141,7 @@ pub(crate) async fn run(session: &Session, args: &Put) -> Result<()> {
     let store = |job| store_job(context.clone(), job);
     let mut report =
         transfer_all(search, is_reachable, &args.transfer, &context.progress, is_single_file, store).await;
-    if !report.rerun_can_transfer_more() {
+    if !report.rerun_can_transfer_more {
         remove_markers(&context).await;
     }
     if !context.stop.is_cancelled() {
@@ -165,11 +165,7 @@ impl<'a> RemoteTarget<'a> {
             )));
         }
         let path = normalize_path(given);
-        let is_directory = match fs.attributes(&path).await {
-            Ok(entry) => entry.is_directory(),
-            Err(error) if failed_with!(error, NotFound) => false,
-            Err(error) => return Err(error.into()),
-        };
+        let is_directory = fs.attributes(&path).await.if_found()?.is_some_and(|entry| entry.is_directory());
         if locals.len() > 1 && !is_directory {
             return Err(not_a_directory_error(fs, given).await);
         }
@@ -262,18 +258,13 @@ async fn remove_markers(context: &StoreContext) {
 async fn set_directory_attributes(context: &StoreContext, report: &mut TransferReport) {
     let directories = std::mem::take(&mut context.fixups.lock().changes);
     for (path, changes) in directories.into_iter().rev() {
-        match context.fs.change(&path, changes).await {
-            Ok(_) => {}
-            // The directory was removed meanwhile.
-            Err(error) if failed_with!(error, NotFound) => {}
-            Err(error) => {
-                let error = anyhow!(error).context(path);
-                report.report_failure(&error);
-                if exit::code_of(&error) == exit::UNAVAILABLE {
-                    // Each of the remaining directories would wait for the whole time limit, too.
-                    return;
-                }
-            }
+        // The directory may have been removed meanwhile.
+        let Err(error) = context.fs.change(&path, changes).await.if_found() else { continue };
+        let error = anyhow!(error).context(path);
+        report.report_failure(&error);
+        if exit::code_of(&error) == exit::UNAVAILABLE {
+            // Each of the remaining directories would wait for the whole time limit, too.
+            return;
         }
     }
 }
@@ -337,13 +328,12 @@ async fn visit_and_create_remote_dir(
         print_to_stderr(&format!("gfs: {local}: skipped: neither file nor directory"));
         return Ok(vec![SearchResult::Skipped]);
     }
-    let age = create_directory_if_missing(fs, &job.remote).await?;
-    let is_new = age == EntryOrigin::New;
+    let origin = create_directory_if_missing(fs, &job.remote).await?;
+    let is_new = origin == EntryOrigin::New;
     if context.archive {
         let entry = fs.attributes(&job.remote).await?;
-        extended::mirror_xattrs_to_cluster(fs, &job.local, &entry, age)
-            .await
-            .with_context(|| local.clone())?;
+        let mirrored = extended::mirror_xattrs_to_cluster(fs, &job.local, &entry, origin).await;
+        mirrored.with_context(|| local.clone())?;
     }
     if context.preserve {
         context.fixups.lock().changes.push((job.remote.clone(), owner_mode_and_times(&metadata)));
@@ -361,20 +351,14 @@ async fn visit_and_create_remote_dir(
     let mut found = vec![SearchResult::Directory];
     for entry in read_directory(job.local, context.archive).await.with_context(|| local.clone())? {
         match entry {
-            LocalEntry::Entry(path, name) => {
+            LocalEntry::Entry(local, name) => {
                 let remote = join_path(&job.remote, &name);
                 let existing = match existing.remove(&name) {
                     Some(entry) => RemoteEntry::Entry(Box::new(entry)),
                     None if is_known => RemoteEntry::Nothing,
                     None => RemoteEntry::Unknown,
                 };
-                waiting.push(StoreJob {
-                    local: path,
-                    remote,
-                    is_argument: false,
-                    begun: job.begun,
-                    existing,
-                });
+                waiting.push(StoreJob { local, remote, is_argument: false, begun: job.begun, existing });
             }
             LocalEntry::Link(path) => {
                 print_to_stderr(&format!("gfs: {}: skipped: a link to a directory", path.display()));
@@ -437,7 +421,7 @@ async fn read_directory(path: PathBuf, archive: bool) -> Result<Vec<LocalEntry>>
             let entry = entry?;
             let path = entry.path();
             entries.push(match entry.file_name().into_string() {
-                Ok(_) if !archive && is_link_to_directory(&path) => LocalEntry::Link(path),
+                Ok(_) if !archive && path.is_symlink() && path.is_dir() => LocalEntry::Link(path),
                 Ok(name) => LocalEntry::Entry(path, name),
                 Err(_) => LocalEntry::NotUtf8(path),
             });
@@ -446,10 +430,6 @@ async fn read_directory(path: PathBuf, archive: bool) -> Result<Vec<LocalEntry>>
         Ok(entries)
     })
     .await?
-}
-
-fn is_link_to_directory(path: &Path) -> bool {
-    path.is_symlink() && path.is_dir()
 }
 
 #[cfg(test)]
@@ -466,10 +446,10 @@ mod tests {
             existing: RemoteEntry::Unknown,
         };
         refuse_duplicate_targets(&[job("a/x", "/docs/x"), job("b/y", "/docs/y")]).unwrap();
-        let told =
+        let error =
             refuse_duplicate_targets(&[job("a/x", "/docs/x"), job("b/y", "/docs/y"), job("b/x", "/docs/x")]);
-        let told = told.unwrap_err();
-        assert_eq!(exit::code_of(&told), exit::USAGE);
-        assert!(told.to_string().starts_with("a/x and b/x would both be stored as /docs/x"), "{told}");
+        let error = error.unwrap_err();
+        assert_eq!(exit::code_of(&error), exit::USAGE);
+        assert!(error.to_string().starts_with("a/x and b/x would both be stored as /docs/x"), "{error}");
     }
 }

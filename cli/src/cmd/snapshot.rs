@@ -43,8 +43,8 @@ mod tests {
 
     #[test]
     fn snapshot_error_does_not_suggest_force() {
-        let told = explain_existing_target(Cause::AlreadyExists { path: "/b".into() }.into());
-        assert_eq!((exit::code_of(&told), told.to_string().as_str()), (exit::EXISTS, "/b: exists already"));
-        assert!(exit::advice_for(&told).unwrap().contains("gfs mv"));
+        let error = explain_existing_target(Cause::AlreadyExists { path: "/b".into() }.into());
+        assert_eq!((exit::code_of(&error), error.to_string().as_str()), (exit::EXISTS, "/b: exists already"));
+        assert!(exit::advice_for(&error).unwrap().contains("gfs mv"));
     }
 }

@@ -34,11 +34,8 @@ impl EntryTable {
             self.lines.push((None, name));
             return;
         }
-        let target = if entry.is_symlink() {
-            format!(" -> {}", escape_controls(&entry.target))
-        } else {
-            String::new()
-        };
+        let target = entry.is_symlink().then(|| format!(" -> {}", escape_controls(&entry.target)));
+        let target = target.unwrap_or_default();
         let columns = [
             format!("{}{}", kind_letter(entry.kind), show_mode(entry.mode)),
             entry.links.to_string(),

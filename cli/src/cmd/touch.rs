@@ -57,16 +57,10 @@ fn time_changes(args: &Touch, times: Option<(SystemTime, SystemTime)>) -> Change
     let both = args.accessed == args.modified;
     let mut changes = Changes::new();
     if args.accessed || both {
-        changes = match times {
-            Some((accessed, _)) => changes.accessed(accessed),
-            None => changes.accessed_now(),
-        };
+        changes = if let Some((time, _)) = times { changes.accessed(time) } else { changes.accessed_now() };
     }
     if args.modified || both {
-        changes = match times {
-            Some((_, modified)) => changes.modified(modified),
-            None => changes.modified_now(),
-        };
+        changes = if let Some((_, time)) = times { changes.modified(time) } else { changes.modified_now() };
     }
     changes
 }

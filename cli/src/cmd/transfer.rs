@@ -46,16 +46,12 @@ pub(crate) struct TransferTotals {
 pub(crate) struct TransferReport {
     tally: TransferTotals,
     error: Option<anyhow::Error>,
-    rerun_can_transfer_more: bool,
+    /// Whether the same command, run again, can transfer more. It can't if everything was transferred, or if
+    /// files failed only because they exist already.
+    pub(crate) rerun_can_transfer_more: bool,
 }
 
 impl TransferReport {
-    /// Whether the same command, run again, can transfer more. It can't if everything was transferred, or if
-    /// files failed only because they exist already.
-    pub(crate) fn rerun_can_transfer_more(&self) -> bool {
-        self.rerun_can_transfer_more
-    }
-
     fn into_interrupted(self) -> Self {
         Self { error: Some(Interrupted.into()), rerun_can_transfer_more: true, ..self }
     }
@@ -153,15 +149,8 @@ impl StallTimer {
 impl Progress {
     pub(crate) fn new(session: &Session, args: &Transfer) -> Self {
         let stall = Arc::new(Mutex::new(StallTimer { last: Instant::now(), longest: Duration::ZERO }));
-        if args.quiet || session.json || !std::io::stderr().is_terminal() {
-            return Self { bar: ProgressBar::hidden(), stall };
-        }
-        let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
         let template = "{bar:30} {bytes}/{total_bytes}  {binary_bytes_per_sec}  {eta} left  {msg}";
-        if let Ok(style) = ProgressStyle::with_template(template) {
-            bar.set_style(style);
-        }
-        Self { bar, stall }
+        Self { bar: progress_bar(args.quiet || session.json, Some(0), template), stall }
     }
 
     pub(crate) fn add_to_total(&self, bytes: u64) {
@@ -180,10 +169,18 @@ impl Progress {
             last = position;
         }
     }
+}
 
-    fn print_above_bar(&self, text: &str) {
-        self.bar.suspend(|| exit::print_to_stderr(text));
+/// A progress bar on the standard error. It is hidden if that is no terminal.
+pub(crate) fn progress_bar(is_quiet: bool, length: Option<u64>, template: &str) -> ProgressBar {
+    if is_quiet || !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
     }
+    let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr());
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar
 }
 
 /// Transfers every file found, at most `args.jobs` at a time. If a file fails because the cluster is
@@ -205,10 +202,7 @@ where
     let mut outcome = TransferState::new(is_single_file, progress);
     let mut more = true;
     let mut stopped = false;
-    loop {
-        if running.is_empty() && (!more || stopped) {
-            break;
-        }
+    while !running.is_empty() || (more && !stopped) {
         let room = running.len() < usize::from(args.jobs) && !stopped;
         let mut unavailable = false;
         let mut stalled = Duration::ZERO;
@@ -308,7 +302,9 @@ impl TransferState {
                 self.tally.failed += 1;
                 self.rerun_can_transfer_more |= exit::code_of(&error) != exit::EXISTS;
                 if !self.is_single_file && exit::code_of(&error) != exit::INTERRUPTED {
-                    self.progress.print_above_bar(&format!("gfs: {}", exit::message_of(&error)));
+                    self.progress
+                        .bar
+                        .suspend(|| exit::print_to_stderr(&format!("gfs: {}", exit::message_of(&error))));
                 }
                 let unavailable = exit::code_of(&error) == exit::UNAVAILABLE;
                 self.first_error.get_or_insert(error);
@@ -327,16 +323,11 @@ impl TransferState {
         let error = self.first_error.map(|error| match self.is_single_file {
             true => error,
             false => {
-                let given_up = self.given_up;
-                let code = exit::code_of(&error);
-                PartialFailure { failed, all, given_up, code }.into()
+                PartialFailure { failed, all, given_up: self.given_up, code: exit::code_of(&error) }.into()
             }
         });
-        TransferReport {
-            tally: self.tally,
-            error,
-            rerun_can_transfer_more: self.rerun_can_transfer_more || self.given_up,
-        }
+        let rerun_can_transfer_more = self.rerun_can_transfer_more || self.given_up;
+        TransferReport { tally: self.tally, error, rerun_can_transfer_more }
     }
 }
 
@@ -421,12 +412,12 @@ mod tests {
 
     #[tokio::test]
     async fn transfer_stops_only_if_no_master_answers() {
-        let (told, tally) = carried(true).await;
-        assert_eq!((told.to_string(), tally.failed, tally.files), ("3 of 100 failed".to_owned(), 3, 97));
-        assert_eq!(exit::code_of(&told), exit::EXISTS);
-        let (told, tally) = carried(false).await;
+        let (error, tally) = carried(true).await;
+        assert_eq!((error.to_string(), tally.failed, tally.files), ("3 of 100 failed".to_owned(), 3, 97));
+        assert_eq!(exit::code_of(&error), exit::EXISTS);
+        let (error, tally) = carried(false).await;
         assert_eq!((tally.failed, tally.files), (2, 1));
-        assert!(told.to_string().starts_with("2 of 3 failed; the remaining ones were not tried"), "{told}");
+        assert!(error.to_string().starts_with("2 of 3 failed; the remaining ones were not tried"), "{error}");
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use crate::cmd::each::REQUESTS_AT_A_TIME;
 use crate::cmd::stat::kind_name;
 use crate::cmd::{Session, escape_controls, normalize_path, print_line, shell_quote};
 use crate::date::show_date_from_ms;
-use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::exit::{self, IfFound, error_with_advice, failed_with};
 
 /// Maximum number of files that one command restores below a directory. Their paths are kept in memory.
 const RESTORED_MAX: usize = 1_000_000;
@@ -21,7 +21,7 @@ pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
     let trashed = match find_in_trash(session, path, args.id).await? {
         Some(trashed) => trashed,
         None if args.id.is_none() && undelete_below(session, path, target).await? => return Ok(()),
-        None => return Err(not_in_trash_error(session, path, args.id).await?.into()),
+        None => return Err(not_in_trash_error(session, path, args.id).await?),
     };
     let id = trashed.entry.id;
     let restored = session.fs.restore(target).id(id).await;
@@ -69,11 +69,8 @@ async fn undelete_below(session: &Session, directory: &str, target: &str) -> Res
         }
     }
     if restored == 0 && existing > 0 {
-        return Err(explain_restore_error(
-            directory,
-            target,
-            Cause::AlreadyExists { path: target.to_owned() }.into(),
-        ));
+        let exists = Cause::AlreadyExists { path: target.to_owned() };
+        return Err(explain_restore_error(directory, target, exists.into()));
     }
     if restored > 0 && !session.json {
         let left = match existing {
@@ -116,14 +113,14 @@ pub(crate) async fn open_deleted_file(session: &Session, path: &str, id: Option<
                 above = parent;
                 below.push(name);
             }
-            _ => return Err(not_in_trash_error(session, path, id).await?.into()),
+            _ => return Err(not_in_trash_error(session, path, id).await?),
         }
     }
 }
 
 /// The error if nothing can be restored from a path. If a parent directory was deleted as a whole, the error
 /// names that directory.
-async fn not_in_trash_error(session: &Session, path: &str, id: Option<u64>) -> Result<ErrorWithAdvice> {
+async fn not_in_trash_error(session: &Session, path: &str, id: Option<u64>) -> Result<anyhow::Error> {
     let mut above = path;
     while let (None, Some((parent, _))) = (id, above.rsplit_once('/'))
         && !parent.is_empty()
@@ -131,24 +128,17 @@ async fn not_in_trash_error(session: &Session, path: &str, id: Option<u64>) -> R
         above = parent;
         if let Some(whole) = session.fs.trash(above).newest().await? {
             let deleted = show_date_from_ms(whole.deleted.raw());
-            return Ok(ErrorWithAdvice {
-                what: format!(
-                    "{path}: not in the trash on its own; {above} was deleted as a whole on {deleted} UTC"
-                ),
-                step: format!(
-                    "`gfs undelete {}` restores all of it (--to PATH restores it elsewhere)",
-                    shell_quote(above)
-                ),
-                code: exit::NOT_FOUND,
-            });
+            let what = format!(
+                "{path}: not in the trash on its own; {above} was deleted as a whole on {deleted} UTC"
+            );
+            let word = shell_quote(above);
+            let step = format!("`gfs undelete {word}` restores all of it (--to PATH restores it elsewhere)");
+            return Ok(error_with_advice(exit::NOT_FOUND, what, step));
         }
     }
     let which = id.map(|id| format!(" under the id e{id}")).unwrap_or_default();
-    Ok(ErrorWithAdvice {
-        what: format!("{path}: not in the trash{which}; it may have expired"),
-        step: "`gfs trash list` shows what can be restored".into(),
-        code: exit::NOT_FOUND,
-    })
+    let what = format!("{path}: not in the trash{which}; it may have expired");
+    Ok(error_with_advice(exit::NOT_FOUND, what, "`gfs trash list` shows what can be restored"))
 }
 
 /// Whether a restore failed because the entry has left the trash. A missing target directory is `NotFound`, too.
@@ -171,7 +161,7 @@ fn explain_restore_error(path: &str, target: &str, error: Error) -> anyhow::Erro
         ),
         Some(_) | None => return error.into(),
     };
-    ErrorWithAdvice { what, step: step.into(), code: exit::code_of(&error.into()) }.into()
+    error_with_advice(exit::code_of(&error.into()), what, step)
 }
 
 pub(crate) async fn list(session: &Session, args: &TrashList) -> Result<()> {
@@ -209,16 +199,14 @@ pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
             continue;
         }
         let kind = if session.json { kind_of(session, &trashed).await? } else { Kind::File };
-        match session.fs.remove_from_trash(trashed.entry.id).await {
-            Ok(()) => count += 1,
-            // The entry was restored or has expired in the meantime.
-            Err(error) if failed_with!(error, NotFound) => continue,
-            Err(error) => return Err(error.into()),
+        // The entry may have been restored, or have expired, in the meantime.
+        if session.fs.remove_from_trash(trashed.entry.id).await.if_found()?.is_some() {
+            count += 1;
+            session.print(&as_json(&trashed, kind), String::new)?;
         }
-        session.print(&as_json(&trashed, kind), String::new)?;
     }
     if count == 0 && args.id.is_some() {
-        return Err(not_in_trash_error(session, path, args.id).await?.into());
+        return Err(not_in_trash_error(session, path, args.id).await?);
     }
     if session.json { Ok(()) } else { print_line(&format!("{count} deleted for good")) }
 }

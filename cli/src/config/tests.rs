@@ -198,7 +198,7 @@ fn flags_for_a_new_cluster_are_ignored_after_its_start() {
 
 #[test]
 fn buffer_must_hold_the_largest_write() {
-    let settled = |bytes| {
+    let resolved = |bytes| {
         let flags = args::Chunkserver {
             data: vec![args::Directories(vec!["/d".into()])],
             listen: Some("127.0.0.1:1".into()),
@@ -208,10 +208,10 @@ fn buffer_must_hold_the_largest_write() {
         chunkserver_settings(&top(&["a:1"]), flags)
     };
     let least = u64::from(PAYLOAD_BYTES_MAX);
-    assert_eq!(settled(least).unwrap().0.buffer_bytes, least);
+    assert_eq!(resolved(least).unwrap().0.buffer_bytes, least);
     // A user may write 128 for 128MiB.
     for bytes in [128, least - 1] {
-        let error = settled(bytes).unwrap_err();
+        let error = resolved(bytes).unwrap_err();
         assert!(error.to_string().contains("--buffer"), "{error}");
         assert_eq!(crate::exit::code_of(&error), crate::exit::USAGE);
     }

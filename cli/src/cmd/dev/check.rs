@@ -99,9 +99,9 @@ mod tests {
         let plan = ClusterPlan { masters: 1, shadows: 0, chunkservers: 1, port, chunk_bytes: 1 << 26 };
         let refuse =
             || ensure_ports_are_free(dir.path(), &plan, &plan.servers(dir.path())).unwrap_err().to_string();
-        let told = refuse();
+        let error = refuse();
         if let Some(free) = first_port_of_free_range(&plan) {
-            assert!(free > port && told.ends_with(&format!("--port {free}")), "{told}");
+            assert!(free > port && error.ends_with(&format!("--port {free}")), "{error}");
         }
         // A saved cluster can't change its ports.
         plan.save(dir.path()).unwrap();
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn new_cluster_is_refused_if_the_disk_is_too_full() {
         let dir = tempfile::tempdir().unwrap();
-        let told = ensure_disk_has_room(dir.path(), usize::MAX >> 30).unwrap_err().to_string();
-        assert!(told.contains("--dir"), "{told}");
+        let error = ensure_disk_has_room(dir.path(), usize::MAX >> 30).unwrap_err().to_string();
+        assert!(error.contains("--dir"), "{error}");
     }
 }

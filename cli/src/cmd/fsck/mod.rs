@@ -1,11 +1,12 @@
 //! `gfs fsck`: lists chunks with missing or damaged replicas, and carries out decisions about them
 //! (docs/decisions/0020).
 
+#[cfg(test)]
+pub(crate) mod fuzz;
 mod orphans;
 mod room;
 mod show;
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -13,13 +14,14 @@ use futures::TryStreamExt;
 use gfs_client::fs::{Cause, Error};
 use gfs_client::{CheckChunksReply, CheckedChunk, ChunkHealth, SurveyCursor, SurveyReply, SurveyedChunk};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::Fsck;
 use crate::cmd::paths::{PathUse, expand_patterns};
-use crate::cmd::{Session, join_path, print_json, print_line};
-use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::cmd::transfer::progress_bar;
+use crate::cmd::{Session, join_path};
+use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use room::{ServersByRoom, Shortage};
 use show::{ChunkPosition, ReplicaLocation};
 
@@ -43,14 +45,12 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
     }
     let paths = expand_patterns(&session.fs, std::slice::from_ref(&args.path), PathUse::Look).await?;
     let details = session.fs.admin().cluster_details().await?;
-    let any_misplaced = details.chunks_misplaced > 0;
-    let space = ServersByRoom::from_cluster(&details);
     let mut checker = Checker {
         session,
-        any_misplaced,
-        space,
+        any_misplaced: details.chunks_misplaced > 0,
+        space: ServersByRoom::from_cluster(&details),
         tally: ProblemCounts::default(),
-        bar: progress_bar(session, args),
+        bar: progress_bar(args.quiet || session.json, None, "{spinner} {elapsed}  {msg}"),
     };
     let walked = async {
         for path in paths {
@@ -89,12 +89,12 @@ async fn accept_replica(
         Err(error) if failed_with!(error, BadArgument) => {
             let Some(Cause::BadArgument { what }) = error.cause() else { return Err(error.into()) };
             let step = "`gfs fsck` lists the chunks that need a decision, with their replicas";
-            return Err(ErrorWithAdvice { what: what.clone(), step: step.into(), code: exit::USAGE }.into());
+            return Err(error_with_advice(exit::USAGE, what, step));
         }
         Err(error) if failed_with!(error, NoSuchChunk) => {
             let what = format!("there is no chunk {handle}: its file was deleted or changed");
             let step = "`gfs fsck` lists the chunks that need a decision";
-            return Err(ErrorWithAdvice { what, step: step.into(), code: exit::NOT_FOUND }.into());
+            return Err(error_with_advice(exit::NOT_FOUND, what, step));
         }
         accepted => accepted?,
     };
@@ -106,17 +106,6 @@ async fn accept_replica(
             "{handle}: the replica of {server} is its content from {accepted} on; the other replicas are copied from it{lost}"
         )
     })
-}
-
-fn progress_bar(session: &Session, args: &Fsck) -> ProgressBar {
-    if args.quiet || session.json || !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {elapsed}  {msg}") {
-        bar.set_style(style);
-    }
-    bar
 }
 
 /// Number of files and chunks checked, and of the chunks with each problem.
@@ -150,7 +139,7 @@ impl ProblemCounts {
         }
     }
 
-    fn summary(&self) -> String {
+    fn describe(&self) -> String {
         let Self { files, chunks, below_goal, away, waiting, lost, damaged, misplaced, .. } = self;
         format!(
             "{files} files, {chunks} chunks: {waiting} wait for a decision, {lost} lost, {damaged} damaged, {away} away, \
@@ -161,15 +150,11 @@ impl ProblemCounts {
     /// Prints the summary. If something is wrong, the error says what to do.
     fn print_summary_and_fail_if_bad(&self, session: &Session) -> Result<()> {
         let Self { files, chunks, below_goal, away, waiting, lost, damaged, misplaced, .. } = *self;
-        if session.json {
-            print_json(&json!({"files": files, "chunks": chunks, "below_goal": below_goal, "away": away,
-                               "waiting": waiting, "lost": lost, "damaged": damaged,
-                               "misplaced": misplaced}))?;
-        } else {
-            print_line(&self.summary())?;
-        }
+        let json = json!({"files": files, "chunks": chunks, "below_goal": below_goal, "away": away,
+            "waiting": waiting, "lost": lost, "damaged": damaged, "misplaced": misplaced});
+        session.print(&json, || self.describe())?;
         let Some((step, code)) = self.advice() else { return Ok(()) };
-        Err(ErrorWithAdvice { what: self.summary(), step, code }.into())
+        Err(error_with_advice(code, self.describe(), step))
     }
 
     /// The next step and the exit code; `None` if no replica is missing or damaged.
@@ -242,10 +227,8 @@ impl Checker<'_> {
     async fn check_directory(&mut self, top: &str, directory: EntryId) -> Result<()> {
         let fs = &self.session.fs;
         let first = async {
-            Ok::<_, Error>((
-                fs.usage(directory).await?,
-                wait_for_directory_check_page(self.session, directory, None).await?,
-            ))
+            let usage = fs.usage(directory).await?;
+            Ok::<_, Error>((usage, wait_for_directory_check_page(self.session, directory, None).await?))
         };
         let (usage, mut page) = match first.await {
             // Older masters can only be asked about one file at a time.
@@ -267,7 +250,7 @@ impl Checker<'_> {
                     self.recheck_and_report_unhealthy(&path, chunk).await?;
                 }
             }
-            self.bar.set_message(self.tally.summary());
+            self.bar.set_message(self.tally.describe());
             self.bar.tick();
             if page.next.is_none() {
                 return Ok(());
@@ -305,11 +288,8 @@ impl Checker<'_> {
                         if entry.is_directory() {
                             return Ok(ListedEntry::Directory(path));
                         }
-                        match wait_for_file_check_page(session, entry.id, 0).await {
-                            Ok(first) => Ok(ListedEntry::File(path, entry.id, first)),
-                            Err(error) if failed_with!(error, NotFound) => Ok(ListedEntry::Gone),
-                            Err(error) => Err(error),
-                        }
+                        let first = wait_for_file_check_page(session, entry.id, 0).await.if_found()?;
+                        Ok(first.map_or(ListedEntry::Gone, |first| ListedEntry::File(path, entry.id, first)))
                     }
                 })
                 .try_buffered(FILES_AT_A_TIME);
@@ -342,27 +322,19 @@ impl Checker<'_> {
             for chunk in page.unhealthy {
                 self.recheck_and_report_unhealthy(path, chunk).await?;
             }
-            self.bar.set_message(self.tally.summary());
+            self.bar.set_message(self.tally.describe());
             self.bar.tick();
-            from = match next {
-                Some(next) => next,
-                None => return Ok(()),
-            };
-            page = match wait_for_file_check_page(self.session, id, from).await {
-                Err(error) if failed_with!(error, NotFound) => return Ok(()),
-                page => page?,
-            };
+            let Some(next) = next else { return Ok(()) };
+            let found = wait_for_file_check_page(self.session, id, next).await.if_found()?;
+            let Some(next_page) = found else { return Ok(()) };
+            (from, page) = (next, next_page);
         }
     }
 
     /// Shows the chunks of a file that are in too few racks. These chunks have all their replicas. The leader
     /// moves one replica of each to another rack.
     async fn report_misplaced_of_file(&mut self, path: &str, id: EntryId) -> Result<()> {
-        let chunks = match self.session.fs.admin().misplaced_chunks(id).await {
-            Err(error) if failed_with!(error, NotFound) => return Ok(()),
-            chunks => chunks?,
-        };
-        for chunk in chunks {
+        for chunk in self.session.fs.admin().misplaced_chunks(id).await.if_found()?.unwrap_or_default() {
             let replicas = chunk.replicas.iter().map(ReplicaLocation::from).collect();
             self.report_misplaced(path, chunk.index, chunk.handle.raw(), replicas)?;
         }
@@ -399,31 +371,6 @@ impl Checker<'_> {
 fn next_page_start(from: u32, page: &CheckChunksReply) -> Option<u32> {
     let next = from.saturating_add(page.checked);
     (page.checked > 0 && next < page.chunk_count).then_some(next)
-}
-
-/// For fuzzing: checks that any page from a master can be shown.
-#[cfg(test)]
-pub(crate) fn fuzz_page(from: u32, page: &CheckChunksReply) {
-    assert!(next_page_start(from, page).is_none_or(|next| next > from), "the next page must start later");
-    let mut tally = ProblemCounts::default();
-    for chunk in &page.unhealthy {
-        let shortage = show::repair_shortage(chunk, &ServersByRoom::default());
-        tally.count_chunk(chunk, shortage);
-        let position = ChunkPosition { path: "/f", index: chunk.index };
-        let text = show::as_text(&position, chunk, shortage);
-        let json = show::as_json(&position, chunk, shortage);
-        assert!(text.starts_with("/f #") && json["handle"] == chunk.handle);
-        // The best replica must be on a member that has answered.
-        let best = show::server_with_best_replica(chunk);
-        let is_best = |replica: &gfs_client::CheckedReplica| {
-            replica.member
-                && replica.inspected.is_some()
-                && replica.replica.as_ref().map(|at| at.server) == best
-        };
-        assert!(best.is_none() || chunk.replicas.iter().any(is_best));
-        assert_eq!(show::accept_command(chunk).is_some(), best.is_some());
-    }
-    assert!(!tally.summary().is_empty());
 }
 
 async fn wait_for_file_check_page(

@@ -4,7 +4,7 @@ use anyhow::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use serde_json::json;
 
-use crate::cmd::{Session, print_json, print_line};
+use crate::cmd::{Session, print_line};
 
 pub(super) async fn list(session: &Session) -> Result<()> {
     let mut after = ChunkHandle::default();
@@ -16,11 +16,8 @@ pub(super) async fn list(session: &Session) -> Result<()> {
         for orphan in page {
             count += 1;
             let servers: Vec<String> = orphan.servers.iter().map(ServerId::to_string).collect();
-            if session.json {
-                print_json(&json!({"handle": orphan.handle.raw(), "servers": servers}))?;
-            } else {
-                print_line(&format!("{}  on {}", orphan.handle, servers.join(", ")))?;
-            }
+            let json = json!({"handle": orphan.handle.raw(), "servers": servers});
+            session.print(&json, || format!("{}  on {}", orphan.handle, servers.join(", ")))?;
         }
     }
     if !session.json {

@@ -2,6 +2,7 @@
 
 use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, ReplicaState};
 use gfs_proto::id::ChunkHandle;
+use gfs_proto::pb::InspectReplicaReply;
 use serde_json::{Value, json};
 
 use super::room::{ServersByRoom, Shortage};
@@ -45,11 +46,14 @@ fn health_name(chunk: &CheckedChunk) -> &'static str {
     }
 }
 
+fn whole_members(chunk: &CheckedChunk) -> impl Iterator<Item = &CheckedReplica> {
+    chunk.replicas.iter().filter(|replica| replica.member && replica_state_name(replica) == "whole")
+}
+
 /// Why a chunk can't get its missing replicas; `None` if none is missing, or if they can be made.
 pub(super) fn repair_shortage(chunk: &CheckedChunk, space: &ServersByRoom) -> Option<Shortage> {
-    let whole =
-        chunk.replicas.iter().filter(|replica| replica.member && replica_state_name(replica) == "whole");
-    let holders = whole.filter_map(|replica| replica.replica.as_ref()).map(|at| at.server).collect();
+    let holders =
+        whole_members(chunk).filter_map(|replica| replica.replica.as_ref()).map(|at| at.server).collect();
     space.shortage_for(&holders, chunk.goal).filter(|_| chunk.health() == ChunkHealth::BelowGoal)
 }
 
@@ -57,8 +61,7 @@ pub(super) fn repair_shortage(chunk: &CheckedChunk, space: &ServersByRoom) -> Op
 pub(super) fn describe_loss_if_accepted(chunk: &CheckedChunk, server: u64) -> Option<String> {
     let is_its = |replica: &&CheckedReplica| replica.replica.as_ref().is_some_and(|it| it.server == server);
     let inspected = chunk.replicas.iter().find(is_its)?.inspected.as_ref()?;
-    let length = inspected.length;
-    let adopted = inspected.adopted;
+    let InspectReplicaReply { length, adopted, .. } = *inspected;
     let confirmed = chunk.confirmed;
     Some(if adopted < confirmed {
         format!(
@@ -72,21 +75,12 @@ pub(super) fn describe_loss_if_accepted(chunk: &CheckedChunk, server: u64) -> Op
 
 /// The server of the replica with the most acknowledged data, if an operator can accept a replica.
 pub(super) fn server_with_best_replica(chunk: &CheckedChunk) -> Option<u64> {
-    let fits = |replica: &&CheckedReplica| {
-        let inspected = replica.inspected.as_ref();
-        inspected.is_some_and(|inspected| {
-            let is_older = inspected.adopted < chunk.confirmed || !replica.member;
-            inspected.present
-                && !inspected.corrupt
-                && inspected.adopted > 0
-                && (inspected.partial || is_older)
-        })
+    let fits = |(replica, inspected): &(&CheckedReplica, &InspectReplicaReply)| {
+        let is_older = inspected.adopted < chunk.confirmed || !replica.member;
+        inspected.present && !inspected.corrupt && inspected.adopted > 0 && (inspected.partial || is_older)
     };
-    let most = |replica: &&CheckedReplica| {
-        let inspected = replica.inspected.as_ref();
-        inspected.map(|inspected| (inspected.adopted, inspected.serial, inspected.length))
-    };
-    let best = chunk.replicas.iter().filter(fits).max_by_key(most)?;
+    let answered = chunk.replicas.iter().filter_map(|replica| Some((replica, replica.inspected.as_ref()?)));
+    let (best, _) = answered.filter(fits).max_by_key(|(_, it)| (it.adopted, it.serial, it.length))?;
     best.replica.as_ref().map(|replica| replica.server)
 }
 
@@ -204,16 +198,12 @@ pub(super) fn as_text(
         ChunkHealth::Lost => "lost: no usable replica is left".to_owned(),
         ChunkHealth::Away => "away: no server with a whole replica answers".to_owned(),
         ChunkHealth::BelowGoal => {
-            let whole = chunk
-                .replicas
-                .iter()
-                .filter(|replica| replica.member && replica_state_name(replica) == "whole");
             let why = match shortage {
                 None => "",
                 Some(Shortage::Space) => "; the other chunkservers have no room",
                 Some(Shortage::Servers) => "; too few chunkservers are alive",
             };
-            format!("too few replicas: {} of {}{why}", whole.count(), chunk.goal)
+            format!("too few replicas: {} of {}{why}", whole_members(chunk).count(), chunk.goal)
         }
         ChunkHealth::Healthy if is_damaged(chunk) => "a replica is damaged".to_owned(),
         ChunkHealth::Healthy | ChunkHealth::Unspecified => health_name(chunk).to_owned(),
@@ -323,8 +313,8 @@ mod tests {
             replica(3, ReplicaState::Away, None),
         ];
         let away = chunk(ChunkHealth::Away, replicas);
-        let told = as_json(&ChunkPosition { path: "/f", index: 0 }, &away, None);
-        assert_eq!(told["decision"], "gfs fsck --accept c5@v8 --from s2 --given-up s1,s3");
-        assert_eq!((&told["health"], &told["replicas"][0]["state"]), (&"away".into(), &"away".into()));
+        let json = as_json(&ChunkPosition { path: "/f", index: 0 }, &away, None);
+        assert_eq!(json["decision"], "gfs fsck --accept c5@v8 --from s2 --given-up s1,s3");
+        assert_eq!((&json["health"], &json["replicas"][0]["state"]), (&"away".into(), &"away".into()));
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::args;
 use crate::cmd::print_line;
-use crate::exit::{self, ErrorWithAdvice};
+use crate::exit::{self, error_with_advice};
 use crate::parent;
 use crate::signal::StopSignal;
 use crate::syslog::SystemLog;
@@ -50,7 +50,7 @@ pub(super) fn start_keeper() -> Result<()> {
     if let Some(output) = keeper.stdout.take() {
         BufReader::new(output).read_line(&mut first_line)?;
     }
-    if first_line.contains(super::WAITS) {
+    if first_line.contains(super::NO_MASTER_YET) {
         exit::print_to_stderr(&format!("gfs: {}", first_line.trim()));
     }
     if !first_line.is_empty() {
@@ -203,6 +203,5 @@ fn mount_failed_error(status: ExitStatus, complaint: &str) -> anyhow::Error {
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::OTHER);
     let (what, step) = complaint.split_once('\n').unwrap_or((complaint, ""));
     let what = what.strip_prefix("gfs: ").unwrap_or(what);
-    let what = if what.is_empty() { "not mounted" } else { what }.to_owned();
-    ErrorWithAdvice { what, step: step.trim().to_owned(), code }.into()
+    error_with_advice(code, if what.is_empty() { "not mounted" } else { what }, step.trim())
 }

@@ -134,11 +134,8 @@ impl MountRequest {
         if self.options.memory(bytes) {
             return Ok(());
         }
-        let least = show_bytes(MEMORY_BYTES_MIN);
-        Err(usage_error(format!(
-            "a mount can't work with {} of memory: give it {least} or more",
-            show_bytes(bytes)
-        )))
+        let (given, least) = (show_bytes(bytes), show_bytes(MEMORY_BYTES_MIN));
+        Err(usage_error(format!("a mount can't work with {given} of memory: give it {least} or more")))
     }
 }
 
@@ -199,12 +196,12 @@ mod tests {
 
     #[test]
     fn flags_added_by_mount_are_ignored() {
-        let told = |line: &str| {
+        let translated = |line: &str| {
             let arguments = args::normalize_arguments(line.split(' ').map(OsString::from));
             arguments.join(OsStr::new(" ")).into_string().unwrap()
         };
         let helper = "gfs mount --background a:1:/ /mnt -n -o rw,nofail";
-        assert_eq!(told(helper), "gfs mount --background a:1:/ /mnt -o rw,nofail");
+        assert_eq!(translated(helper), "gfs mount --background a:1:/ /mnt -o rw,nofail");
         assert_eq!(wanted(helper).unwrap().masters, ["a:1"]);
         assert!(wanted("gfs mount /mnt -n").is_err());
     }

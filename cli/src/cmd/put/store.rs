@@ -24,7 +24,7 @@ use crate::cmd::preserve::{
 use crate::cmd::resume::remote_temporary_path_beside;
 use crate::cmd::stat::fill_in_length;
 use crate::cmd::transfer::FileOutcome;
-use crate::exit::{Interrupted, failed_with};
+use crate::exit::{IfFound, Interrupted, failed_with};
 
 /// Stores one file that the search has found. An error names its local path.
 pub(super) async fn store_job(context: Arc<StoreContext>, job: StoreJob) -> Result<FileOutcome> {
@@ -41,7 +41,7 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
     let existing = match &job.existing {
         RemoteEntry::Entry(entry) => Some((**entry).clone()),
         RemoteEntry::Unknown if context.needs_remote_entry(job) => {
-            look_up_if_present(fs, &job.remote).await?
+            fs.attributes(At::from(&job.remote).itself()).await.if_found()?
         }
         RemoteEntry::Unknown | RemoteEntry::Nothing => None,
     };
@@ -115,14 +115,6 @@ async fn store_special(fs: &Gfs, job: &StoreJob, new: New, may_replace: bool) ->
     fs.make(&temporary, new).await?;
     rename_over_or_discard(fs, &temporary, &job.remote).await?;
     Ok(FileOutcome::Transferred(0))
-}
-
-async fn look_up_if_present(fs: &Gfs, remote: &str) -> Result<Option<Attributes>> {
-    match fs.attributes(At::from(remote).itself()).await {
-        Ok(entry) => Ok(Some(entry)),
-        Err(error) if failed_with!(error, NotFound) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Whether an earlier run has stored the file, and whether that copy is current.
