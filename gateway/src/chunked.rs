@@ -87,10 +87,7 @@ impl ChunkSplitter {
 fn parse_chunk_header(line: Vec<u8>, converted: &mut Vec<Bytes>) -> Result<ParserState, &'static str> {
     const MALFORMED: &str = "the body is not aws-chunked";
     let text = std::str::from_utf8(&line).map_err(|_| MALFORMED)?.trim_end();
-    let (size, is_signed) = match text.split_once(';') {
-        Some((size, _)) => (size, true),
-        None => (text, false),
-    };
+    let (size, is_signed) = text.split_once(';').map_or((text, false), |(size, _)| (size, true));
     let size = u64::from_str_radix(size, 16).map_err(|_| MALFORMED)?;
     if size == 0 {
         converted.push(line.into());

@@ -142,11 +142,8 @@ impl Gateway {
             HeadersAndTags { headers: upload.record.headers.clone(), tags: upload.record.tags.clone() };
         let changes = description.add_to(content.add_to(Changes::new().replication(None)));
         let sums = pieces.iter().map(|piece| piece.stored.part.sum.as_ref());
-        let sums = if content.sum.as_ref().is_some_and(|sum| sum.parts > 0) {
-            encode_part_checksums(sums)
-        } else {
-            None
-        };
+        let has_part_sums = content.sum.as_ref().is_some_and(|sum| sum.parts > 0);
+        let sums = if has_part_sums { encode_part_checksums(sums) } else { None };
         let changes = sums.into_iter().fold(changes, |changes, sums| changes.extended(PARTS, sums));
         let published = self.store.publish_object(write, ContentSource::Hidden(&file, length), changes).await;
         if published.is_err() && is_copy {
@@ -168,8 +165,8 @@ impl Gateway {
     ) -> S3Result<(String, bool)> {
         let fs = &self.store.fs;
         let (path, data) = self.open_data_file(upload).await?;
-        let is_in_place = |piece: &&SelectedPart| piece.data.is_none_or(|offset| offset == piece.offset);
-        let (path, file, kind) = if !pieces.iter().all(|piece| is_in_place(&piece)) {
+        let is_in_place = |piece: &SelectedPart| piece.data.is_none_or(|offset| offset == piece.offset);
+        let (path, file, kind) = if !pieces.iter().all(is_in_place) {
             // Some part numbers are missing, or a part in the middle is short: copy all parts to a new file.
             let path = format!("{}/whole-{}", upload.path, random_id());
             (path.clone(), fs.create(&path).await.map_err(to_s3_error)?, JoinTarget::New)

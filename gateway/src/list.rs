@@ -155,14 +155,10 @@ impl Gateway {
         let length = match file.length {
             _ if file.is_directory() => 0,
             Some(length) => length,
-            None => self
-                .store
-                .fs
-                .file_from_attributes(&file)
-                .map_err(to_s3_error)?
-                .len()
-                .await
-                .map_err(to_s3_error)?,
+            None => {
+                let opened = self.store.fs.file_from_attributes(&file).map_err(to_s3_error)?;
+                opened.len().await.map_err(to_s3_error)?
+            }
         };
         Ok(ListedItem::Object { key, file, length })
     }

@@ -112,6 +112,9 @@ fn no_such_upload() -> s3s::S3Error {
         "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed."
     )
 }
+fn to_no_such_upload_or_s3_error(error: gfs_client::fs::Error) -> s3s::S3Error {
+    if failed_with!(error, NotFound) { no_such_upload() } else { to_s3_error(error) }
+}
 
 pub(crate) fn upload_directory(bucket: &str, id: &str) -> S3Result<String> {
     let is_id = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -135,10 +138,8 @@ impl Gateway {
 
     pub(crate) async fn find_upload(&self, bucket: &str, key: &str, id: &str) -> S3Result<Upload> {
         let path = upload_directory(&self.store.root.bucket_path(bucket), id)?;
-        let attributes = match self.store.fs.attributes_with_extended(&path, &[UPLOAD, PART_BYTES]).await {
-            Err(error) if failed_with!(error, NotFound) => return Err(no_such_upload()),
-            looked => looked.map_err(to_s3_error)?,
-        };
+        let looked = self.store.fs.attributes_with_extended(&path, &[UPLOAD, PART_BYTES]).await;
+        let attributes = looked.map_err(to_no_such_upload_or_s3_error)?;
         let record: Option<UploadRecord> = decode_record(&attributes, UPLOAD);
         let record = record.filter(|record| record.key == key).ok_or_else(no_such_upload)?;
         let part_bytes = decode_record(&attributes, PART_BYTES);
@@ -170,15 +171,12 @@ impl Gateway {
                     return self.mark_part_complete(&entry, digest).await;
                 }
                 Err(error) if failed_with!(error, AlreadyExists) => {}
-                Err(error) if failed_with!(error, NotFound) => return Err(no_such_upload()),
-                Err(error) => return Err(to_s3_error(error)),
+                Err(error) => return Err(to_no_such_upload_or_s3_error(error)),
             }
         }
         let own_name = format!("{}-{}", part_entry_name(number), random_id());
-        let entry = match fs.make((upload.attributes.id, own_name.as_str()), New::file()).await {
-            Err(error) if failed_with!(error, NotFound) => return Err(no_such_upload()),
-            made => made.map_err(to_s3_error)?,
-        };
+        let made = fs.make((upload.attributes.id, own_name.as_str()), New::file()).await;
+        let entry = made.map_err(to_no_such_upload_or_s3_error)?;
         let file = fs.file_from_attributes(&entry).map_err(to_s3_error)?;
         self.mark_part_complete(&entry, write_body_to_file(&file, 0, body, memory).await?).await
     }
@@ -186,11 +184,7 @@ impl Gateway {
     async fn mark_part_complete(&self, entry: &Attributes, digest: BodyDigest) -> S3Result<PartRecord> {
         let part = PartRecord { etag: to_hex(&digest.md5), length: digest.length, sum: digest.sum };
         let set = self.store.fs.set_extended(entry, PART, encode_record(&part)).await;
-        match set {
-            // The upload has been aborted.
-            Err(error) if failed_with!(error, NotFound) => Err(no_such_upload()),
-            set => set.map(|_| part).map_err(to_s3_error),
-        }
+        set.map(|_| part).map_err(to_no_such_upload_or_s3_error)
     }
 
     /// The standard length of an upload's parts. Part 1 stores its own; other parts wait briefly for that, else get
@@ -250,10 +244,8 @@ impl Gateway {
     /// The file to which parts are written directly at their place in the object.
     pub(crate) async fn open_data_file(&self, upload: &Upload) -> S3Result<(String, File)> {
         let path = format!("{}/{DATA}", upload.path);
-        match self.store.fs.open(&path).await {
-            Err(error) if failed_with!(error, NotFound) => Err(no_such_upload()),
-            opened => Ok((path, opened.map_err(to_s3_error)?)),
-        }
+        let file = self.store.fs.open(&path).await.map_err(to_no_such_upload_or_s3_error)?;
+        Ok((path, file))
     }
 }
 

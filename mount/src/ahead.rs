@@ -97,12 +97,9 @@ impl ReadAhead {
         window: u64,
     ) -> Result<Bytes> {
         let size = range.end - range.start;
-        if window == 0 || size == 0 {
-            return file.read_at(range.start, size).await;
-        }
-        let Some(units) = self.fetch_units(file, epoch, &range, length, window) else {
-            return file.read_at(range.start, size).await;
-        };
+        let is_in_order = window > 0 && size > 0;
+        let units = is_in_order.then(|| self.fetch_units(file, epoch, &range, length, window)).flatten();
+        let Some(units) = units else { return file.read_at(range.start, size).await };
         let mut pieces = Vec::with_capacity(units.len());
         for (index, unit) in units {
             // Drop the failed unit, so that later reads fetch it again.

@@ -128,11 +128,8 @@ fn attach_with_fusermount(point: &Path, options: &MountOptions) -> io::Result<Ow
     let mut command = Command::new(find_fusermount()?);
     command.arg("-o").arg(options.to_option_words().join(",")).arg("--").arg(point);
     // The program sends the device through this socket, which it gets as its standard input.
-    command
-        .env("_FUSE_COMMFD", "0")
-        .stdin(OwnedFd::from(theirs))
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
+    command.env("_FUSE_COMMFD", "0").stdin(OwnedFd::from(theirs));
+    command.stdout(Stdio::null()).stderr(Stdio::piped());
     let child = command.spawn()?;
     drop(command);
     let device = receive_descriptor(&socket);

@@ -21,7 +21,7 @@ const HASHES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct OpenDirectory {
     pub(crate) id: EntryId,
-    positions: tokio::sync::Mutex<Positions>,
+    positions: tokio::sync::Mutex<NamePositions>,
 }
 
 impl OpenDirectory {
@@ -38,7 +38,7 @@ impl OpenDirectory {
     ) -> KernelResult<(Vec<Attributes>, Vec<u64>)> {
         let mut positions = self.positions.lock().await;
         if position == 0 {
-            *positions = Positions::default();
+            *positions = NamePositions::default();
         }
         let ResumePoint { after, skipped, passed } = positions.resume_point(position);
         let count = count.clamp(1, ENTRIES_MAX);
@@ -48,7 +48,7 @@ impl OpenDirectory {
             .after(after)
             .page_size(u32::try_from(page).unwrap_or(0))
             .stream()
-            .try_filter(|entry| std::future::ready(!passed.contains(&hash(&entry.name))))
+            .try_filter(|entry| std::future::ready(!passed.contains(&hash_of_name(&entry.name))))
             .enumerate()
             .filter_map(|(at, entry)| std::future::ready((at >= skipped || entry.is_err()).then_some(entry)))
             .take(count)
@@ -68,7 +68,7 @@ impl OpenDirectory {
 /// The positions of returned names. A position is the number of names returned before. A name keeps its position after
 /// a seek back, even if other names were deleted.
 #[derive(Debug, Default)]
-struct Positions {
+struct NamePositions {
     /// For some positions, the name just before.
     before: BTreeMap<u64, String>,
     /// The hashes of the returned names, in their order.
@@ -85,7 +85,7 @@ struct ResumePoint {
     passed: BTreeSet<u64>,
 }
 
-impl Positions {
+impl NamePositions {
     fn resume_point(&mut self, position: u64) -> ResumePoint {
         let start = self.before.range(..=position).next_back();
         let (known, after) = start.map(|(known, name)| (*known, name.clone())).unwrap_or_default();
@@ -97,7 +97,7 @@ impl Positions {
     }
     /// Records the name that follows `position`, and returns the position after that name.
     fn assign_position(&mut self, position: u64, name: &str) -> u64 {
-        let hash = hash(name);
+        let hash = hash_of_name(name);
         let index = usize::try_from(position).unwrap_or(usize::MAX);
         let behind = self.hashes.get(index..).unwrap_or_default();
         let position = match behind.iter().take(ENTRIES_MAX).position(|known| *known == hash) {
@@ -117,7 +117,7 @@ impl Positions {
     }
 }
 
-fn hash(name: &str) -> u64 {
+fn hash_of_name(name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);
     hasher.finish()
@@ -129,14 +129,14 @@ mod tests {
 
     /// Reads names in order from a position on, as [`OpenDirectory::read_from`] does. Returns them with their positions.
     fn read(
-        positions: &mut Positions,
+        positions: &mut NamePositions,
         names: &BTreeSet<String>,
         position: u64,
         count: usize,
     ) -> Vec<(String, u64)> {
         let ResumePoint { after, skipped, passed } = positions.resume_point(position);
         let rest = names.iter().filter(|name| **name > after);
-        let next = rest.filter(|name| !passed.contains(&hash(name))).skip(skipped).take(count);
+        let next = rest.filter(|name| !passed.contains(&hash_of_name(name))).skip(skipped).take(count);
         let mut at = position;
         let mut place = |name: &String| {
             at = positions.assign_position(at, name);
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn names_keep_their_positions_when_others_are_deleted() {
         let mut names: BTreeSet<String> = (0..2500).map(|number| format!("{number:04}")).collect();
-        let mut positions = Positions::default();
+        let mut positions = NamePositions::default();
         let mut all = Vec::new();
         let mut position = 0;
         while position < 2500 {
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn positions_of_an_earlier_listing_hold_after_a_rewind() {
         let names: BTreeSet<String> = (0..4000).map(|number| format!("{number:04}")).collect();
-        let mut positions = Positions::default();
+        let mut positions = NamePositions::default();
         for position in [0, 3055, 12, 700, 30, 3999, 1000, 55] {
             let expected = (position..4000).take(20).map(|at| (format!("{at:04}"), at + 1));
             assert_eq!(read(&mut positions, &names, position, 20), expected.collect::<Vec<_>>());
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn listing_ends_although_names_are_added_between_others() {
         let mut names: BTreeSet<String> = (0..20).map(|number| format!("{number:02}")).collect();
-        let mut positions = Positions::default();
+        let mut positions = NamePositions::default();
         read(&mut positions, &names, 0, 20);
         names.extend((0..5).map(|number| format!("10-{number}")));
         let mut position = 5;

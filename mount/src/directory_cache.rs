@@ -38,10 +38,10 @@ pub(crate) enum CachedLookup {
 
 /// The remembered directories. The lock is held briefly, never across `.await`.
 #[derive(Debug, Default)]
-pub(crate) struct DirectoryCache(Mutex<Entries>);
+pub(crate) struct DirectoryCache(Mutex<CachedDirectories>);
 
 #[derive(Debug, Default)]
-struct Entries {
+struct CachedDirectories {
     directories: BTreeMap<EntryId, CachedDirectory>,
     /// When this mount last changed an entry, or the names in a directory.
     changed: BTreeMap<EntryId, Instant>,
@@ -212,7 +212,7 @@ impl DirectoryCache {
     }
 }
 
-impl Entries {
+impl CachedDirectories {
     fn begin_listing(&mut self, directory: EntryId, now: Instant) {
         let names = CachedNames { asked: now, current: now, entries: None, end: None };
         self.directory_mut(directory, now).names = Some(names);

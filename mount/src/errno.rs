@@ -8,25 +8,25 @@ use gfs_proto::path::PathError;
 pub(crate) type KernelResult<T> = Result<T, Errno>;
 
 /// The reason for which the cluster has refused a call. `None` if the client gave up waiting for an answer.
-pub(crate) fn refusal(error: &Error) -> Option<&Cause> {
+pub(crate) fn cause_of_refusal(error: &Error) -> Option<&Cause> {
     error.cause().filter(|_| !error.is_timeout())
 }
 pub(crate) fn is_not_found(error: &Error) -> bool {
-    matches!(refusal(error), Some(Cause::NotFound { .. }))
+    matches!(cause_of_refusal(error), Some(Cause::NotFound { .. }))
 }
 pub(crate) fn is_too_large(error: &Error) -> bool {
-    matches!(refusal(error), Some(Cause::TooLarge { .. }))
+    matches!(cause_of_refusal(error), Some(Cause::TooLarge { .. }))
 }
 /// Whether another host has taken the name, or has changed the file.
 pub(crate) fn is_conflict(error: &Error) -> bool {
-    matches!(refusal(error), Some(Cause::AlreadyExists { .. } | Cause::Changed { .. }))
+    matches!(cause_of_refusal(error), Some(Cause::AlreadyExists { .. } | Cause::Changed { .. }))
 }
 
 pub(crate) fn to_errno(error: &Error) -> Errno {
     if matches!(error.cause(), Some(Cause::DiskFull { .. } | Cause::MastersFull { .. })) {
         return Errno::ENOSPC;
     }
-    match refusal(error) {
+    match cause_of_refusal(error) {
         Some(Cause::NotFound { .. }) => Errno::ENOENT,
         Some(Cause::AlreadyExists { .. }) => Errno::EEXIST,
         Some(Cause::NotADirectory { .. }) => Errno::ENOTDIR,

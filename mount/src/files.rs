@@ -345,12 +345,9 @@ impl OpenFiles {
         all
     }
     pub(crate) fn open_for_writing(&self) -> BTreeSet<EntryId> {
-        self.handles
-            .lock()
-            .values()
-            .filter(|handle| handle.access == Access::Write)
-            .map(|handle| handle.file.id)
-            .collect()
+        let handles = self.handles.lock();
+        let writing = handles.values().filter(|handle| handle.access == Access::Write);
+        writing.map(|handle| handle.file.id).collect()
     }
     /// The changes that the cluster does not have.
     pub(crate) async fn copy_unstored(&self) -> Vec<UnstoredChanges> {

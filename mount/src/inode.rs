@@ -87,12 +87,12 @@ pub(crate) struct Inode {
 }
 
 /// How programs and the kernel use a file.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct FileUsage {
     /// Number of open handles.
     handles: u32,
-    /// When the last handle was closed.
-    closed: Instant,
+    /// When the last handle was closed; at first, when the file was opened.
+    closed: Option<Instant>,
     /// The directory and the name of a new file that the masters don't know yet.
     new_name: Option<(EntryId, String)>,
     /// Whether this mount has written the file, or opened it to write while it was empty.
@@ -122,6 +122,12 @@ struct SaveRetry {
     version: ContentVersion,
 }
 
+impl SaveRetry {
+    fn first(version: ContentVersion) -> Self {
+        Self { at: Instant::now() + PAUSE_MIN, pause: PAUSE_MIN, version }
+    }
+}
+
 impl Inode {
     pub(crate) fn new(
         shared: Arc<MountContext>,
@@ -131,19 +137,7 @@ impl Inode {
         content: WriteBuffer,
         new_name: Option<(EntryId, String)>,
     ) -> Self {
-        let usage = FileUsage {
-            handles: 0,
-            closed: Instant::now(),
-            new_name,
-            is_written: false,
-            is_ours: false,
-            pages: 0,
-            changed_unseen: None,
-            held: None,
-            failure: None,
-            retry: None,
-            queued: None,
-        };
+        let usage = FileUsage { closed: Some(Instant::now()), new_name, ..FileUsage::default() };
         let id = file.id();
         let content = tokio::sync::Mutex::new(content);
         let usage = Mutex::new(usage);
@@ -273,7 +267,7 @@ impl Inode {
     pub(crate) fn remove_handle(&self) -> bool {
         let mut usage = self.usage.lock();
         usage.handles = usage.handles.saturating_sub(1);
-        usage.closed = Instant::now();
+        usage.closed = Some(Instant::now());
         usage.handles == 0
     }
     pub(crate) fn is_open(&self) -> bool {
@@ -291,7 +285,8 @@ impl Inode {
     pub(crate) fn is_idle(&self, period: Duration) -> bool {
         let is_unsaved = self.is_unsaved();
         let usage = self.usage.lock();
-        let is_recent = usage.is_written && usage.held.is_none() && usage.closed.elapsed() < period;
+        let is_recent =
+            usage.is_written && usage.held.is_none() && usage.closed.is_some_and(|at| at.elapsed() < period);
         usage.handles == 0 && !is_unsaved && !is_recent
     }
     /// The file's change counter when the kernel cached its pages; 0 if it is not known.
@@ -505,11 +500,7 @@ impl Inode {
         let mut usage = self.usage.lock();
         match &stored {
             Ok(()) => (usage.retry, usage.queued) = (None, None),
-            Err(_) => {
-                let at = Instant::now() + PAUSE_MIN;
-                let pause = PAUSE_MIN;
-                usage.retry.get_or_insert(SaveRetry { at, pause, version });
-            }
+            Err(_) => _ = usage.retry.get_or_insert(SaveRetry::first(version)),
         }
         stored
     }
@@ -587,7 +578,7 @@ impl Inode {
     fn schedule_retry(&self, error: &Error) {
         let mut usage = self.usage.lock();
         let version = self.state.lock().content_version();
-        let retry = usage.retry.get_or_insert(SaveRetry { at: Instant::now(), pause: PAUSE_MIN, version });
+        let retry = usage.retry.get_or_insert(SaveRetry::first(version));
         retry.at = Instant::now() + retry.pause;
         if retry.pause == PAUSE_MIN {
             let file = self.shared.names.path(self.id, self.shared.view.root);
@@ -610,10 +601,7 @@ impl Inode {
         (usage.failure, usage.queued) = (Some((number, error)), None);
         // The masters still have to know a new file: a program may go on writing it.
         let mut state = self.state.lock();
-        let at = Instant::now() + PAUSE_MIN;
-        let pause = PAUSE_MIN;
-        let version = state.content_version();
-        usage.retry = content.is_unannounced().then_some(SaveRetry { at, pause, version });
+        usage.retry = content.is_unannounced().then(|| SaveRetry::first(state.content_version()));
         state.discard_unsaved();
         error
     }

@@ -119,8 +119,8 @@ impl FuseHandler {
             reply_entry(&tree, reply, tree.make((parent, &name), &wanted, target.as_deref()).await);
         });
     }
-    fn listing(&self, handle: FileHandle) -> KernelResult<Arc<OpenDirectory>> {
-        self.listings.lock().get(&handle.0).cloned().ok_or(Errno::EBADF)
+    fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
+        self.listings.lock().get(&handle.0).cloned()
     }
 }
 
@@ -128,12 +128,8 @@ fn reply_entry(tree: &Tree, reply: ReplyEntry, shown: KernelResult<KernelEntry>)
     match shown {
         Ok(shown) => {
             tree.record_answer(&shown);
-            reply.entry_with_ttls(
-                &shown.validity.attributes,
-                &shown.validity.name,
-                &shown.attributes,
-                GENERATION,
-            );
+            let validity = &shown.validity;
+            reply.entry_with_ttls(&validity.attributes, &validity.name, &shown.attributes, GENERATION);
         }
         Err(error) => reply.error(error),
     }
@@ -555,11 +551,8 @@ impl Filesystem for FuseHandler {
                 let growth = end.saturating_sub(tree.attributes(id, true).await?.attributes.size);
                 if growth > 0 {
                     tree.check_fits_free_space(growth).await?;
-                    tree.set_attributes(
-                        id,
-                        AttributeUpdate { length: Some(end), ..AttributeUpdate::default() },
-                    )
-                    .await?;
+                    let update = AttributeUpdate { length: Some(end), ..AttributeUpdate::default() };
+                    tree.set_attributes(id, update).await?;
                 }
                 Ok(())
             };
@@ -576,10 +569,7 @@ impl Filesystem for FuseHandler {
         });
     }
     fn readdir(&self, _: &Request, ino: INodeNo, handle: FileHandle, from: u64, mut reply: ReplyDirectory) {
-        let listing = match self.listing(handle) {
-            Ok(listing) => listing,
-            Err(error) => return reply.error(error),
-        };
+        let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
         self.answer(move |tree| async move {
             for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
                 if reply.add(ino, position, FileType::Directory, name) {
@@ -608,10 +598,7 @@ impl Filesystem for FuseHandler {
         from: u64,
         mut reply: ReplyDirectoryPlus,
     ) {
-        let listing = match self.listing(handle) {
-            Ok(listing) => listing,
-            Err(error) => return reply.error(error),
-        };
+        let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
         self.answer(move |tree| async move {
             for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
                 // The kernel already knows the attributes of `.` and `..`.

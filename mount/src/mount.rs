@@ -200,16 +200,16 @@ impl Mount {
                 .map(|attached| (point, attached))
         });
         let refused = |error| MountError::System { point: point.to_owned(), error };
-        let (real, FuseSession { session, hidden }) =
+        let (resolved, FuseSession { session, hidden }) =
             attached.await.map_err(|error| refused(io::Error::other(error)))??;
         let notifier = session.notifier();
         let served = spawn_blocking(move || session.run());
         let place = run_blocking(move || {
             if let Some(mount) = hidden {
-                mount_point::sync_old_mount(&real);
-                attach::replace_mount(&mount, &real)?;
+                mount_point::sync_old_mount(&resolved);
+                attach::replace_mount(&mount, &resolved)?;
             }
-            let place = MountPoint::inspect(real)?;
+            let place = MountPoint::inspect(resolved)?;
             if closes_fast {
                 place.register_umount_helper(&source);
             }

@@ -83,29 +83,29 @@ pub(crate) fn prepare_mount_point(
     options: &mut MountOptions,
 ) -> Result<(PathBuf, Option<MountTableEntry>), MountError> {
     let failed = |error| MountError::System { point: point.to_owned(), error };
-    let real = resolve_links(point).map_err(failed)?;
+    let resolved = resolve_links(point).map_err(failed)?;
     for _ in 0..DEAD_MAX {
-        let Some(mounted) = table::mount_at(&real).map_err(failed)? else { break };
-        if mounted.is_gfs() && is_dead(&real) {
+        let Some(mounted) = table::mount_at(&resolved).map_err(failed)? else { break };
+        if mounted.is_gfs() && is_dead(&resolved) {
             // Keep the dead mount's read-only flag: it may come from a remount.
             if mounted.has_option("ro") {
                 *options = options.clone().read_only();
             }
-            attach::detach(&real).map_err(failed)?;
-            tracing::warn!(point = %real.display(), "detached a mount whose process had ended");
+            attach::detach(&resolved).map_err(failed)?;
+            tracing::warn!(point = %resolved.display(), "detached a mount whose process had ended");
         } else if options.replaces && mounted.may_be_gfs() {
-            return Ok((real, Some(mounted)));
+            return Ok((resolved, Some(mounted)));
         } else if options.replaces || mounted.is_gfs() {
             let is_gfs = mounted.is_gfs();
-            return Err(MountError::Occupied { point: real, mounted: mounted.source, is_gfs });
+            return Err(MountError::Occupied { point: resolved, mounted: mounted.source, is_gfs });
         } else {
             break;
         }
     }
-    if !real.is_dir() {
+    if !resolved.is_dir() {
         return Err(failed(io::ErrorKind::NotADirectory.into()));
     }
-    Ok((real, None))
+    Ok((resolved, None))
 }
 
 /// The path of a directory without symbolic links.
@@ -149,7 +149,7 @@ pub(crate) fn sync_old_mount(point: &Path) {
 
 /// Changes the flags of the mount at a directory, for example to read-only.
 pub fn remount(point: &Path, options: &MountOptions) -> Result<(), MountError> {
-    let changed = resolve_links(point).and_then(|real| attach::change_flags(&real, options));
+    let changed = resolve_links(point).and_then(|resolved| attach::change_flags(&resolved, options));
     changed.map_err(|error| MountError::System { point: point.to_owned(), error })
 }
 
@@ -162,6 +162,7 @@ pub fn options_of_mount(point: &Path) -> Option<MountOptions> {
 
 /// Whether a directory has a gfs mount whose process has ended.
 pub fn has_dead_mount(point: &Path) -> bool {
-    let mounted = resolve_links(point).ok().and_then(|real| Some((table::mount_at(&real).ok()??, real)));
-    mounted.is_some_and(|(mounted, real)| mounted.is_gfs() && is_dead(&real))
+    let mounted =
+        resolve_links(point).ok().and_then(|resolved| Some((table::mount_at(&resolved).ok()??, resolved)));
+    mounted.is_some_and(|(mounted, resolved)| mounted.is_gfs() && is_dead(&resolved))
 }

@@ -30,12 +30,12 @@ pub(crate) struct KernelCacheInvalidator {
     /// Missing until the file system is mounted.
     notifier: OnceLock<Notifier>,
     /// Locked briefly, never across `.await`.
-    answers: Mutex<RecentMap<INodeNo, Answers>>,
+    answers: Mutex<RecentMap<INodeNo, SentAttributes>>,
 }
 
 /// The attributes of one entry that the kernel has got since the last notice.
 #[derive(Clone, Copy, Debug)]
-struct Answers {
+struct SentAttributes {
     /// Checksum of the last attributes.
     checksum: u64,
     /// The length in the last attributes.
@@ -46,7 +46,7 @@ struct Answers {
     earlier_until: Option<Instant>,
 }
 
-impl Answers {
+impl SentAttributes {
     /// Until when the kernel may use attributes that don't have this checksum.
     fn different_until(&self, checksum: u64) -> Option<Instant> {
         self.earlier_until.max((self.checksum != checksum).then_some(self.last_until))
@@ -75,8 +75,10 @@ impl KernelCacheInvalidator {
         let same = before.filter(|before| before.checksum == checksum);
         let last_until = same.map_or(until, |same| same.last_until.max(until));
         let earlier_until = before.and_then(|before| before.different_until(checksum));
-        answers
-            .insert(attributes.ino, Answers { checksum, length: attributes.size, last_until, earlier_until });
+        answers.insert(
+            attributes.ino,
+            SentAttributes { checksum, length: attributes.size, last_until, earlier_until },
+        );
     }
     /// The length of a file in the last answer to the kernel.
     pub(crate) fn last_answered_length(&self, inode: INodeNo) -> Option<u64> {

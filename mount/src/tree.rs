@@ -15,7 +15,7 @@ use crate::attributes::{FRESH, KernelView, MODE, SET_GID, split_device, utf8_nam
 use crate::claims::Claims;
 use crate::directory::OpenDirectory;
 use crate::directory_cache::{CachedLookup, DirectoryCache, NAMES_MAX};
-use crate::errno::{KernelResult, into_errno, is_not_found, is_too_large, refusal, to_errno};
+use crate::errno::{KernelResult, cause_of_refusal, into_errno, is_not_found, is_too_large, to_errno};
 use crate::files::{Access, Caching, OpenFiles};
 use crate::inode::{Inode, truncate};
 use crate::kept::KeptFileInfo;
@@ -447,7 +447,9 @@ impl Tree {
         match linked {
             Ok(entry) => self.apply_own_change(AttributeReport { entry, asked }).await,
             Err(error) if is_too_large(&error) => Err(Errno::EMLINK),
-            Err(error) if matches!(refusal(&error), Some(Cause::IsADirectory { .. })) => Err(Errno::EPERM),
+            Err(error) if matches!(cause_of_refusal(&error), Some(Cause::IsADirectory { .. })) => {
+                Err(Errno::EPERM)
+            }
             Err(error) => Err(to_errno(&error)),
         }
     }

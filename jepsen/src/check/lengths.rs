@@ -17,7 +17,7 @@ use crate::verdict::Verdict;
 
 /// After a sync or close that took less time than this, the masters know the file's length. If a writer can't
 /// reach the masters, it tries for a second, and then succeeds without telling them the length.
-const TOLD_WITHIN: Duration = Duration::from_millis(700);
+const REPORTED_WITHIN: Duration = Duration::from_millis(700);
 
 /// Operations of the clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,7 +245,7 @@ fn apply<'a>(
         Outcome::Info { .. } => None,
     };
     let taken = operation.returned_at_ns.map(|end| Duration::from_nanos(end - operation.called_at_ns));
-    let is_quick = happened == Some(true) && taken.is_some_and(|taken| taken < TOLD_WITHIN);
+    let is_quick = happened == Some(true) && taken.is_some_and(|taken| taken < REPORTED_WITHIN);
     let file = files.entry(path).or_insert_with(File::none);
     check_refusal(call, outcome, file, verdict);
     match (call, outcome) {

@@ -3,7 +3,7 @@
 use gfs_client::fs::{Cause, Changes, Error, New, Result};
 
 use super::Inode;
-use crate::errno::{is_conflict, refusal};
+use crate::errno::{cause_of_refusal, is_conflict};
 use crate::restore::name_for_unsaved_copy;
 use crate::write_buffer::WriteBuffer;
 
@@ -44,9 +44,8 @@ impl Inode {
             return Err(error);
         }
         let path = shared.names.path(self.id, shared.view.root);
-        let root = shared.view.root;
         shared.names.insert(made.id, (directory, &other));
-        let beside = shared.names.path(made.id, root);
+        let beside = shared.names.path(made.id, shared.view.root);
         tracing::error!(
             file = path,
             changes = beside,
@@ -59,6 +58,7 @@ impl Inode {
     pub(super) fn is_permanent_failure(error: &Error, content: &WriteBuffer) -> bool {
         // Once the session has expired, there is no way to tell whether an earlier attempt appended the data.
         is_conflict(error)
-            || (matches!(refusal(error), Some(Cause::SessionExpired { .. })) && content.appended_bytes() > 0)
+            || (matches!(cause_of_refusal(error), Some(Cause::SessionExpired { .. }))
+                && content.appended_bytes() > 0)
     }
 }
