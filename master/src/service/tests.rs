@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// A fake chunkserver that accepts every order and records it.
 #[derive(Clone, Default)]
 struct Yes {
-    told: Arc<Mutex<Vec<String>>>,
+    orders: Arc<Mutex<Vec<String>>>,
 }
 
 #[tonic::async_trait]
@@ -38,7 +38,7 @@ impl Chunkserver for Yes {
         request: Request<pb::StoreVersionRequest>,
     ) -> Result<Response<pb::StoreVersionReply>, Status> {
         let request = request.into_inner();
-        self.told.lock().push(format!("store v{}", request.version));
+        self.orders.lock().push(format!("store v{}", request.version));
         Ok(Response::new(pb::StoreVersionReply { version: request.version, epoch: 1, ..Default::default() }))
     }
     async fn reconcile(
@@ -51,7 +51,7 @@ impl Chunkserver for Yes {
         &self,
         request: Request<pb::ActivateRequest>,
     ) -> Result<Response<pb::ActivateReply>, Status> {
-        self.told.lock().push(format!("activate v{}", request.into_inner().version));
+        self.orders.lock().push(format!("activate v{}", request.into_inner().version));
         Ok(Response::new(pb::ActivateReply {}))
     }
     async fn exclude(&self, _: Request<pb::ExcludeRequest>) -> Result<Response<pb::ExcludeReply>, Status> {
@@ -68,7 +68,7 @@ impl Chunkserver for Yes {
         request: Request<pb::CopyReplicaRequest>,
     ) -> Result<Response<pb::CopyReplicaReply>, Status> {
         let request = request.into_inner();
-        self.told.lock().push(format!("copy v{}", request.version));
+        self.orders.lock().push(format!("copy v{}", request.version));
         Ok(Response::new(pb::CopyReplicaReply::default()))
     }
     async fn inspect_replica(
@@ -361,9 +361,9 @@ async fn only_members_of_a_new_chunk_are_validated() {
     let lease = added.lease.unwrap();
     assert!(lease.replicas.len() == 3 && lease.remaining_ms > 50_000);
     assert_eq!(lease.primary, lease.replicas[0].server);
-    let mut told = yes.told.lock().clone();
-    told.sort();
-    assert_eq!(told, ["activate v1", "store v1", "store v1", "store v1"]);
+    let mut orders = yes.orders.lock().clone();
+    orders.sort();
+    assert_eq!(orders, ["activate v1", "store v1", "store v1", "store v1"]);
 
     // A second request to add this chunk gets the same chunk and its running lease.
     let request = pb::AddChunkRequest { request: id(client, 3), file, expected_count: 0 };

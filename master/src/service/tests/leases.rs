@@ -77,11 +77,11 @@ async fn reported_failure_of_another_chunk_is_ignored() {
     let (failed_version, failed_server) = (leases[0].version, leases[0].primary);
     let hint =
         |handle| pb::FindLeaseRequest { file, index: 0, failed_version, failed_server, handle, reads: false };
-    yes.told.lock().clear();
+    yes.orders.lock().clear();
     find(&stage, hint(leases[1].handle)).await.unwrap();
-    assert_eq!(*yes.told.lock(), Vec::<String>::new(), "no chunkserver is asked");
+    assert_eq!(*yes.orders.lock(), Vec::<String>::new(), "no chunkserver is asked");
     find(&stage, hint(leases[0].handle)).await.unwrap();
-    assert_eq!(*yes.told.lock(), ["activate v1"], "the chunk's primary is asked");
+    assert_eq!(*yes.orders.lock(), ["activate v1"], "the chunk's primary is asked");
     stage.end().await;
 }
 
@@ -98,7 +98,7 @@ async fn reader_of_a_shared_chunk_causes_no_copy() {
     let locate = pb::LocateRequest { file, first: 0, count: 1, freshness: None };
     let locate = async |mut master: MasterClient<Channel>| master.locate(locate).await;
     assert_eq!(stage.patiently(locate).await.unwrap().chunks[0].handle, leases[0].handle);
-    assert!(!yes.told.lock().iter().any(|told| told.starts_with("copy")));
+    assert!(!yes.orders.lock().iter().any(|order| order.starts_with("copy")));
     stage.end().await;
 }
 

@@ -213,7 +213,7 @@ fn rejected() -> Vec<Rejected> {
 #[test]
 fn newer_commands_keep_their_golden_bytes() {
     let old = golden::commands().len();
-    let told = golden_enum(&Command::TAGS[old..], &commands(), Command::tag);
+    let encoded = golden_enum(&Command::TAGS[old..], &commands(), Command::tag);
     assert!(commands().iter().all(|command| command.required_level() >= 2));
     assert!(golden::commands().iter().all(|command| command.required_level() < 2));
     expect![[r#"
@@ -242,13 +242,13 @@ fn newer_commands_keep_their_golden_bytes() {
         ReplaceLost          01500400010302010201
         MoveIf               015100042f612f660104ac0200022f6e01010000000601
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
 }
 
 #[test]
 fn replies_of_level_2_keep_their_golden_bytes() {
-    let mut told = golden_enum(&Applied::TAGS[golden::applied().len()..], &applied(), Applied::tag);
-    told += &golden_enum(&Rejected::TAGS[golden::rejected().len()..], &rejected(), Rejected::tag);
+    let mut encoded = golden_enum(&Applied::TAGS[golden::applied().len()..], &applied(), Applied::tag);
+    encoded += &golden_enum(&Rejected::TAGS[golden::rejected().len()..], &rejected(), Rejected::tag);
     let limits = [
         Limit::Names {},
         Limit::Target {},
@@ -261,9 +261,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Limit::Drafts {},
         Limit::Ids {},
     ];
-    told += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
-    told += &golden_enum(Quota::TAGS, &[Quota::Entries {}, Quota::Bytes {}], Quota::tag);
-    told += &golden_enum(
+    encoded += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
+    encoded += &golden_enum(Quota::TAGS, &[Quota::Entries {}, Quota::Bytes {}], Quota::tag);
+    encoded += &golden_enum(
         KindFilter::TAGS,
         &[KindFilter::Any {}, KindFilter::Directory {}, KindFilter::File {}],
         KindFilter::tag,
@@ -301,7 +301,7 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Directory            0102
         File                 0103
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
 }
 
 #[test]
@@ -315,15 +315,15 @@ fn rows_of_level_2_keep_their_golden_bytes() {
         EntryKind::CharacterDevice { number: 300 },
         EntryKind::BlockDevice { number: 300 },
     ];
-    let mut told = golden_enum(EntryKind::TAGS, &kinds, EntryKind::tag);
-    told += &golden("file", &file());
-    told += &golden("sums", &Sums { files: 1, directories: 2, bytes: 300 });
-    told += &golden("noted", &WatchedChunk { index: ChunkIndex::from_raw(2), point: POINT });
+    let mut encoded = golden_enum(EntryKind::TAGS, &kinds, EntryKind::tag);
+    encoded += &golden("file", &file());
+    encoded += &golden("sums", &Sums { files: 1, directories: 2, bytes: 300 });
+    encoded += &golden("noted", &WatchedChunk { index: ChunkIndex::from_raw(2), point: POINT });
     let plans = ServerPlans { drains: true, maintenance_until: Some(TIME) };
     let (address, rack) = ("s:1".to_owned(), "r".to_owned());
     let uuid = Uuid::from_bytes([9; 16]);
-    told += &golden("server", &Server { server: ServerId::from_raw(1), uuid, address, rack, plans });
-    told += &golden("filling", &UncountedEntries { next: FILE, until: EntryId::from_raw(300) });
+    encoded += &golden("server", &Server { server: ServerId::from_raw(1), uuid, address, rack, plans });
+    encoded += &golden("filling", &UncountedEntries { next: FILE, until: EntryId::from_raw(300) });
     expect![[r#"
         File                 0101
         Directory            0102
@@ -337,7 +337,7 @@ fn rows_of_level_2_keep_their_golden_bytes() {
         noted                010201ac02
         server               01010909090909090909090909090909090903733a310172010102c0843d
         filling              0104ac02
-    "#]].assert_eq(&told);
+    "#]].assert_eq(&encoded);
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn keys_of_level_2_keep_their_golden_bytes() {
         ("further name", format::link_key(FILE, EntryId::ROOT, "é")),
         ("holder", format::holder_key(FILE, CLIENT)),
     ];
-    let told: String = keys.iter().map(|(name, key)| format!("{name:<20} {}\n", hex(key))).collect();
+    let encoded: String = keys.iter().map(|(name, key)| format!("{name:<20} {}\n", hex(key))).collect();
     expect![[r#"
         filling              08
         lost after           0a
@@ -365,13 +365,13 @@ fn keys_of_level_2_keep_their_golden_bytes() {
         further name         0000000000000004030000000000000001c3a9
         holder               0000000000000004040000000000000006
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
 }
 
 #[test]
 fn rejections_new_in_level_2_become_client_errors() {
     use gfs_proto::Error;
-    let told: String = rejected()
+    let encoded: String = rejected()
         .into_iter()
         .map(|rejected| {
             let error = Error::from(rejected.clone());
@@ -391,5 +391,5 @@ fn rejections_new_in_level_2_become_client_errors() {
         the length can't be 300: only writes make the file longer than 5 bytes; Never: bad argument: the length can't be 300: only writes make the file longer than 5 bytes
         s4 is being drained; Later: s4, which is being drained, is busy: try again later
         e4 is claimed by k6; Later: e4, to which another client is adding files, is busy: try again later
-    "#]].assert_eq(&told);
+    "#]].assert_eq(&encoded);
 }

@@ -230,7 +230,7 @@ pub(super) fn golden_enum<T: Encodable + PartialEq + std::fmt::Debug>(
 
 #[test]
 fn commands_keep_their_golden_bytes() {
-    let told = golden_enum(&Command::TAGS[..commands().len()], &commands(), Command::tag);
+    let encoded = golden_enum(&Command::TAGS[..commands().len()], &commands(), Command::tag);
     expect![[r#"
         Bootstrap            0101aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa8080802003e807900301eeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee036d3a31
         OpenSession          010201010101010101010101010101010101
@@ -266,7 +266,7 @@ fn commands_keep_their_golden_bytes() {
         SkipIds              011f
         ReleaseSkipped       0120
         ReadmitServer        0121070909090909090909090909090909090903733a310172
-    "#]].assert_eq(&told);
+    "#]].assert_eq(&encoded);
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn proposal_keeps_its_golden_bytes() {
 
 #[test]
 fn replies_keep_their_golden_bytes() {
-    let told = golden_enum(&Applied::TAGS[..applied().len()], &applied(), Applied::tag);
+    let encoded = golden_enum(&Applied::TAGS[..applied().len()], &applied(), Applied::tag);
     expect![[r#"
         Done                 0101
         SessionOpened        010206c0843d
@@ -296,12 +296,12 @@ fn replies_keep_their_golden_bytes() {
         Reserved             010e01
         Built                010f03010101
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
 }
 
 #[test]
 fn refusals_keep_their_golden_bytes() {
-    let told = golden_enum(&Rejected::TAGS[..rejected().len()], &rejected(), Rejected::tag);
+    let encoded = golden_enum(&Rejected::TAGS[..rejected().len()], &rejected(), Rejected::tag);
     expect![[r#"
         NotFound             0101022f61
         NoSuchEntry          010204
@@ -332,7 +332,7 @@ fn refusals_keep_their_golden_bytes() {
         Frozen               011b04
         SnapshotCancelled    011c01
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
     let all = [
         GrantRule::Members {},
         GrantRule::Base {},
@@ -341,7 +341,7 @@ fn refusals_keep_their_golden_bytes() {
         GrantRule::Fresh {},
         GrantRule::Copy {},
     ];
-    let mut told = golden_enum(GrantRule::TAGS, &all, GrantRule::tag);
+    let mut encoded = golden_enum(GrantRule::TAGS, &all, GrantRule::tag);
     let all = [
         Limit::Chunks {},
         Limit::Replication {},
@@ -352,7 +352,7 @@ fn refusals_keep_their_golden_bytes() {
         Limit::Servers {},
         Limit::Snapshot {},
     ];
-    told += &golden_enum(&Limit::TAGS[..all.len()], &all, Limit::tag);
+    encoded += &golden_enum(&Limit::TAGS[..all.len()], &all, Limit::tag);
     expect![[r#"
         Members              0101
         Base                 0102
@@ -369,7 +369,7 @@ fn refusals_keep_their_golden_bytes() {
         Servers              0107
         Snapshot             0108
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
 }
 
 fn chunk() -> Chunk {
@@ -415,7 +415,7 @@ fn entries_and_chunks_keep_their_golden_bytes() {
         deleted_at: UnixMs::from_raw(5),
         collect_at: TIME,
     };
-    let told = [
+    let encoded = [
         golden("file", &file()),
         golden("directory in trash", &directory),
         golden("root", &root),
@@ -439,7 +439,7 @@ fn entries_and_chunks_keep_their_golden_bytes() {
         id of a name         0104
         handle of a file     0101
     "#]]
-    .assert_eq(&told.concat());
+    .assert_eq(&encoded.concat());
 }
 
 #[test]
@@ -469,7 +469,7 @@ fn system_rows_and_sessions_keep_their_golden_bytes() {
     let session = Session { client: CLIENT, nonce: [1; 16], expires_at: TIME, first_unacked: 300 };
     let reply = Reply { decided_at: LogIndex::from_raw(7), result: Ok(Applied::Done {}) };
     let refused = Reply { decided_at: LogIndex::from_raw(7), result: Err(Rejected::Root {}) };
-    let told = [
+    let encoded = [
         golden("settings", &settings),
         golden("counters", &counters),
         golden("clock", &TIME),
@@ -491,7 +491,7 @@ fn system_rows_and_sessions_keep_their_golden_bytes() {
         stored reply         0108070101
         refused              01070007
     "#]]
-    .assert_eq(&told.concat());
+    .assert_eq(&encoded.concat());
 }
 
 #[test]
@@ -526,7 +526,7 @@ fn keys_keep_their_golden_bytes() {
         ("reply", format::reply_key(client, 300)),
         ("trash", format::trash_key(TIME, entry)),
     ];
-    let told: String = keys.iter().map(|(name, key)| format!("{name:<20} {}\n", hex(key))).collect();
+    let encoded: String = keys.iter().map(|(name, key)| format!("{name:<20} {}\n", hex(key))).collect();
     expect![[r#"
         settings             01
         clock                02
@@ -555,7 +555,7 @@ fn keys_keep_their_golden_bytes() {
         reply                0000000000000102000000000000012c
         trash                00000000000f42400000000000000102
     "#]]
-    .assert_eq(&told);
+    .assert_eq(&encoded);
     let names: Vec<_> = Table::ALL.iter().map(|table| table.name()).collect();
     expect!["system entry name file_chunk chunk session trash"].assert_eq(&names.join(" "));
 }
@@ -563,7 +563,7 @@ fn keys_keep_their_golden_bytes() {
 #[test]
 fn refusals_become_client_errors() {
     use gfs_proto::{Error, Retry};
-    let told: String = rejected()
+    let encoded: String = rejected()
         .into_iter()
         .map(|rejected| {
             let error = Error::from(rejected.clone());
@@ -601,5 +601,5 @@ fn refusals_become_client_errors() {
         c1 may still be written; Later: c1: a new lease is being granted
         a snapshot of e4 is being made; Later: e4, of which a snapshot is being made, is busy: try again later
         the lease of c1 can't be revoked, so no snapshot was made; Later: c1: no live replica
-    "#]].assert_eq(&told);
+    "#]].assert_eq(&encoded);
 }
