@@ -11,11 +11,41 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/masters.proto",
         "proto/chunkserver.proto",
         "proto/raft.proto",
+        "proto/policy.proto",
+        "proto/access.proto",
     ];
     for file in files {
         println!("cargo::rerun-if-changed={file}");
     }
     let descriptors = protox::compile(files, ["proto"])?;
+    let services = descriptors.file.iter().flat_map(|file| &file.service);
+    let methods =
+        services.flat_map(|service| service.method.iter().map(|method| (service.name(), method.name())));
+    let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("methods.rs");
+    std::fs::write(path, method_enum(&methods.collect::<Vec<_>>()))?;
     tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
     Ok(())
+}
+
+/// The source of the enum `Method`, with a variant for each pair of service and call.
+fn method_enum(methods: &[(&str, &str)]) -> String {
+    let lines = |line: fn(&str, &str) -> String| -> String {
+        methods.iter().map(|(service, call)| line(service, call)).collect()
+    };
+    let variants = lines(|service, call| format!("{service}{call},"));
+    let all = lines(|service, call| format!("Self::{service}{call},"));
+    let names = lines(|service, call| format!("Self::{service}{call} => \"{service}/{call}\","));
+    let paths =
+        lines(|service, call| format!("\"/gfs.v1.{service}/{call}\" => Some(Self::{service}{call}),"));
+    format!(
+        "/// A call of a service.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Method {{ {variants} }}
+        impl Method {{
+            pub const ALL: &[Self] = &[{all}];
+            /// As in `Files/Look`.
+            pub fn name(self) -> &'static str {{ match self {{ {names} }} }}
+            pub fn from_path(path: &str) -> Option<Self> {{ match path {{ {paths} _ => None }} }}
+        }}"
+    )
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use gfs_proto::access::InvitationSource;
 use gfs_proto::{Error, Result};
 
 /// Memory for pushed data whose write has not arrived yet (GFS §3.1 step 3).
@@ -23,6 +24,8 @@ pub struct ChunkserverConfig {
     pub add_disks: bool,
     /// Release and git commit of the program, which operators see in the status of the cluster.
     pub release: String,
+    /// For joining a cluster that has keys.
+    pub invitation: InvitationSource,
 }
 
 impl ChunkserverConfig {
@@ -35,6 +38,7 @@ impl ChunkserverConfig {
             buffer_bytes: BUFFER_BYTES_DEFAULT,
             add_disks: false,
             release: env!("CARGO_PKG_VERSION").to_owned(),
+            invitation: InvitationSource::None,
         }
     }
 

@@ -345,6 +345,9 @@ impl MasterConnection {
         if reply.leader {
             *server.leader.lock() = Some(self.client.clone());
         }
+        if let Some(update) = reply.access {
+            server.take_access_update(update, &reply.masters);
+        }
         if reply.register_wanted {
             self.progress.lock().epoch = None;
         }

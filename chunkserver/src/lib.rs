@@ -9,6 +9,7 @@
 
 mod chunk;
 mod config;
+mod credentials;
 pub mod data;
 mod draft;
 mod expiry;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use gfs_proto::access::{Gate, with_access_check};
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Connection, Listener};
@@ -57,6 +59,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use crate::credentials::CredentialKeeper;
 use crate::data::{DataPlane, DataPlaneSettings};
 use crate::handler::ReplicaHandler;
 use crate::heartbeat::ServerInfo;
@@ -137,7 +140,9 @@ async fn serve(
     stop: CancellationToken,
 ) -> Result<()> {
     let address = listener.local_address().map_err(Error::unavailable)?;
-    let server = Chunkserver::new(store, environment.clone());
+    let gate = Gate::open(&config.data, &environment)?;
+    credentials::close_until_enrolled(&gate, &config.invitation).await?;
+    let server = Chunkserver::new(store, &environment, gate);
     let settings =
         DataPlaneSettings { buffer_bytes: usize::try_from(config.buffer_bytes).unwrap_or(usize::MAX) };
     let replicas = Arc::new(ReplicaHandler(server.clone()));
@@ -151,7 +156,7 @@ async fn serve(
         release: config.release,
         boot: environment.random.bits128(),
         registration: registration.clone(),
-        masters: MasterChannel::new(&environment, &config.masters)?,
+        masters: MasterChannel::new(&server.environment, &config.masters)?,
         cluster: Arc::default(),
     };
     tracing::info!(address = info.address, "chunkserver started");
@@ -164,6 +169,15 @@ async fn serve(
         leaving.announce_shutdown().await;
         ending.cancel();
     });
+    let keeper = CredentialKeeper {
+        server: server.clone(),
+        environment: environment.clone(),
+        masters: config.masters.clone(),
+        invitation: config.invitation,
+        registration: registration.clone(),
+    };
+    let keeping = stop.clone().run_until_cancelled_owned(Box::pin(keeper.keep_credentials()));
+    tasks.spawn(async move { keeping.await.unwrap_or_default() });
     tasks.spawn(heartbeat::run_master_connections(server.clone(), info, config.masters, stop.clone()));
     tasks.spawn(run_cleanup(server.clone(), data.clone(), stop.clone()));
     tasks.spawn(run_commit_marks(server.clone(), stop.clone()));
@@ -198,6 +212,7 @@ async fn accept_connections(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let services =
         with_monitoring_pages(Routes::new(service), server.environment.clock.clone(), server.clone());
+    let services = with_access_check(services, server.clone());
     let ended = stop.clone();
     let control = tonic::transport::Server::builder()
         .accept_http1(true)
@@ -229,7 +244,7 @@ async fn accept_connections(
         let grpc = grpc.clone();
         let stop = stop.clone();
         let connection = connection.holding(permit);
-        connections.spawn(dispatch_connection(connection, data, grpc, stop));
+        connections.spawn(dispatch_connection(connection, server.gate.clone(), data, grpc, stop));
     }
     // Close the listener: new connections must be refused at once, instead of waiting for an answer that never comes.
     drop((grpc, listener));
@@ -246,27 +261,29 @@ async fn accept_connections(
 
 /// Passes a connection to the data plane or to the control service, depending on its first bytes.
 async fn dispatch_connection(
-    mut connection: Connection,
+    connection: Connection,
+    gate: Arc<Gate>,
     data: Arc<DataPlane<ReplicaHandler>>,
     grpc: mpsc::Sender<io::Result<Connection>>,
     stop: CancellationToken,
 ) {
+    let peer = connection.peer();
     let first = tokio::select! {
         () = stop.cancelled() => return,
-        first = tokio::time::timeout(SNIFF_TIMEOUT, connection.sniff()) => first,
+        first = tokio::time::timeout(SNIFF_TIMEOUT, Box::pin(gate.accept(connection))) => first,
     };
     match first {
-        Ok(Ok(frame::MAGIC)) => data.serve(connection, stop).await,
-        Ok(Ok(HTTP2 | HTTP1)) => {
+        Ok(Ok((connection, frame::MAGIC))) => data.serve(connection, stop).await,
+        Ok(Ok((connection, HTTP2 | HTTP1))) => {
             if grpc.send(Ok(connection)).await.is_err() {
                 tracing::debug!("control service has ended");
             }
         }
-        Ok(Ok(first)) => {
-            tracing::debug!(?first, peer = ?connection.peer(), "closing connection: neither gRPC nor data frames")
+        Ok(Ok((_, first))) => {
+            tracing::debug!(?first, ?peer, "closing connection: neither gRPC nor data frames")
         }
         Ok(Err(_)) | Err(_) => {
-            tracing::debug!(peer = ?connection.peer(), "closing connection: it sent nothing")
+            tracing::debug!(?peer, "closing connection: it sent nothing, or its handshake failed")
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
+use gfs_proto::access::{Gate, Role};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
 use gfs_proto::link::Links;
 use gfs_proto::net::{self, blocking};
@@ -49,6 +50,8 @@ pub(crate) struct Chunkserver {
     pub(crate) store: Store,
     pub(crate) links: Links,
     pub(crate) environment: Environment,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) policy_inbox: crate::credentials::PolicyInbox,
     /// Set once, at the first registration.
     identity: RwLock<Option<(ClusterId, ServerId)>>,
     /// Decides which chunks may be read at this moment. Changed by each answer to a heartbeat.
@@ -98,7 +101,8 @@ impl std::fmt::Debug for Chunkserver {
 
 impl Chunkserver {
     /// A server with the replicas in this store. It is not the primary of any chunk yet, and must not serve reads yet.
-    pub(crate) fn new(store: Store, environment: Environment) -> Arc<Self> {
+    pub(crate) fn new(store: Store, environment: &Environment, gate: Arc<Gate>) -> Arc<Self> {
+        let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
         let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
         let links = Links::new(&environment);
         let identity = store.identity().registered;
@@ -107,6 +111,8 @@ impl Chunkserver {
         }
         let server = Self {
             links,
+            gate,
+            policy_inbox: Default::default(),
             identity: RwLock::new(identity),
             fence: Mutex::new(Fence::new(epoch)),
             chunks: Mutex::default(),
@@ -345,7 +351,8 @@ impl Chunkserver {
         let channel = match channels.get(address) {
             Some(channel) => channel.clone(),
             None => {
-                let channel = net::channel(self.environment.net.clone(), address, PEER_TIMEOUT)?;
+                let channel =
+                    net::channel_to(Role::Chunkserver, self.environment.net.clone(), address, PEER_TIMEOUT)?;
                 channels.insert(address.to_owned(), channel.clone());
                 channel
             }

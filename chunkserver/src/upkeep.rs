@@ -205,6 +205,7 @@ impl Chunkserver {
             disks,
             paces,
             pace_period,
+            access: Some(self.gate.report()),
         })
     }
 

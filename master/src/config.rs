@@ -6,6 +6,8 @@ use std::time::Duration;
 use gfs_proto::size::{ChunkBytes, REPLICATION_DEFAULT, REPLICATION_MAX};
 use gfs_proto::{Error, Result};
 
+use crate::access::AccessConfig;
+
 /// How long a deleted file can be restored by default (GFS §4.4).
 pub const TRASH_DEFAULT: Duration = Duration::from_secs(3 * 24 * 3600);
 /// A session expires when its client has been silent for this long. Only simulations and fail-point tests use
@@ -45,6 +47,7 @@ pub struct MasterConfig {
     pub trash: Duration,
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
+    pub access: AccessConfig,
 }
 
 impl MasterConfig {
@@ -59,6 +62,7 @@ impl MasterConfig {
             replication: REPLICATION_DEFAULT,
             trash: TRASH_DEFAULT,
             release: env!("CARGO_PKG_VERSION").to_owned(),
+            access: AccessConfig::default(),
         }
     }
 

@@ -15,11 +15,13 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use gfs_proto::access::is_handshake_of_a_server;
 use gfs_proto::id::ClusterId;
 use gfs_proto::net::{self, Connection, Listener};
 use gfs_proto::pb::master_client::MasterClient;
 use gfs_proto::{Environment, Error, Result, pb};
 use prost::Message;
+use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,6 +39,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: usize = 64;
 /// Larger requests are ignored: every server also sends small ones.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// The first message of a TLS handshake is shorter.
+const HANDSHAKE_BYTES: usize = 2048;
 /// Size of the head of each gRPC message.
 const HEAD_BYTES: usize = 5;
 /// The services that only servers of a cluster call. The first field of each request is the cluster's id.
@@ -45,7 +49,8 @@ const SERVICES: [&str; 3] = ["/gfs.v1.Raft/", "/gfs.v1.Peer/", "/gfs.v1.Registry
 /// A cluster that has a master at the address of this one.
 #[derive(Debug)]
 struct ExistingCluster {
-    cluster: ClusterId,
+    /// A closed cluster does not tell its id.
+    cluster: Option<ClusterId>,
     /// Describes the server through which the cluster was found.
     server: String,
 }
@@ -77,7 +82,7 @@ pub(crate) async fn check_no_cluster_at_address(
     let found = tokio::select! {
         found = found_receiver.recv() => found,
         found = ask_known_masters(address, known, environment) => Some(found),
-        () = accept_connections(listener, connections) => None,
+        found = accept_connections(listener, connections) => Some(found),
         () = sleep(PATIENCE) => None,
     };
     // Close the connections: later calls must reach the master itself.
@@ -86,37 +91,71 @@ pub(crate) async fn check_no_cluster_at_address(
         tracing::debug!("a caller does not close its connection");
     }
     let Some(ExistingCluster { cluster, server }) = found else { return Ok(()) };
+    let cluster =
+        cluster.map_or_else(|| "a closed cluster".to_owned(), |cluster| format!("cluster {cluster}"));
     Err(Error::bad_argument(format!(
-        "a cluster exists already: {server} belongs to cluster {cluster}, which has a master at {address}. If the disk of this \
+        "a cluster exists already: {server} belongs to {cluster}, which has a master at {address}. If the disk of this \
          master is not mounted, mount it. If its data is lost, start it with --join and the address of another master instead \
          of --bootstrap. For a new cluster, first stop all servers of the old one"
     )))
 }
 
-async fn accept_connections(listener: &mut dyn Listener, connections: mpsc::Sender<io::Result<Connection>>) {
+/// Passes plain connections on. Returns when a server with a certificate calls.
+async fn accept_connections(
+    listener: &mut dyn Listener,
+    connections: mpsc::Sender<io::Result<Connection>>,
+) -> ExistingCluster {
+    let mut silent = FuturesUnordered::new();
     loop {
-        match listener.accept().await {
-            // If too many connections wait, drop this one: the caller tries again.
-            Ok(connection) => drop(connections.try_send(Ok(connection))),
-            Err(error) => {
-                tracing::debug!(%error, "could not accept a connection");
-                sleep(ACCEPT_PAUSE).await;
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok(connection) if silent.len() < CONNECTIONS_MAX => silent.push(sort_connection(connection, &connections)),
+                // If too many connections wait, drop this one: the caller tries again.
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "could not accept a connection");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            },
+            Some(found) = silent.next() => if let Some(found) = found {
+                return found;
             }
         }
     }
 }
 
+async fn sort_connection(
+    mut connection: Connection,
+    plain: &mpsc::Sender<io::Result<Connection>>,
+) -> Option<ExistingCluster> {
+    if connection.sniff().await.ok()? == *b"PRI " {
+        drop(plain.try_send(Ok(connection)));
+        return None;
+    }
+    let mut first = [0; HANDSHAKE_BYTES];
+    let mut length = 0;
+    while !is_handshake_of_a_server(&first[..length]) {
+        length += connection.read(&mut first[length..]).await.ok().filter(|count| *count > 0)?;
+    }
+    Some(ExistingCluster { cluster: None, server: describe_caller(connection.peer()) })
+}
+
+fn describe_caller(address: Option<std::net::SocketAddr>) -> String {
+    address.map_or_else(|| "a server".to_owned(), |address| format!("a server at {}", address.ip()))
+}
+
 /// Asks the caller of any gRPC method to try again later. If the caller belongs to a cluster, reports that cluster.
 async fn refuse_and_report_caller(request: Request, found_sender: mpsc::Sender<ExistingCluster>) -> Response {
     let is_server = SERVICES.iter().any(|service| request.uri().path().starts_with(service));
-    let caller = request.extensions().get::<Option<std::net::SocketAddr>>().copied().flatten();
+    let caller = request.extensions().get::<net::Origin>().and_then(|origin| origin.address);
     if is_server
         && let Ok(body) = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await
         && let Some(cluster) = cluster_of_request(&body)
     {
-        let server =
-            caller.map_or_else(|| "a server".to_owned(), |caller| format!("a server at {}", caller.ip()));
-        drop(found_sender.try_send(ExistingCluster { cluster, server }));
+        drop(
+            found_sender
+                .try_send(ExistingCluster { cluster: Some(cluster), server: describe_caller(caller) }),
+        );
     }
     Status::from(Error::unavailable("this master is about to create a cluster")).into_http()
 }
@@ -133,11 +172,17 @@ async fn ask_known_masters(address: &str, known: &[String], environment: &Enviro
     let others = known.iter().filter(|master| *master != address);
     let asked = others.map(|master| async move {
         let channel = net::channel(environment.net.clone(), master, PATIENCE).ok()?;
-        let reply = MasterClient::new(channel).leader(pb::LeaderRequest {}).await.ok()?.into_inner();
-        let is_member = reply.members.iter().any(|member| member.address == address);
+        let server = format!("the master at {master}");
         let is_sought = known.iter().any(|master| master == address);
+        let reply = match MasterClient::new(channel).leader(pb::LeaderRequest {}).await.map_err(Error::from) {
+            Err(Error::NotLoggedIn { .. }) if is_sought => {
+                return Some(ExistingCluster { cluster: None, server });
+            }
+            reply => reply.ok()?.into_inner(),
+        };
+        let is_member = reply.members.iter().any(|member| member.address == address);
         let cluster = ClusterId::from_hex(&reply.cluster).filter(|_| is_member || is_sought)?;
-        Some(ExistingCluster { cluster, server: format!("the master at {master}") })
+        Some(ExistingCluster { cluster: Some(cluster), server })
     });
     let mut answers = pin!(asked.collect::<FuturesUnordered<_>>().filter_map(std::future::ready));
     match answers.next().await {

@@ -4,6 +4,7 @@
 //! `cluster`, rebuilt from heartbeats and reports; *local* in the data directory, managed by `raft`. `plan`
 //! decides what to do, `leader` does it while this master leads, `service` answers requests.
 
+mod access;
 mod cluster;
 mod config;
 mod existing;
@@ -20,6 +21,8 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -29,14 +32,19 @@ use gfs_proto::task::every;
 use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
 
+pub use access::AccessConfig;
 pub use config::{MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
 
+use access::Access;
 use leader::Leader;
 use raft::{BootstrapConfig, Node, NodeConfig, StartMode};
 use service::Service;
 
 /// How often a follower asks for the leader's read index, which shows whether the follower's state is current.
 const REFRESH_PERIOD: Duration = Duration::from_millis(200);
+
+/// How often a master looks for changes of access in its state.
+const ACCESS_PERIOD: Duration = Duration::from_millis(100);
 
 const CONNECTIONS_MAX: usize = 16 * 1024;
 /// File descriptors reserved for everything but connections.
@@ -70,7 +78,7 @@ pub async fn create(
         )));
     }
     let (config, start_mode) = check_and_make_node_config(config, &environment, &mut *listener).await?;
-    let node = start_node(config, &start_mode, &environment).await?;
+    let (node, _, _) = start_node(config, &start_mode, &environment).await?;
     node.shutdown().await;
     Ok(node.cluster())
 }
@@ -93,7 +101,8 @@ async fn check_and_make_node_config(
     let release = config.release.clone();
     let block_cache_bytes = memory::cache_bytes();
     let defaults = NodeConfig::new(&config.data, address);
-    let node_config = NodeConfig { connections_max, release, block_cache_bytes, ..defaults };
+    let node_config =
+        NodeConfig { connections_max, release, block_cache_bytes, access: config.access.clone(), ..defaults };
     Ok((node_config, start_mode_of(&config)))
 }
 
@@ -108,15 +117,16 @@ pub async fn run_node(
     started: impl FnOnce(&Node),
 ) -> Result<()> {
     let connections_max = config.connections_max;
-    let node = tokio::select! {
+    let invite_file = config.access.invite_file.clone();
+    let (node, access, environment) = tokio::select! {
         node = start_node(config, start_mode, &environment) => node?,
         () = stop.cancelled() => return Ok(()),
     };
     started(&node);
     tracing::info!(id = %node.id(), cluster = %node.cluster(), "master started");
-    // From here on, the environment's wall clock shows the masters' common time.
-    let environment = Environment { clock: node.clock(), ..environment };
-    let ended = serve_boxed(&node, &environment, listener, connections_max, &stop).await;
+    access.warn_if_open();
+    let ended =
+        serve_boxed(&node, &access, &environment, listener, connections_max, invite_file, &stop).await;
     node.shutdown().await;
     ended
 }
@@ -131,43 +141,75 @@ fn connections_max() -> usize {
 }
 
 /// Returns a boxed future, like [`serve_boxed`]. Otherwise every program that runs a master would compile the
-/// master's code again.
+/// master's code again. The returned environment shows the master's certificate, and the masters' common time.
 fn start_node<'a>(
     config: NodeConfig,
     start_mode: &'a StartMode,
     environment: &'a Environment,
-) -> BoxFuture<'a, Result<Node>> {
-    Box::pin(Node::start(config, start_mode, environment))
+) -> BoxFuture<'a, Result<(Node, Arc<Access>, Environment)>> {
+    Box::pin(async move {
+        let dir = config.dir.clone();
+        let gate = access::open_gate(&config, start_mode, environment).await?;
+        let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
+        let node = Node::start(config, start_mode, &environment).await?;
+        let environment = Environment { clock: node.clock(), ..environment };
+        let access = Access::new(node.clone(), environment.clone(), gate, dir);
+        access.follow_state().await?;
+        Ok((node, access, environment))
+    })
 }
 
 /// Serves requests and runs background work until `stop`, or until the node fails.
 fn serve_boxed<'a>(
     node: &'a Node,
+    access: &'a Arc<Access>,
     environment: &'a Environment,
     listener: Box<dyn Listener>,
     connections_max: usize,
+    invite_file: Option<PathBuf>,
     stop: &'a CancellationToken,
 ) -> BoxFuture<'a, Result<()>> {
-    Box::pin(serve_until(node, environment, listener, connections_max, stop))
+    Box::pin(async move {
+        let inviting = async {
+            match &invite_file {
+                Some(path) => access.keep_invitations(path).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            served = serve_until(node, access, environment, listener, connections_max, stop) => served,
+            () = inviting => Ok(()),
+        }
+    })
 }
 
 async fn serve_until(
     node: &Node,
+    access: &Arc<Access>,
     environment: &Environment,
     listener: Box<dyn Listener>,
     connections_max: usize,
     stop: &CancellationToken,
 ) -> Result<()> {
     let leader = Leader::new(node.clone(), environment);
-    let service = Service::new(node.clone(), leader.clone(), environment.clone());
+    let service = Service::new(node.clone(), leader.clone(), environment.clone()).with_access(access.clone());
     let ending = CancellationToken::new();
     let refreshed = service.clone();
     let refresh = move || {
         let service = refreshed.clone();
         async move { service.catch_up_with_leader().await }
     };
+    let ticked = service.clone();
+    let tick_access = move || {
+        let service = ticked.clone();
+        async move { service.tick_access().await }
+    };
     let work = async {
-        tokio::join!(leader.run(ending.clone()), every("refresh", REFRESH_PERIOD, ending.clone(), refresh));
+        tokio::join!(
+            leader.run(ending.clone()),
+            every("refresh", REFRESH_PERIOD, ending.clone(), refresh),
+            every("access", ACCESS_PERIOD, ending.clone(), tick_access),
+        );
     };
     let serving = async {
         let served = tokio::select! {

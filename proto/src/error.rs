@@ -80,6 +80,15 @@ pub enum Error {
         what: String,
         limit: u64,
     },
+    /// The cluster is closed, and the caller has no credentials, or they are not valid any more.
+    #[error("{what}")]
+    NotLoggedIn {
+        /// The reason, and what to do.
+        what: String,
+    },
+    /// The caller is known, but may not do this.
+    #[error("permission denied: {what}")]
+    Denied { what: String },
     /// The session has expired. Requests without a reply may have been carried out.
     #[error("session {client} has expired: open a new one")]
     SessionExpired { client: ClientId },
@@ -277,6 +286,8 @@ impl Error {
             | Self::BadRename { .. }
             | Self::Changed { .. }
             | Self::OverQuota { .. }
+            | Self::NotLoggedIn { .. }
+            | Self::Denied { .. }
             | Self::SessionExpired { .. }
             | Self::UnsupportedVersion { .. }
             | Self::NotUpgraded { .. }
@@ -339,6 +350,8 @@ impl Error {
             Retry::Never => match self {
                 Self::NotFound { .. } => Code::NotFound,
                 Self::AlreadyExists { .. } => Code::AlreadyExists,
+                Self::NotLoggedIn { .. } => Code::Unauthenticated,
+                Self::Denied { .. } => Code::PermissionDenied,
                 Self::DeadlineExceeded { .. } => Code::DeadlineExceeded,
                 Self::Internal { .. } => Code::Internal,
                 _ => Code::FailedPrecondition,
@@ -386,6 +399,12 @@ impl From<Status> for Error {
             return Self::from_wire(status.details());
         }
         // A status without details comes from the transport, not from one of our servers.
+        let mut causes = std::iter::successors(std::error::Error::source(&status), |cause| cause.source());
+        let of_handshake = causes
+            .find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref::<Self>());
+        if let Some(error) = of_handshake {
+            return error.clone();
+        }
         match status.code() {
             Code::Internal | Code::Unknown | Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded => {
                 Self::unavailable(status.message())

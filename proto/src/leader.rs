@@ -21,7 +21,7 @@ use crate::time::Moment;
 use crate::{Environment, pb};
 
 pub use master::{
-    CLUSTER_KEY, Claims, Drafts, ExpectedCluster, Files, Master, Masters, REV_KEY, Servers,
+    Access, CLUSTER_KEY, Claims, Drafts, ExpectedCluster, Files, Master, Masters, REV_KEY, Servers,
     log_index_of_refusal,
 };
 
@@ -36,6 +36,8 @@ const SILENT_PAUSE: Duration = Duration::from_secs(1);
 const BUSY_MAX: u32 = 4;
 /// How long a call is repeated although the masters' disks are full: a new leader knows only its own disk for a moment.
 const FULL_PATIENCE: Duration = Duration::from_secs(1);
+/// How long the other masters are asked after a minority has refused the credentials: it may belong to another cluster.
+const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of masters that are remembered.
 const MASTERS_MAX: usize = 64;
 /// Longest address of a master that is remembered.
@@ -144,6 +146,8 @@ impl MasterChannel {
         let mut tries_without_pause = 0;
         let mut last = None;
         let mut full_since = None;
+        let mut refused_login = BTreeSet::new();
+        let mut refused_since = None;
         // Names and chunks copied by the snapshot that holds up the call.
         let mut snapshot_progress = None;
         loop {
@@ -193,6 +197,15 @@ impl MasterChannel {
                 Retry::OtherMaster | Retry::Later => {}
                 // That master belongs to another cluster: ask the others.
                 Retry::Never if matches!(error, Error::WrongCluster { .. }) => {}
+                Retry::Never if matches!(error, Error::NotLoggedIn { .. }) => {
+                    let now = self.environment.clock.moment();
+                    refused_login.insert(address.clone());
+                    if 2 * refused_login.len() > self.shared.lock().masters.len()
+                        || now.since(*refused_since.get_or_insert(now)) >= LOGIN_PATIENCE.min(patience / 2)
+                    {
+                        return Err(error);
+                    }
+                }
                 Retry::Never | Retry::Refresh | Retry::OtherReplica | Retry::PushAgain | Retry::NextChunk => {
                     return Err(error);
                 }
@@ -231,7 +244,10 @@ impl MasterChannel {
                 // The answer of a broken or older master, or of a master of another cluster, proves nothing
                 // about the request.
                 Ok(Err(
-                    error @ (Error::Internal { .. } | Error::WrongCluster { .. } | Error::NotUpgraded { .. }),
+                    error @ (Error::Internal { .. }
+                    | Error::WrongCluster { .. }
+                    | Error::NotUpgraded { .. }
+                    | Error::NotLoggedIn { .. }),
                 )) => {
                     tracing::debug!(%address, %error, "asking another master");
                 }
@@ -271,7 +287,8 @@ impl MasterChannel {
     fn note_failure_and_take_hint(&self, address: &str, error: &Error) -> bool {
         let mut shared = self.shared.lock();
         let now = self.environment.clock.moment();
-        if matches!(error, Error::Unavailable { .. } | Error::WrongCluster { .. }) {
+        if matches!(error, Error::Unavailable { .. } | Error::WrongCluster { .. } | Error::NotLoggedIn { .. })
+        {
             shared.silent = Some((address.to_owned(), now));
         }
         match error {

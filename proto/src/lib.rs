@@ -1,6 +1,7 @@
 //! Types and protocols that all other crates share: ids, paths, sizes, time, errors, data frames and protobuf
 //! messages. Contains no server code.
 
+pub mod access;
 mod buffer;
 pub mod error;
 pub mod fault;

@@ -15,7 +15,10 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::{Channel, Endpoint, Uri};
+
+use crate::access::{Credential, Role};
 
 /// How long connecting may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,6 +52,10 @@ const COPY_BYTES: usize = 256 * 1024;
 pub trait Net: Send + Sync {
     /// Connects to `host:port`.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Connection>>;
+    /// Connects without TLS, even if this network has credentials.
+    fn connect_plain<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
+        self.connect(address)
+    }
     /// Listens on `host:port` (port 0: any).
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 }
@@ -63,6 +70,10 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
     /// The TCP socket below this stream, if there is one. Files are then sent by `sendfile`.
     fn tcp(&self) -> Option<&TcpStream> {
         None
+    }
+    /// The TCP socket below this stream, also if TLS lies between them: only for its options.
+    fn socket(&self) -> Option<&TcpStream> {
+        self.tcp()
     }
     /// Splits the stream into both directions, for two tasks.
     fn halves(self: Box<Self>) -> (Box<dyn AsyncRead + Send + Unpin>, Box<dyn WriteStream>)
@@ -134,10 +145,46 @@ impl std::fmt::Debug for WriteHalf {
     }
 }
 
+/// The other side of a connection.
+#[derive(Clone, Debug, Default)]
+pub struct Origin {
+    pub address: Option<SocketAddr>,
+    pub credential: Credential,
+    pub is_encrypted: bool,
+}
+
+/// A signal after which reads from a connection fail.
+#[derive(Default)]
+struct EndSignal(Option<Pin<Box<WaitForCancellationFutureOwned>>>);
+
+impl EndSignal {
+    fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.0.as_mut().is_some_and(|signal| signal.as_mut().poll(cx).is_ready()) {
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the rules of access have changed"));
+        }
+        Ok(())
+    }
+}
+
+/// The reading half of a connection that has an [`EndSignal`].
+struct EndingReader(Box<dyn AsyncRead + Send + Unpin>, EndSignal);
+
+impl AsyncRead for EndingReader {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.1.check(cx)?;
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
 /// One connection, opened or accepted.
 pub struct Connection {
     stream: Box<dyn Stream>,
-    peer: Option<SocketAddr>,
+    origin: Origin,
+    end: EndSignal,
     /// Bytes read by [`Connection::sniff`], still to be delivered.
     sniffed: Vec<u8>,
     held: KeptUntilClose,
@@ -145,7 +192,42 @@ pub struct Connection {
 
 impl Connection {
     pub fn new(stream: Box<dyn Stream>, peer: Option<SocketAddr>) -> Self {
-        Self { stream, peer, sniffed: Vec::new(), held: None }
+        let origin = Origin { address: peer, ..Origin::default() };
+        Self { stream, origin, end: EndSignal::default(), sniffed: Vec::new(), held: None }
+    }
+
+    /// A connection inside of TLS, whose other side has shown this credential.
+    pub fn encrypted(stream: Box<dyn Stream>, peer: Option<SocketAddr>, credential: Credential) -> Self {
+        Self { origin: Origin { address: peer, credential, is_encrypted: true }, ..Self::new(stream, peer) }
+    }
+
+    /// Makes reads fail when `group` is cancelled.
+    pub(crate) fn ending_with(self, group: &CancellationToken) -> Self {
+        // A token of its own: the connections of a group would otherwise share a lock at each read.
+        Self { end: EndSignal(Some(Box::pin(group.child_token().cancelled_owned()))), ..self }
+    }
+
+    pub fn credential(&self) -> &Credential {
+        &self.origin.credential
+    }
+    pub fn is_encrypted(&self) -> bool {
+        self.origin.is_encrypted
+    }
+
+    /// Fails if the other side has the certificate of another kind of server.
+    pub fn expect_role(self, role: Role) -> io::Result<Self> {
+        match self.credential() {
+            Credential::Server(server) if server.role != role => Err(io::Error::other(format!(
+                "a {} answers at this address, not a {}",
+                server.role.name(),
+                role.name()
+            ))),
+            Credential::Server(_) | Credential::None | Credential::Secret { .. } => Ok(self),
+        }
+    }
+
+    pub(crate) fn socket(&self) -> Option<&TcpStream> {
+        self.stream.socket()
     }
 
     /// Keeps a value until the connection closes, for example a permit that limits the number of connections.
@@ -156,7 +238,7 @@ impl Connection {
     /// Raises the TCP timeout, for a peer that sends signs of life. Such a peer may leave a request's data unread for
     /// long, and missing signs of life reveal a lost peer sooner than the timeout does.
     pub fn raise_tcp_timeout(&self) {
-        let Some(tcp) = self.stream.tcp() else { return };
+        let Some(tcp) = self.socket() else { return };
         let unread_ms = u32::try_from(UNREAD_MAX.as_millis()).unwrap_or(u32::MAX);
         if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(tcp, unread_ms) {
             tracing::debug!(%error, "can't set the timeout of a connection");
@@ -165,7 +247,7 @@ impl Connection {
 
     /// The other side's address, if it has one.
     pub fn peer(&self) -> Option<SocketAddr> {
-        self.peer
+        self.origin.address
     }
 
     /// Reads the first four bytes from the peer without consuming them. Fails if the connection closes earlier.
@@ -179,6 +261,7 @@ impl Connection {
     /// Splits the connection, so that one task can read while another writes.
     pub fn split(self) -> (ReadHalf, WriteHalf) {
         let (reader, writer) = self.stream.halves();
+        let reader = if self.end.0.is_some() { Box::new(EndingReader(reader, self.end)) } else { reader };
         (io::Cursor::new(self.sniffed).chain(reader), WriteHalf { writer, _held: self.held })
     }
 
@@ -248,6 +331,7 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.end.check(cx)?;
         if self.sniffed.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buf);
         }
@@ -279,14 +363,14 @@ impl AsyncWrite for Connection {
     }
 }
 impl tonic::transport::server::Connected for Connection {
-    type ConnectInfo = Option<SocketAddr>;
+    type ConnectInfo = Origin;
     fn connect_info(&self) -> Self::ConnectInfo {
-        self.peer
+        self.origin.clone()
     }
 }
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Connection({:?})", self.peer)
+        write!(f, "Connection({:?})", self.peer())
     }
 }
 
@@ -342,8 +426,18 @@ fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// A gRPC channel to `host:port` over this network; connects at the first call and again after a failure.
+/// A gRPC channel to the master at `host:port`; connects at the first call and again after a failure.
 pub fn channel(
+    net: std::sync::Arc<dyn Net>,
+    address: &str,
+    request_timeout: Duration,
+) -> crate::Result<Channel> {
+    channel_to(Role::Master, net, address, request_timeout)
+}
+
+/// Like [`channel`], to a server of this kind.
+pub fn channel_to(
+    role: Role,
     net: std::sync::Arc<dyn Net>,
     address: &str,
     request_timeout: Duration,
@@ -360,7 +454,7 @@ pub fn channel(
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
         let net = net.clone();
         let address = address.clone();
-        async move { net.connect(&address).await.map(TokioIo::new) }
+        async move { net.connect(&address).await?.expect_role(role).map(TokioIo::new) }
     })))
 }
 

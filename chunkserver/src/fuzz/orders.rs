@@ -115,7 +115,7 @@ impl Stage {
         let store =
             Store::open(&[PathBuf::from("/disk")], options, files, &*random).map_err(Error::internal)?;
         let environment = Environment { net: Arc::new(Nobody), clock: clock.clone(), random, workers };
-        let server = Chunkserver::new(store, environment);
+        let server = Chunkserver::new(store, &environment, gfs_proto::access::Gate::in_memory(&environment));
         server.store_or_check_registration(CLUSTER, ServerId::from_raw(US))?;
         let master = FakeMasterConnection::new(&server)?;
         Ok(Self { server, clock, master, sequence: 0 })

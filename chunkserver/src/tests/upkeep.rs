@@ -30,7 +30,7 @@ pub(crate) fn server_in(environment: Environment, directories: &[&str]) -> (Memo
     let options = Options { segment_bytes: 1 << 20, headroom_bytes: 1 << 20, ..Options::default() };
     let directories: Vec<PathBuf> = directories.iter().map(PathBuf::from).collect();
     let store = Store::open(&directories, options, Arc::new(files.clone()), &SystemRandom).unwrap();
-    let server = Chunkserver::new(store, environment);
+    let server = Chunkserver::new(store, &environment, gfs_proto::access::Gate::in_memory(&environment));
     server.store_or_check_registration(CLUSTER, US).unwrap();
     (files, server)
 }

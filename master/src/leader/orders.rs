@@ -44,7 +44,12 @@ impl GrpcOrders {
         {
             return Ok(client.clone());
         }
-        let channel = net::channel(self.net.clone(), &to.address, RECONCILE_TIMEOUT)?;
+        let channel = net::channel_to(
+            gfs_proto::access::Role::Chunkserver,
+            self.net.clone(),
+            &to.address,
+            RECONCILE_TIMEOUT,
+        )?;
         let client = ChunkserverClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);

@@ -28,7 +28,10 @@ use super::types::{
     Vote,
 };
 use super::{Member, members};
+use crate::access::prepare_with_new_keys;
 use crate::identity::{self, DataDir, MemberIdentity, directory_error};
+use crate::state::access::{self, AccessChange};
+use crate::state::command::ACCESS_LEVEL;
 use crate::state::{Command, Proposal, read};
 
 /// Upper limit for the number of log entries that masters write per millisecond, on average.
@@ -71,17 +74,37 @@ pub async fn restore_backup(
     address: &str,
     environment: &Environment,
 ) -> Result<FoundedGroup> {
+    restore_with_access(backup, dir, address, RestoredAccess::AsInBackup, environment).await
+}
+
+/// Who may use a restored cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RestoredAccess {
+    AsInBackup,
+    /// The cluster is closed. If the backup has no keys, it gets new ones, and its chunkservers need an invitation.
+    Closed,
+}
+
+/// Like [`restore_backup`], and can close the cluster.
+pub async fn restore_with_access(
+    backup: impl Read + Send + 'static,
+    dir: &Path,
+    address: &str,
+    access: RestoredAccess,
+    environment: &Environment,
+) -> Result<FoundedGroup> {
     let dir = dir.to_owned();
     let address = address.to_owned();
     let environment = environment.clone();
     let workers = environment.workers.clone();
-    workers.run(move || restore_blocking(backup, &dir, &address, &environment)).await?
+    workers.run(move || restore_blocking(backup, &dir, &address, access, &environment)).await?
 }
 
 fn restore_blocking(
     backup: impl Read,
     dir: &Path,
     address: &str,
+    access: RestoredAccess,
     environment: &Environment,
 ) -> Result<FoundedGroup> {
     // Check the beginning of the backup before changing the directory: this finds most mistakes.
@@ -97,7 +120,9 @@ fn restore_blocking(
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => fs::create_dir(&unfinished),
     };
-    cleared.map_err(|error| directory_error(dir, error))?;
+    cleared
+        .and_then(|()| gfs_proto::access::forget_credentials(dir))
+        .map_err(|error| directory_error(dir, error))?;
     let log = unfinished.join("log");
     let state = unfinished.join("state");
     let restored = (|| {
@@ -106,7 +131,8 @@ fn restore_blocking(
             StateStore::open(&state, CACHE_BYTES, &environment.workers).map_err(Error::unavailable)?;
         store.install(checkpoint.meta(), &checkpoint).map_err(Error::unavailable)?;
         drop(checkpoint);
-        let new = FirstMaster { uuid: data_dir.uuid(), address, date: environment.clock.wall(), term: 0 };
+        let new =
+            FirstMaster { uuid: data_dir.uuid(), address, date: environment.clock.wall(), term: 0, access };
         let (master, vote) = found_group(&Arc::new(store), &new, &environment.workers)?;
         let member = MemberIdentity { cluster, id: master };
         LogStore::set_owner_and_vote(&log, &log_owner(member, data_dir.uuid()), &vote)
@@ -155,8 +181,11 @@ pub async fn recover_from_directory(dir: &Path, environment: &Environment) -> Re
     let address = own.map(|member| member.address.clone()).unwrap_or_default();
     let date = environment.clock.wall();
     let founding = move || {
-        let (master, vote) =
-            found_group(&state, &FirstMaster { uuid, address: &address, date, term }, &workers)?;
+        let (master, vote) = found_group(
+            &state,
+            &FirstMaster { uuid, address: &address, date, term, access: RestoredAccess::AsInBackup },
+            &workers,
+        )?;
         drop(state);
         let member = MemberIdentity { cluster: survivor.cluster, id: master };
         LogStore::set_owner_and_vote(&data_dir.log_dir(), &log_owner(member, uuid), &vote)
@@ -248,6 +277,7 @@ struct FirstMaster<'a> {
     date: UnixMs,
     /// The highest term that the master has voted in. The new group uses a higher one.
     term: u64,
+    access: RestoredAccess,
 }
 
 /// Adds a new master to the state and makes it the only member, durably. Returns the master's id, and the
@@ -282,6 +312,14 @@ fn found_group(
         append(command(Command::RaiseLevel { level: BEFORE_FILES }))?;
     }
     append(command(Command::SkipIds {}))?;
+    if new.access == RestoredAccess::Closed {
+        let open_metrics = access::settings(&store.view())?.is_some_and(|settings| settings.open_metrics);
+        append(command(Command::RaiseLevel { level: ACCESS_LEVEL }))?;
+        append(command(Command::ChangeAccess { change: prepare_with_new_keys(true, Vec::new())? }))?;
+        append(command(Command::ChangeAccess {
+            change: AccessChange::SetClosed { is_closed: true, open_metrics },
+        }))?;
+    }
     let address = new.address.to_owned();
     append(command(Command::RegisterMaster { uuid: new.uuid, address: address.clone(), shadow: false }))?;
     let known = read::masters(&store.view())?.into_iter().find(|known| known.uuid == new.uuid);

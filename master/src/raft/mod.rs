@@ -45,7 +45,10 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, LogIndex, MasterId, Term};
 use gfs_proto::size::ChunkBytes;
 
-pub use found::{FoundedGroup, StoppedMaster, inspect_directory, recover_from_directory, restore_backup};
+pub use found::{
+    FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory, restore_backup,
+    restore_with_access,
+};
 pub use node::Node;
 pub use service::RaftService;
 pub use store::ReadView;
@@ -103,6 +106,7 @@ pub struct NodeConfig {
     pub connections_max: usize,
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
+    pub access: crate::AccessConfig,
 }
 
 /// Intervals of heartbeats and elections. A dead leader is replaced after `election_max` plus a random time
@@ -147,6 +151,7 @@ impl NodeConfig {
             headroom_bytes: Some(512 << 20),
             connections_max: crate::CONNECTIONS_MAX,
             release: env!("CARGO_PKG_VERSION").to_owned(),
+            access: crate::AccessConfig::default(),
         }
     }
 }

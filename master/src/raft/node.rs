@@ -390,6 +390,10 @@ impl Node {
         self.inner.store.view()
     }
 
+    pub fn applied_index(&self) -> LogIndex {
+        *self.inner.notifiers.applied.borrow()
+    }
+
     /// Index of the last entry applied on this node.
     pub fn watch_applied_index(&self) -> watch::Receiver<LogIndex> {
         self.inner.notifiers.applied.subscribe()

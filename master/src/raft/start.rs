@@ -31,6 +31,7 @@ use super::store::{self, StateStore};
 use super::types::{LogId, MasterNode, Raft};
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, room, tasks};
 use crate::identity::{DataDir, MemberIdentity};
+use crate::state::command::LEVEL;
 use crate::state::{Command, Proposal, Rejected, read};
 
 /// Id of the first master. The id of every other master is the index of the log entry that registers it.
@@ -309,6 +310,21 @@ async fn make_cluster(
         uuid: inner.data_dir.uuid(),
         address: config.address.clone(),
     };
+    propose_at_first_start(inner, command, environment).await?;
+    // Close the cluster before it serves its first call.
+    if config.access.closed {
+        let change = crate::access::prepare_with_new_keys(true, Vec::new())?;
+        propose_at_first_start(inner, Command::RaiseLevel { level: LEVEL }, environment).await?;
+        propose_at_first_start(inner, Command::ChangeAccess { change }, environment).await?;
+    }
+    Ok(())
+}
+
+async fn propose_at_first_start(
+    inner: &NodeInner,
+    command: Command,
+    environment: &Environment,
+) -> Result<()> {
     let mut backoff = Backoff::new(environment, BOOTSTRAP_PATIENCE);
     loop {
         let proposal = Proposal::internal(environment.clock.wall(), command.clone());

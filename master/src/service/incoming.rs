@@ -4,11 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::Stream;
+use gfs_proto::access::Gate;
 use gfs_proto::net::{Connection, Listener};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// Pause after a connection could not be accepted, for example because file descriptors ran out.
@@ -18,10 +18,12 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 struct Acceptor {
     listener: Box<dyn Listener>,
+    gate: Arc<Gate>,
     permits: Arc<Semaphore>,
     silence_max: Duration,
-    /// Connections that have sent nothing yet; each counts against the limit.
-    silent: FuturesUnordered<BoxFuture<'static, Option<Connection>>>,
+    /// Connections that have sent nothing yet; each counts against the limit. Each has a task of its own, so that
+    /// handshakes don't delay the connections of other servers.
+    silent: JoinSet<Option<Connection>>,
 }
 
 /// Accepts connections. Continues after an error, and drops connections that send nothing.
@@ -30,11 +32,12 @@ struct Acceptor {
 /// master stops. Its clients would then connect to the next master, which would stop for the same reason.
 pub(super) fn accept_connections(
     listener: Box<dyn Listener>,
+    gate: Arc<Gate>,
     connections_max: usize,
     silence_max: Duration,
 ) -> impl Stream<Item = io::Result<Connection>> {
     let permits = Arc::new(Semaphore::new(connections_max));
-    let acceptor = Acceptor { listener, permits, silence_max, silent: FuturesUnordered::new() };
+    let acceptor = Acceptor { listener, gate, permits, silence_max, silent: JoinSet::new() };
     futures::stream::unfold(acceptor, |mut acceptor| async move {
         let connection = acceptor.next_connection().await;
         Some((Ok(connection), acceptor))
@@ -53,8 +56,8 @@ impl Acceptor {
                         sleep(ACCEPT_PAUSE).await;
                     }
                 },
-                Some(spoken) = self.silent.next() => {
-                    if let Some(connection) = spoken {
+                Some(spoken) = self.silent.join_next() => {
+                    if let Ok(Some(connection)) = spoken {
                         return connection;
                     }
                 }
@@ -62,18 +65,16 @@ impl Acceptor {
         }
     }
 
-    fn admit_connection(&self, connection: Connection) {
+    fn admit_connection(&mut self, connection: Connection) {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
             tracing::warn!("too many connections: dropping a new one");
             return;
         };
-        let mut connection = connection.holding(permit);
+        let connection = connection.holding(permit);
         let silence_max = self.silence_max;
-        let speaks = async move {
-            let first = timeout(silence_max, connection.sniff()).await;
-            matches!(first, Ok(Ok(_))).then_some(connection)
-        };
-        self.silent.push(speaks.boxed());
+        let gate = self.gate.clone();
+        self.silent
+            .spawn(async move { Some(timeout(silence_max, gate.accept(connection)).await.ok()?.ok()?.0) });
     }
 }
 
@@ -81,6 +82,7 @@ impl Acceptor {
 mod tests {
     use std::net::SocketAddr;
 
+    use futures::StreamExt;
     use gfs_proto::net::{Net, TcpNet};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
@@ -94,7 +96,10 @@ mod tests {
     async fn one_place(silence_max: Duration) -> (impl Stream<Item = io::Result<Connection>>, SocketAddr) {
         let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap();
-        (accept_connections(listener, 1, silence_max), address)
+        (
+            accept_connections(listener, Gate::in_memory(&gfs_proto::Environment::real()), 1, silence_max),
+            address,
+        )
     }
 
     #[tokio::test]

@@ -1,9 +1,11 @@
 //! The gRPC services of a master. The handlers parse requests, call the code that does the work, and answer.
 
+mod access;
 mod attributes;
 mod check;
 mod claims;
 mod client;
+mod closing;
 mod convert;
 mod directories;
 mod drafts;
@@ -24,10 +26,12 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_proto::access::{Gate, with_access_check};
 use gfs_proto::id::{LogIndex, RequestId};
 use gfs_proto::leader::CLUSTER_KEY;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Listener, WINDOW_BYTES};
+use gfs_proto::pb::access_server::AccessServer;
 use gfs_proto::pb::claims_server::ClaimsServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
 use gfs_proto::pb::files_server::FilesServer;
@@ -49,6 +53,7 @@ use tonic::{Request, Response, Status};
 use claims::ClaimHolders;
 use refusal::Refusal;
 
+use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
 use crate::raft::{Node, ReadView};
 use crate::state::{Applied, Command, Proposal, Rejected};
@@ -79,6 +84,7 @@ struct CommittedCommand {
 #[derive(Clone)]
 pub(crate) struct Service {
     node: Node,
+    access: Arc<Access>,
     leader: Arc<Leader>,
     soft: Arc<SoftState>,
     parts: Arc<LeaderParts>,
@@ -93,8 +99,15 @@ pub(crate) struct Service {
 }
 
 impl Service {
+    /// The handlers of a master that has no credentials.
     pub(crate) fn new(node: Node, leader: Arc<Leader>, environment: Environment) -> Self {
         Self {
+            access: Access::new(
+                node.clone(),
+                environment.clone(),
+                Gate::in_memory(&environment),
+                Default::default(),
+            ),
             node,
             soft: leader.soft.clone(),
             parts: leader.parts.clone(),
@@ -105,6 +118,10 @@ impl Service {
             fresh_at: Arc::default(),
             claim_holders: Arc::default(),
         }
+    }
+
+    pub(crate) fn with_access(self, access: Arc<Access>) -> Self {
+        Self { access, ..self }
     }
 
     /// Serves at most `connections_max` connections until `stop` is cancelled. Then gives open calls some time to
@@ -125,6 +142,7 @@ impl Service {
         let claims = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let service = self.clone();
         let check = move |request| service.check_request_cluster(request);
         let services = Routes::new(InterceptedService::new(master, check.clone()))
@@ -132,6 +150,7 @@ impl Service {
             .add_service(InterceptedService::new(drafts, check.clone()))
             .add_service(InterceptedService::new(claims, check.clone()))
             .add_service(InterceptedService::new(servers, check.clone()))
+            .add_service(InterceptedService::new(access, check.clone()))
             .add_service(InterceptedService::new(masters, check))
             .add_service(
                 RegistryServer::new(self.clone())
@@ -142,6 +161,7 @@ impl Service {
             .add_service(self.node.raft_service());
         let services =
             with_monitoring_pages(services, self.environment.clock.clone(), Arc::new(self.clone()));
+        let services = with_access_check(services, Arc::new(self.clone()));
         let router = tonic::transport::Server::builder()
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(WINDOW_BYTES)
@@ -149,7 +169,12 @@ impl Service {
             .http2_keepalive_interval(Some(Duration::from_secs(10)))
             .accept_http1(true)
             .add_routes(services);
-        let connections = incoming::accept_connections(listener, connections_max, incoming::SILENCE_MAX);
+        let connections = incoming::accept_connections(
+            listener,
+            self.access.gate.clone(),
+            connections_max,
+            incoming::SILENCE_MAX,
+        );
         let serving = router.serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned());
         tokio::select! {
             served = serving => served.map_err(Error::unavailable),

@@ -1,11 +1,13 @@
 //! The service `Peer`: calls from other masters.
 
+use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::MasterId;
 use gfs_proto::{Error, pb};
 use tonic::{Request, Response};
 
 use super::{Answer, Service, convert};
 use crate::leader::busy_error;
+use crate::state::access::AccessRefusal;
 use crate::state::{hash, read};
 
 #[tonic::async_trait]
@@ -20,6 +22,13 @@ impl pb::peer_server::Peer for Service {
                 "this cluster is at version {version}, which this release does not know: start a newer release"
             );
             return Err(Error::NotUpgraded { what }.into());
+        }
+        // A new master would get the keys.
+        if request.cluster.is_empty()
+            && current_call().caller == Caller::Stranger
+            && self.access.settings()?.is_some()
+        {
+            return Err(Error::from(&AccessRefusal::NotInvited {}).into());
         }
         let cluster = self.node.cluster().to_string();
         // If the caller already knows the cluster's id, it was a member before. A removed member can't join again.

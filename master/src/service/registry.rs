@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, Epoch, ServerId};
 use gfs_proto::{Error, Result, fault, pb};
 use tonic::{Request, Response};
@@ -28,6 +29,10 @@ impl pb::registry_server::Registry for Service {
     async fn register(&self, request: Request<pb::RegisterRequest>) -> Answer<pb::RegisterReply> {
         let request = request.into_inner();
         self.check_cluster(&request.cluster)?;
+        if matches!(current_call().caller, Caller::Server(caller) if caller.uuid.bytes() != request.uuid[..])
+        {
+            return Err(super::access::other_server_error().into());
+        }
         let server = self.find_or_register_server(&request).await?;
         let outdated = self.find_outdated_or_record_dirs(server, &request).await?;
         fault::try_reach("registry::registered").await?;
@@ -62,6 +67,7 @@ impl pb::registry_server::Registry for Service {
         self.check_cluster(&request.cluster)?;
         let report = convert::parse_report(&request)?;
         let server = ServerId::from_raw(request.server);
+        self.check_caller_is_server(server)?;
         let taken = self.soft.with(|cluster, view, now| cluster.add_report(server, &report, view, now));
         fault::try_reach("registry::before_report_reply").await?;
         Ok(Response::new(pb::ReportReply { term: self.current_term(), full_report_wanted: !taken }))
@@ -72,6 +78,7 @@ impl pb::registry_server::Registry for Service {
         self.check_cluster(&request.cluster)?;
         let server = ServerId::from_raw(request.server);
         let epoch = Epoch::from_raw(request.epoch);
+        let has_certificate = self.check_caller_is_server(server)?;
         let space = convert::parse_disk_space(&request);
         fault::try_reach("registry::heartbeat_received").await?;
         let known = self.soft.with(|cluster, _, now| {
@@ -93,6 +100,10 @@ impl pb::registry_server::Registry for Service {
         if known && let Err(error) = self.add_leader_heartbeat_fields(&request, &mut reply).await {
             tracing::trace!(%server, %error, "could not answer a heartbeat as the leader");
         }
+        // Guard policy_of_old_leader: only a confirmed leader knows the present policy.
+        if known && (reply.leader || reply.full_report_wanted) {
+            reply.access = self.access_update(server, request.access.as_ref(), has_certificate)?;
+        }
         fault::try_reach("registry::before_heartbeat_reply").await?;
         Ok(Response::new(reply))
     }
@@ -102,6 +113,7 @@ impl pb::registry_server::Registry for Service {
         self.check_cluster(&request.cluster)?;
         let server = ServerId::from_raw(request.server);
         let epoch = Epoch::from_raw(request.epoch);
+        self.check_caller_is_server(server)?;
         self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch));
         tracing::info!(%server, "a chunkserver is stopping");
         Ok(Response::new(pb::LeaveReply {}))

@@ -300,7 +300,12 @@ async fn chunkserver(stage: &Stage, number: u8, yes: Yes) -> u64 {
     let listener: Box<dyn Listener> = TcpNet.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap().to_string();
     let serving = tonic::transport::Server::builder().add_service(ChunkserverServer::new(yes));
-    let connections = accept_connections(listener, 64, SILENCE_MAX);
+    let connections = accept_connections(
+        listener,
+        gfs_proto::access::Gate::in_memory(&Environment::real()),
+        64,
+        SILENCE_MAX,
+    );
     tokio::spawn(serving.serve_with_incoming_shutdown(connections, stage.stop.clone().cancelled_owned()));
     let mut registry = RegistryClient::new(stage.channel());
     let register =

@@ -382,8 +382,11 @@ impl<'a> Change<'a> {
     pub(crate) fn put_cluster_level(&mut self, level: u32) {
         self.overlay.put(Table::System, system::LEVEL.to_vec(), encode(&level));
     }
+    pub(crate) fn put_system_row(&mut self, key: Vec<u8>, value: &impl super::codec::Encodable) {
+        self.overlay.put(Table::System, key, encode(value));
+    }
     /// Removes a system row only if it exists: a needless tombstone would slow down scans.
-    fn remove_system_row(&mut self, key: Vec<u8>) {
+    pub(crate) fn remove_system_row(&mut self, key: Vec<u8>) {
         if self.overlay.get(Table::System, &key).is_some() {
             self.overlay.remove(Table::System, key);
         }

@@ -10,6 +10,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 
+use crate::state::access::AccessChange;
 use crate::state::attributes::{Changes, Condition};
 use crate::state::codec::{self, DecodeError, record, tagged};
 use crate::state::format::{EntryKind, Point, ServerDirectories};
@@ -25,8 +26,11 @@ use crate::state::walk::Address;
 /// - 3: tag 71
 /// - 4: tags 72 to 79
 /// - 5: tag 80. From this level on, files get the date of the command, not the state's clock
-/// - 6: tags from 81 on
-pub const LEVEL: u32 = 6;
+/// - 6: tag 81
+/// - 7: tags from 82 on
+pub const LEVEL: u32 = 7;
+/// From this level on, a cluster can have keys and users.
+pub const ACCESS_LEVEL: u32 = 7;
 /// From this level on, a move can have a condition on its source.
 pub const MOVE_IF_LEVEL: u32 = 6;
 /// From this level on, the times of files follow the masters' clocks.
@@ -536,6 +540,10 @@ tagged! {
             length: Option<u64>,
             changes: Changes,
         }
+        /// Changes who may use the cluster. Needs level 7.
+        82 ChangeAccess {
+            change: AccessChange,
+        }
     }
 }
 
@@ -637,6 +645,7 @@ impl Command {
             | Self::PlanServer { .. }
             | Self::SetLostAfter { .. }
             | Self::SetRepairRate { .. }
+            | Self::ChangeAccess { .. }
             | Self::Unclaim { .. }
             | Self::ReplaceLost { .. } => false,
         }
@@ -665,7 +674,8 @@ impl Command {
             71 => 3,
             72..=79 => CLAIMS_LEVEL,
             80 => COPIES_LEVEL,
-            _ => MOVE_IF_LEVEL,
+            81 => MOVE_IF_LEVEL,
+            _ => ACCESS_LEVEL,
         }
     }
 }

@@ -13,6 +13,10 @@
 //!             09                                    list of DraftRange: handles of files that may not exist yet
 //!             0a                                    milliseconds until a silent chunkserver is lost, if set
 //!             0c                                    bytes per second that each chunkserver copies, if set
+//!             0d                                    AccessSettings: mode and keys, unless the cluster is open
+//!             0d 01                                 list of SHA-256: revoked keys of chunkservers
+//!             0d 02                                 list of SHA-256: tokens of monitors
+//!             0d 03                                 number of keys that were revoked before the new authority came
 //!             10 server(8)                          Server
 //!             11 master(8)                          Master
 //!             20 uuid(16)                           id of the server with this identity
@@ -29,6 +33,10 @@
 //!             2b handle(8) file(8)                  WatchedChunk: a chunk that clients may have written
 //!             2c file(8)                            index of the next chunk that gets the new replication
 //!             30 server(8)                          ServerDirectories
+//!             31 name                               UserRow
+//!             32 sha256(32)                         name of the user with this token
+//!             33 uuid(16)                           list of SHA-256: the keys of a chunkserver
+//!             34 sha256(32)                         InvitationRow
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute
@@ -423,6 +431,10 @@ pub(crate) mod system {
     pub(crate) const DRAFTS: [u8; 1] = [0x09];
     pub(crate) const LOST_AFTER: [u8; 1] = [0x0a];
     pub(crate) const REPAIR_RATE: [u8; 1] = [0x0c];
+    pub(crate) const ACCESS: [u8; 1] = [0x0d];
+    pub(crate) const REVOKED: [u8; 2] = [0x0d, 0x01];
+    pub(crate) const MONITORS: [u8; 2] = [0x0d, 0x02];
+    pub(crate) const REVOKED_EARLIER: [u8; 2] = [0x0d, 0x03];
 
     // The first byte of each kind of longer keys. The next byte value ends its range.
     pub(crate) const SERVERS: u8 = 0x10;
@@ -441,6 +453,10 @@ pub(crate) mod system {
     pub(crate) const SKIPPED_VERSIONS: u8 = 0x2a;
     pub(crate) const WATCHED: u8 = 0x2b;
     pub(crate) const GOALS: u8 = 0x2c;
+    pub(crate) const USERS: u8 = 0x31;
+    pub(crate) const TOKENS: u8 = 0x32;
+    pub(crate) const SERVER_KEYS: u8 = 0x33;
+    pub(crate) const INVITATIONS: u8 = 0x34;
 
     pub(crate) fn directories_key(server: ServerId) -> Vec<u8> {
         concat(&[0x30], &server.raw().to_be_bytes())

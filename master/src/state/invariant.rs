@@ -40,6 +40,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_drafts(view, &counters)?;
     check_operator_decisions(view)?;
     check_sessions(view, &counters)?;
+    super::access::check_invariants(view)?;
     check_members(view, &counters)
 }
 

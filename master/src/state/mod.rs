@@ -4,6 +4,7 @@
 //! [`apply`] is the only way to change the state. Lookups are in [`read`], keys and values in [`format`](mod@format).
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub mod access;
 mod adjust;
 pub mod attributes;
 pub mod build;
@@ -314,6 +315,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         &Command::PlanServer { server, drains, maintenance_until } => {
             member::set_server_plans(change, server, drains, maintenance_until)
         }
+        Command::ChangeAccess { change: wanted } => access::change_access(change, wanted),
         Command::SetLostAfter { lost_after_ms } => {
             change.put_lost_after(*lost_after_ms);
             Ok(Applied::Done {})

@@ -11,6 +11,7 @@ use gfs_proto::id::{
 use gfs_proto::path::{FilePath, PathError};
 use gfs_proto::time::UnixMs;
 
+use crate::state::access::AccessRefusal;
 use crate::state::codec::{self, DecodeError, record, tagged};
 use crate::state::format::Entry;
 
@@ -327,6 +328,9 @@ tagged! {
             directory: EntryId,
             client: ClientId,
         }
+        40 Access {
+            why: AccessRefusal,
+        }
     }
 }
 
@@ -478,6 +482,7 @@ impl fmt::Display for Rejected {
             Self::TooEarly {} => {
                 f.write_str("the cluster version is too old for this: upgrade and start all masters")
             }
+            Self::Access { why } => write!(f, "{}", Error::from(why)),
             Self::TooManyLinks { path } => write!(f, "{path}: too many symbolic links"),
             Self::NoQuota { entry } => write!(f, "{entry} is no directory: only directories have quotas"),
             Self::NoSuchAttribute { name } => write!(f, "no extended attribute {name:?}"),
@@ -576,6 +581,7 @@ impl From<Rejected> for Error {
             Rejected::SnapshotCancelled { handle } if handle.raw() == 0 => Self::unavailable(rejected),
             Rejected::SnapshotCancelled { handle } => Self::NoReplica { handle },
             Rejected::TooEarly {} => Self::NotUpgraded { what: rejected.to_string() },
+            Rejected::Access { why } => Self::from(&why),
             Rejected::Changed { entry } => Self::Changed { what: entry.to_string() },
             Rejected::OverQuota { directory, what, limit } => {
                 let what = match what {

@@ -61,7 +61,13 @@ impl Error {
         let text = self.to_string();
         let retry = self.retry();
         let error = if let Self::Newer { .. } = self { Value::Null } else { serde_json::to_value(self)? };
-        let mut wrapped = serde_json::to_value(nearest_old_error(retry, elide_middle(&text)))?;
+        // Release 5ff9131 prints a bad argument at once, and would call a refusal an internal error.
+        let nearest = if matches!(self, Self::NotLoggedIn { .. } | Self::Denied { .. }) {
+            Self::BadArgument { what: elide_middle(&text) }
+        } else {
+            nearest_old_error(retry, elide_middle(&text))
+        };
+        let mut wrapped = serde_json::to_value(nearest)?;
         let newer = NewerError { error, text: truncate_text(&text), retry: serde_json::to_value(retry)? };
         let newer = serde_json::to_value(newer)?;
         if let Some(fields) = wrapped.as_object_mut().and_then(|error| error.values_mut().next()) {
@@ -75,6 +81,8 @@ impl Error {
         match self {
             Self::Newer { .. }
             | Self::NotUpgraded { .. }
+            | Self::NotLoggedIn { .. }
+            | Self::Denied { .. }
             | Self::Changed { .. }
             | Self::OverQuota { .. }
             | Self::SnapshotRuns { .. } => false,

@@ -11,6 +11,7 @@ use tonic::{Request, Status};
 
 use crate::error::{Error, Result};
 use crate::id::ClusterId;
+use crate::pb::access_client::AccessClient;
 use crate::pb::claims_client::ClaimsClient;
 use crate::pb::drafts_client::DraftsClient;
 use crate::pb::files_client::FilesClient;
@@ -30,6 +31,8 @@ pub fn log_index_of_refusal(status: &Status) -> u64 {
     let text = status.metadata().get(REV_KEY).and_then(|value| value.to_str().ok());
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
+
+pub type Access = AccessClient<InterceptedService<Channel, ExpectedCluster>>;
 
 pub type Files = FilesClient<InterceptedService<Channel, ExpectedCluster>>;
 
@@ -68,6 +71,9 @@ impl Master {
         FilesClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+    pub fn access(self) -> Access {
+        AccessClient::with_interceptor(self.channel, self.expected_cluster)
     }
     pub fn drafts(self) -> Drafts {
         DraftsClient::with_interceptor(self.channel, self.expected_cluster)

@@ -78,6 +78,7 @@ const OTHERS: &[Recipe] = &[
     (1, |pick| Command::SetMinReplicas { replicas: pick.count(4) }),
     (1, |pick| Command::SetLostAfter { lost_after_ms: pick.number(99) }),
     (1, |pick| Command::SetRepairRate { bytes_per_second: pick.number(99) }),
+    (4, |pick| Command::ChangeAccess { change: access_change(pick) }),
     (1, |_| Command::SkipIds {}),
     (1, |_| Command::ReleaseSkipped {}),
     (12, |pick| Command::Make {
@@ -338,5 +339,37 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
                 changes,
             }
         }
+    }
+}
+
+fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::access::AccessChange {
+    use gfs_proto::access::certificate::{Authority, PrivateKey};
+    use gfs_proto::access::{Fingerprint, User, UserKind};
+
+    use crate::state::access::{AccessChange, KeyProof, SecretBytes};
+
+    let few = pick.number(4).to_le_bytes()[0];
+    let hash = Fingerprint([few; 32]);
+    let authority = Authority { certificate: vec![few], key: PrivateKey(vec![few]) };
+    let pass_root = SecretBytes(vec![few]);
+    let name = format!("user-{}", pick.number(3));
+    match pick.number(14) {
+        0..=2 => {
+            AccessChange::Prepare { authority, pass_root, is_closed: pick.coin(), servers: vec![pick.uuid()] }
+        }
+        3 => AccessChange::SetClosed { is_closed: pick.coin(), open_metrics: pick.coin() },
+        4 => AccessChange::SetPlainData { is_plain: pick.coin() },
+        5 => AccessChange::RaisePassEpoch { by: pick.number(4) },
+        6 => AccessChange::AddAuthority { authority },
+        7 => AccessChange::DropOldAuthority { pass_root },
+        8 | 9 => {
+            let kind = if pick.coin() { UserKind::User } else { UserKind::Monitor };
+            let user = User { id: 0, name, kind, uid: 1000, gid: 1000, groups: Vec::new(), root: false };
+            AccessChange::PutUser { user, token: hash, replace: pick.coin() }
+        }
+        10 => AccessChange::RemoveUser { name },
+        11 => AccessChange::Invite { secret: hash, for_masters: pick.coin() },
+        12 => AccessChange::NoteKey { uuid: pick.uuid(), key: hash, proof: KeyProof::Invitation {} },
+        _ => AccessChange::Revoke { uuid: pick.uuid() },
     }
 }

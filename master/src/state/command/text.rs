@@ -151,6 +151,7 @@ impl fmt::Display for Command {
             Self::PlanServer { server, drains, maintenance_until } => {
                 write!(f, "plan {server}: drains {drains:?}, maintenance until {maintenance_until:?}")
             }
+            Self::ChangeAccess { change } => write!(f, "{change}"),
             Self::SetLostAfter { lost_after_ms } => {
                 write!(f, "replace the replicas of chunkservers that are silent for {lost_after_ms} ms")
             }

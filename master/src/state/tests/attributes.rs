@@ -152,6 +152,7 @@ fn claims() -> Vec<Command> {
             length: None,
             changes: Changes { modified_now: true, ..Changes::default() },
         },
+        Command::ChangeAccess { change: crate::state::access::AccessChange::RaisePassEpoch { by: 3 } },
     ]
 }
 
@@ -207,6 +208,7 @@ fn rejected() -> Vec<Rejected> {
         Rejected::BadLength { asked: 300, limit: 5 },
         Rejected::Draining { server: ServerId::from_raw(4) },
         Rejected::Claimed { directory: FILE, client: CLIENT },
+        Rejected::Access { why: crate::state::access::AccessRefusal::NoKeys {} },
     ]
 }
 
@@ -241,6 +243,7 @@ fn newer_commands_keep_their_golden_bytes() {
         Add                  014a00042f612f6e0104ac0201020102018003
         ReplaceLost          01500400010302010201
         MoveIf               015100042f612f660104ac0200022f6e01010000000601
+        ChangeAccess         01520403
     "#]]
     .assert_eq(&encoded);
 }
@@ -285,6 +288,7 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         BadLength            0125ac0205
         Draining             012604
         Claimed              01270406
+        Access               012801
         Names                0109
         Target               010a
         ExtendedName         010b

@@ -230,6 +230,7 @@ impl Model {
             | Command::PlanServer { .. }
             | Command::SetLostAfter { .. }
             | Command::SetRepairRate { .. }
+            | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }
     }

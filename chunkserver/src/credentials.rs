@@ -1,0 +1,157 @@
+//! Keeps this server's certificates and its policy current (docs/security.md).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::access::{
+    self, Applicant, Authenticator, Fingerprint, Gate, InvitationSource, PassCheck, Role,
+};
+use gfs_proto::{Environment, Error, Result, pb};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::server::Chunkserver;
+use crate::welcome::RegistrationStatus;
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// Shortest time between two renewals because of dates: on a machine with a wrong clock, no certificate is good enough.
+const RENEW_PAUSE: Duration = Duration::from_secs(600);
+/// How often a failure is logged.
+const REMINDER: Duration = Duration::from_secs(30);
+
+impl Authenticator for Chunkserver {
+    fn gate(&self) -> &Gate {
+        &self.gate
+    }
+}
+
+/// What heartbeats tell [`keep_credentials`], which may have to wait for disks and masters.
+#[derive(Debug, Default)]
+pub(crate) struct PolicyInbox {
+    /// The newest policy, and the masters at that time.
+    latest: Mutex<Option<(pb::AccessPolicy, Vec<String>)>>,
+    arrived: Notify,
+}
+
+impl Chunkserver {
+    /// Takes the part of the leader's answer to a heartbeat that is about access.
+    pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
+        match update.pass_key[..].try_into() {
+            Ok(key) => self.gate.set_pass_check(PassCheck { key, oldest_epoch: update.oldest_pass_epoch }),
+            // The leader has not seen a certificate.
+            Err(_) if self.gate.has_certificate() && update.policy.is_none() => {
+                self.gate.end_plain_connections()
+            }
+            Err(_) => {}
+        }
+        if let Some(policy) = update.policy {
+            *self.policy_inbox.latest.lock() = Some((policy, masters.to_vec()));
+            self.policy_inbox.arrived.notify_one();
+        }
+    }
+}
+
+pub(crate) struct CredentialKeeper {
+    pub(crate) server: Arc<Chunkserver>,
+    /// Its network shows no certificate.
+    pub(crate) environment: Environment,
+    pub(crate) masters: Vec<String>,
+    pub(crate) invitation: InvitationSource,
+    pub(crate) registration: Arc<RegistrationStatus>,
+}
+
+/// Closes the gate of a server that has an invitation but no certificate yet.
+pub(crate) async fn close_until_enrolled(gate: &Gate, invitation: &InvitationSource) -> Result<()> {
+    if gate.has_certificate() {
+        // A disk may be new.
+        return gate.save().await.or(Ok(()));
+    }
+    if invitation.load()?.is_some() {
+        gate.close_until_certified();
+    }
+    Ok(())
+}
+
+impl CredentialKeeper {
+    /// Never returns.
+    pub(crate) async fn keep_credentials(mut self) {
+        let inbox = &self.server.clone().policy_inbox;
+        // Renew at each start: that also shows whether the masters still accept this server.
+        let mut renewed_at = None;
+        let mut warned_at = None;
+        loop {
+            let mut offered = None;
+            if let Some((policy, masters)) = inbox.latest.lock().take() {
+                self.masters = if masters.is_empty() { self.masters } else { masters };
+                offered = Some(policy);
+            }
+            let now = self.server.now();
+            let is_due = renewed_at.is_none_or(|at| {
+                now.since(at) >= RENEW_PAUSE
+                    && self.server.gate.needs_new_certificates(self.environment.clock.wall())
+            });
+            match self.update_credentials(offered, is_due).await {
+                Ok(()) if is_due => renewed_at = Some(now),
+                Ok(()) => {}
+                // Nobody is going to mend an invitation that was typed in.
+                Err(Error::NotLoggedIn { what })
+                    if matches!(self.invitation, InvitationSource::Given(_))
+                        && !self.server.gate.has_certificate() =>
+                {
+                    self.registration.record_answer(&Err(Error::BadArgument { what }), "", now);
+                }
+                Err(error) => {
+                    if warned_at.is_none_or(|at| now.since(at) >= REMINDER) {
+                        tracing::warn!(%error, "could not fetch a certificate");
+                        warned_at = Some(now);
+                    }
+                    tokio::time::sleep(PERIOD).await;
+                    continue;
+                }
+            }
+            tokio::time::timeout(PERIOD, inbox.arrived.notified()).await.ok();
+        }
+    }
+
+    async fn update_credentials(
+        &self,
+        offered: Option<pb::AccessPolicy>,
+        is_renewal_due: bool,
+    ) -> Result<()> {
+        let gate = &self.server.gate;
+        let applicant = Applicant {
+            role: Role::Chunkserver,
+            uuid: self.server.store.identity().uuid,
+            cluster: self.server.identity().map(|(cluster, _)| cluster.to_string()).unwrap_or_default(),
+            masters: self.masters.clone(),
+        };
+        let is_certified_by =
+            |authorities: &[Fingerprint]| gate.certified_by().iter().any(|own| authorities.contains(own));
+        let mut outcome = Ok(());
+        if let Some(policy) = offered {
+            let authorities: Vec<_> = Fingerprint::from_wire(&policy.authorities);
+            outcome = if is_certified_by(&authorities) {
+                gate.set_policy(policy).await
+            } else {
+                access::enroll(gate, &self.environment, &applicant, None, &authorities).await
+            };
+        }
+        if gate.has_certificate() && (is_renewal_due || gate.certified_by() != gate.policy().authorities) {
+            outcome = access::renew(gate, &self.server.environment, &applicant).await.and(outcome);
+        }
+        let is_refused = matches!(outcome, Err(Error::NotLoggedIn { .. }));
+        if (is_refused || !gate.has_certificate())
+            && let Some(invitation) = self.invitation.load()?
+        {
+            return access::enroll(
+                gate,
+                &self.environment,
+                &applicant,
+                Some(&invitation),
+                &invitation.authorities,
+            )
+            .await;
+        }
+        outcome
+    }
+}

@@ -1,0 +1,78 @@
+//! Keeps fresh invitations in files, so that packages and containers need no step by hand.
+
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use gfs_proto::access::Invitation;
+use gfs_proto::leader::{Master, MasterChannel};
+use gfs_proto::{Error, Result, pb};
+
+use super::Access;
+
+/// An invitation in the file is valid for at least 18 more hours.
+const RENEW_AFTER: Duration = Duration::from_secs(6 * 3600);
+const CHECK_PERIOD: Duration = Duration::from_millis(250);
+const PATIENCE: Duration = Duration::from_secs(10);
+/// After a failure, which is logged.
+const PAUSE: Duration = Duration::from_secs(10);
+
+impl Access {
+    /// Never returns. Writes the files again when they are old, and when masters or authorities have changed.
+    pub(crate) async fn keep_invitations(&self, path: &Path) {
+        let mut written = None;
+        loop {
+            let settings = self.settings().ok().flatten();
+            let contact = self.contact(settings.as_deref());
+            let now = self.environment.clock.moment();
+            let is_fresh =
+                written.as_ref().is_some_and(|(known, at)| *known == contact && now.since(*at) < RENEW_AFTER);
+            if settings.is_some() && self.gate.has_certificate() && !is_fresh {
+                match self.write_invitations(path, &contact.masters).await {
+                    Ok(()) => written = Some((contact, now)),
+                    Err(error) => {
+                        tracing::warn!(path = %path.display(), %error, "could not write the invitations");
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                }
+            }
+            tokio::time::sleep(CHECK_PERIOD).await;
+        }
+    }
+
+    async fn write_invitations(&self, path: &Path, masters: &[String]) -> Result<()> {
+        let masters = MasterChannel::new(&self.environment, masters)?;
+        for (master, path) in [(true, with_suffix(path, ".master")), (false, path.to_owned())] {
+            let invitation = Invitation::generate()?;
+            let request = pb::InviteRequest { master, secret_hash: invitation.hash().to_bytes() };
+            let invite = |master: Master| {
+                let request = request.clone();
+                async move { Ok(master.access().invite(request).await?.into_inner()) }
+            };
+            let contact = masters.call(PATIENCE, invite).await?.contact.unwrap_or_default();
+            let text = invitation.with_contact(&contact).to_text();
+            self.environment
+                .workers
+                .run(move || write_privately(&path, &text))
+                .await?
+                .map_err(Error::unavailable)?;
+        }
+        Ok(())
+    }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Replaces a file with one that only its owner can read. It needs no sync: each start writes it again.
+fn write_privately(path: &Path, line: &str) -> io::Result<()> {
+    let temporary = with_suffix(path, ".new");
+    std::fs::remove_file(&temporary).ok();
+    let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    writeln!(file, "{line}")?;
+    std::fs::rename(&temporary, path)
+}

@@ -1,0 +1,289 @@
+//! A master's part in access control: it keeps its [`Gate`] in step with the replicated state, signs its own
+//! certificates, and finds the users of tokens (docs/security.md).
+
+mod invitations;
+mod start;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::access::certificate::{self, Authority, PrivateKey};
+use gfs_proto::access::{
+    Caller, Credential, Fingerprint, Gate, InvitationSource, Mode, Role, User, UserKind, random_secret,
+};
+use gfs_proto::id::{LogIndex, ServerId, Uuid};
+use gfs_proto::time::Moment;
+use gfs_proto::{Environment, Error, Result, pb};
+use parking_lot::Mutex;
+
+use crate::raft::Node;
+use crate::state::access::{self, AccessChange, AccessSettings, SecretBytes};
+use crate::state::{View, read};
+
+pub(crate) use start::open_gate;
+
+/// How often the dates of the own certificates are checked.
+const DATES_PERIOD: Duration = Duration::from_secs(2);
+/// The cache of users is emptied when it has this many. Also the longest list of outdated users.
+const USERS_MAX: usize = 4096;
+
+/// What an operator says about access when a master starts.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AccessConfig {
+    /// Whether a new cluster is closed (bootstrap only).
+    pub closed: bool,
+    /// For joining a cluster that has keys.
+    pub invitation: InvitationSource,
+    /// Where to keep a fresh invitation for chunkservers; one for masters gets `.master` after its name.
+    pub invite_file: Option<PathBuf>,
+}
+
+pub(crate) struct Access {
+    node: Node,
+    environment: Environment,
+    pub(crate) gate: Arc<Gate>,
+    /// The data directory.
+    pub(crate) dir: PathBuf,
+    cache: Mutex<Cache>,
+    /// Held while the gate follows the state. Contains the time of the last check of the dates.
+    following: tokio::sync::Mutex<Option<Moment>>,
+    /// The last report of each chunkserver; only the leader gets them.
+    pub(crate) reports: Mutex<BTreeMap<ServerId, (pb::AccessReport, Moment)>>,
+    /// The epoch of passes, and when this master first saw it.
+    pass_epoch: Mutex<(u64, Moment)>,
+    /// Users who came with a token that lacks the newest authority.
+    outdated_users: Mutex<BTreeSet<String>>,
+}
+
+/// What was read from the state, so that most calls read nothing. It is checked after each log entry.
+#[derive(Default)]
+struct Cache {
+    applied: Option<LogIndex>,
+    settings: Option<Arc<AccessSettings>>,
+    /// By token, and by the user that its holder acts for.
+    users: HashMap<(Fingerprint, Option<Arc<str>>), Arc<User>>,
+}
+
+/// The change that gives a cluster new keys.
+pub(crate) fn prepare_with_new_keys(is_closed: bool, servers: Vec<Uuid>) -> Result<AccessChange> {
+    Ok(AccessChange::Prepare {
+        authority: Authority::generate()?,
+        pass_root: new_pass_root()?,
+        is_closed,
+        servers,
+    })
+}
+
+pub(crate) fn new_pass_root() -> Result<SecretBytes> {
+    Ok(SecretBytes(random_secret()?.to_vec()))
+}
+
+pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb::AccessPolicy> {
+    Ok(pb::AccessPolicy {
+        serial: settings.serial.raw(),
+        mode: settings.mode().to_wire(),
+        authorities: settings
+            .authorities
+            .iter()
+            .map(|authority| authority.fingerprint().to_bytes())
+            .collect(),
+        revoked: access::revoked_keys(view)?.iter().map(Fingerprint::to_bytes).collect(),
+        open_metrics: settings.open_metrics,
+        plain_data: settings.plain_data,
+        monitors: access::monitor_tokens(view)?.iter().map(Fingerprint::to_bytes).collect(),
+    })
+}
+
+impl Access {
+    pub(crate) fn new(node: Node, environment: Environment, gate: Arc<Gate>, dir: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            environment,
+            gate,
+            dir,
+            cache: Mutex::default(),
+            following: tokio::sync::Mutex::default(),
+            reports: Mutex::default(),
+            pass_epoch: Mutex::default(),
+            outdated_users: Mutex::default(),
+        })
+    }
+
+    fn current_cache(&self) -> Result<parking_lot::MutexGuard<'_, Cache>> {
+        let applied = self.node.applied_index();
+        let mut cache = self.cache.lock();
+        if cache.applied.is_none_or(|cached| cached < applied) {
+            let view = self.node.view();
+            let settings = access::settings(&view)?;
+            view.check()?;
+            if settings.as_ref() != cache.settings.as_deref() {
+                *cache = Cache { settings: settings.map(Arc::new), ..Cache::default() };
+            }
+            cache.applied = Some(view.applied());
+        }
+        Ok(cache)
+    }
+
+    /// The settings in this master's state; `None` in an open cluster.
+    pub(crate) fn settings(&self) -> Result<Option<Arc<AccessSettings>>> {
+        Ok(self.current_cache()?.settings.clone())
+    }
+
+    /// Gives the gate the policy of the state, and new certificates if it needs them.
+    pub(crate) async fn follow_state(&self) -> Result<()> {
+        let mut checked_at = self.following.lock().await;
+        let Some(settings) = self.settings()? else { return Ok(()) };
+        let serial = self.gate.policy().serial;
+        // Guard policy_goes_back: the state of a master that has just joined or started is older than its gate.
+        if settings.serial.raw() < serial {
+            return Ok(());
+        }
+        let moment = self.environment.clock.moment();
+        if settings.serial.raw() == serial && checked_at.is_some_and(|at| moment.since(at) < DATES_PERIOD) {
+            return Ok(());
+        }
+        *checked_at = Some(moment);
+        let policy = {
+            let view = self.node.view();
+            let policy = policy_of(&view, &settings)?;
+            view.check().map(|()| policy)?
+        };
+        let now = self.environment.clock.wall();
+        let authorities: Vec<_> = Fingerprint::from_wire(&policy.authorities);
+        let saved = if self.gate.certified_by() != authorities || self.gate.needs_new_certificates(now) {
+            let key = self.gate.key().map_or_else(PrivateKey::generate, Ok)?;
+            let uuid = Uuid::from_bytes([0; 16]);
+            let chain =
+                certificate::sign_chain(&settings.authorities, Role::Master, uuid, &key.public_key()?, now)?;
+            tracing::info!("signed a new certificate for this master");
+            self.gate.set_certificates(&key, chain, policy).await
+        } else {
+            self.gate.set_policy(policy).await
+        };
+        // The state has all of it, so the next start makes it again.
+        saved
+            .inspect_err(|error| tracing::warn!(%error, "could not save the credentials of this master"))
+            .or(Ok(()))
+    }
+
+    /// For how long this master has seen this epoch of passes.
+    pub(crate) fn age_of_pass_epoch(&self, epoch: u64) -> Duration {
+        let now = self.environment.clock.moment();
+        let mut seen = self.pass_epoch.lock();
+        if seen.0 != epoch {
+            *seen = (epoch, now);
+        }
+        now.since(seen.1)
+    }
+
+    /// Who has shown this credential.
+    pub(crate) async fn authenticate(&self, credential: &Credential) -> Result<Caller> {
+        let Credential::Secret { hash, acting_for } = credential else {
+            return self.gate.identify(credential);
+        };
+        if let Some(caller) = self.look_up_secret(*hash, acting_for.as_ref())? {
+            return Ok(caller);
+        }
+        // The secret may be newer than this master's state. The caller is not known, so the error names no leader.
+        if Box::pin(self.node.read_index()).await.is_err() {
+            return Err(Error::unavailable("this master can't check the token: it has no leader"));
+        }
+        self.look_up_secret(*hash, acting_for.as_ref())?.ok_or_else(|| {
+            let what = match acting_for {
+                Some(name) => {
+                    format!("the gateway's token is not valid any more, or there is no user {name:?}")
+                }
+                None => "this token or invitation is not valid any more: ask the administrator for a new one"
+                    .to_owned(),
+            };
+            Error::NotLoggedIn { what }
+        })
+    }
+
+    fn look_up_secret(&self, hash: Fingerprint, acting_for: Option<&Arc<str>>) -> Result<Option<Caller>> {
+        let key = (hash, acting_for.cloned());
+        let mut cache = self.current_cache()?;
+        if let Some(user) = cache.users.get(&key) {
+            return Ok(Some(Caller::User(user.clone())));
+        }
+        let view = self.node.view();
+        let Some(holder) = access::user_with_token(&view, hash)? else {
+            let now = read::clock(&view)?.max(self.environment.clock.wall());
+            let invitation =
+                access::invitation(&view, hash)?.filter(|invitation| invitation.expires_at > now);
+            view.check()?;
+            return Ok(invitation.map(|found| {
+                Caller::Invited(if found.for_masters { Role::Master } else { Role::Chunkserver })
+            }));
+        };
+        let user = match acting_for {
+            Some(name) => {
+                let Some(row) = access::user(&view, name)? else { return Ok(None) };
+                act_for(&holder, row.user)?
+            }
+            None => holder,
+        };
+        if cache.users.len() >= USERS_MAX {
+            cache.users.clear();
+        }
+        Ok(Some(Caller::User(cache.users.entry(key).or_insert(Arc::new(user)).clone())))
+    }
+
+    /// Records whether a user's saved token would outlive the renewal of the authority.
+    pub(crate) fn note_saved_authorities(&self, user: &str, saved: &[Fingerprint]) {
+        let mut outdated = self.outdated_users.lock();
+        if self
+            .gate
+            .policy()
+            .authorities
+            .last()
+            .is_none_or(|newest| saved.is_empty() || saved.contains(newest))
+        {
+            outdated.remove(user);
+        } else if outdated.len() < USERS_MAX {
+            outdated.insert(user.to_owned());
+        }
+    }
+
+    pub(crate) fn report(&self) -> pb::AccessReport {
+        let mut outdated = self.outdated_users.lock();
+        if self.gate.policy().authorities.len() < 2 {
+            outdated.clear();
+        }
+        pb::AccessReport { outdated_users: outdated.iter().cloned().collect(), ..self.gate.report() }
+    }
+
+    pub(crate) fn contact(&self, settings: Option<&AccessSettings>) -> pb::ClusterContact {
+        let authorities = settings.iter().flat_map(|settings| &settings.authorities);
+        pb::ClusterContact {
+            masters: self.node.membership().into_iter().map(|member| member.address).collect(),
+            authorities: authorities.map(|authority| authority.certificate.clone().into()).collect(),
+        }
+    }
+
+    /// Warns at the start of a master if anybody may use its cluster.
+    pub(crate) fn warn_if_open(&self) {
+        if self.gate.mode() != Mode::Closed {
+            tracing::warn!(
+                "this cluster is open: whoever reaches its ports can read and delete everything; `gfs access --help` shows \
+                 how to close it"
+            );
+        }
+    }
+}
+
+/// The user that a gateway is when it acts for `wanted`.
+fn act_for(holder: &User, wanted: User) -> Result<User> {
+    let denied = |why: &str| {
+        Err(Error::Denied { what: format!("{} can't act for {}: {why}", holder.name, wanted.name) })
+    };
+    match (holder.kind, wanted.kind) {
+        (UserKind::User | UserKind::Host | UserKind::Monitor, _) => denied("it needs the token of a gateway"),
+        (_, UserKind::User) => Ok(wanted),
+        // Guard gateway_as_admin: a gateway gets an administrator's rights to files, but not those to the cluster.
+        (_, UserKind::Admin | UserKind::Gateway) => Ok(User { kind: UserKind::Gateway, ..wanted }),
+        (_, UserKind::Host | UserKind::Monitor) => denied("that is a host or a monitor"),
+    }
+}

@@ -1,0 +1,303 @@
+//! The service `Access`: users, invitations and certificates.
+
+use futures::future::BoxFuture;
+use gfs_proto::access::certificate::{self, PublicKey};
+use gfs_proto::access::table::Method;
+use gfs_proto::access::{
+    Authenticator, Caller, Credential, Fingerprint, Gate, Role, ServerIdentity, User, UserKind, current_call,
+    proof_path, server_pass_key,
+};
+use gfs_proto::id::{ServerId, Uuid};
+use gfs_proto::{Error, Result, pb};
+use std::sync::Arc;
+use tonic::{Request, Response};
+
+use super::{Answer, Service, to_millis};
+use crate::access::policy_of;
+use crate::state::access::{
+    self, AccessChange, AccessRefusal, AccessSettings, INVITATION_LIFETIME, KeyProof,
+};
+use crate::state::{Command, read};
+
+const NAME_BYTES_MAX: usize = 64;
+/// Every session of a user stores them.
+const GROUPS_MAX: usize = 256;
+const PAGE_USERS: usize = 1000;
+
+impl Authenticator for Service {
+    fn gate(&self) -> &Gate {
+        &self.access.gate
+    }
+    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
+        Box::pin(self.access.authenticate(credential))
+    }
+}
+
+#[tonic::async_trait]
+impl pb::access_server::Access for Service {
+    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyReply> {
+        let policy = self.access.gate.policy();
+        let settings = self.access.settings()?;
+        // Clients trust the authorities in this answer, so it must not come from an old state.
+        if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
+            return Err(Error::unavailable("this master is catching up").into());
+        }
+        let mut user = None;
+        if let Caller::User(caller) = current_call().caller {
+            let saved: Vec<_> = Fingerprint::from_wire(&request.get_ref().saved_authorities);
+            self.access.note_saved_authorities(&caller.name, &saved);
+            user = Some(User::clone(&caller).into());
+        }
+        let contact = Some(self.access.contact(settings.as_deref()));
+        Ok(Response::new(pb::IdentifyReply {
+            mode: policy.mode.to_wire(),
+            user,
+            contact,
+            plain_data: policy.plain_data,
+        }))
+    }
+
+    async fn prepare(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::RevReply> {
+        Ok(Response::new(pb::RevReply { rev: self.prepare_access(request.into_inner()).await? }))
+    }
+
+    async fn status(&self, _: Request<pb::AccessStatusRequest>) -> Answer<pb::AccessStatusReply> {
+        Ok(Response::new(self.access_status().await?))
+    }
+
+    async fn change(&self, request: Request<pb::ChangeAccessRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessChange).await?;
+        let change = self.check_access_change(request.into_inner()).await?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
+    }
+
+    async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Answer<pb::PutUserReply> {
+        let settings = self.require_keys(Method::AccessPutUser).await?;
+        let pb::PutUserRequest { user, token_hash, replace } = request.into_inner();
+        let change =
+            AccessChange::PutUser { user: parse_user(user)?, token: parse_hash(&token_hash)?, replace };
+        let rev = self.change_access(change).await?;
+        Ok(Response::new(pb::PutUserReply { contact: Some(self.access.contact(Some(&settings))), rev }))
+    }
+
+    async fn remove_user(&self, request: Request<pb::RemoveUserRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessRemoveUser).await?;
+        let name = request.into_inner().name;
+        check_name(&name)?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::RemoveUser { name }).await? }))
+    }
+
+    async fn list_users(&self, request: Request<pb::ListUsersRequest>) -> Answer<pb::ListUsersReply> {
+        self.require_keys(Method::AccessListUsers).await?;
+        let (users, _) =
+            self.read_state(None, |view| access::users(view, &request.get_ref().after, PAGE_USERS)).await?;
+        let more = users.len() == PAGE_USERS;
+        Ok(Response::new(pb::ListUsersReply { users: users.into_iter().map(Into::into).collect(), more }))
+    }
+
+    async fn invite(&self, request: Request<pb::InviteRequest>) -> Answer<pb::InviteReply> {
+        let settings = self.require_keys(Method::AccessInvite).await?;
+        let pb::InviteRequest { master, secret_hash } = request.into_inner();
+        self.change_access(AccessChange::Invite { secret: parse_hash(&secret_hash)?, for_masters: master })
+            .await?;
+        let contact = Some(self.access.contact(Some(&settings)));
+        Ok(Response::new(pb::InviteReply { contact, expires_in_ms: to_millis(INVITATION_LIFETIME) }))
+    }
+
+    async fn enroll(&self, request: Request<pb::CertifyRequest>) -> Answer<pb::CertifyReply> {
+        let request = request.into_inner();
+        let call = current_call();
+        let role = if request.master { Role::Master } else { Role::Chunkserver };
+        let proof = match call.caller {
+            Caller::Invited(invited) if invited == role => KeyProof::Invitation {},
+            Caller::Invited(invited) => {
+                let what = format!(
+                    "this invitation is for a {}: `gfs invite {}` makes the right one",
+                    invited.name(),
+                    role.name()
+                );
+                return Err(Error::NotLoggedIn { what }.into());
+            }
+            // Refuse strangers of a closed cluster at once: the later errors name the cluster and its leader.
+            _ if role == Role::Master
+                || !call.is_encrypted
+                || self.access.settings()?.is_none_or(|found| found.is_closed) =>
+            {
+                return Err(Error::from(&AccessRefusal::NotInvited {}).into());
+            }
+            Caller::Stranger | Caller::User(_) | Caller::Server(_) => KeyProof::Nothing {},
+        };
+        Ok(Response::new(self.certify(&request, role, proof).await?))
+    }
+
+    async fn renew(&self, request: Request<pb::CertifyRequest>) -> Answer<pb::CertifyReply> {
+        let request = request.into_inner();
+        let (uuid, key) = parse_applicant(&request)?;
+        let own = ServerIdentity { role: Role::Chunkserver, uuid, key: key.fingerprint() };
+        if current_call().caller != Caller::Server(own) {
+            // A cluster that is not closed lets plain connections get here. The next one will have TLS.
+            return Err(Error::unavailable("a renewal needs the certificate of the same key").into());
+        }
+        Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
+    }
+
+    async fn revoke(&self, request: Request<pb::RevokeServerRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessRevoke).await?;
+        let uuid = self.uuid_of_server(ServerId::from_raw(request.get_ref().server))?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::Revoke { uuid }).await? }))
+    }
+
+    async fn report(&self, _: Request<pb::AccessReportRequest>) -> Answer<pb::AccessReport> {
+        Ok(Response::new(self.access.report()))
+    }
+
+    async fn find_proof(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::FindProofReply> {
+        Ok(Response::new(pb::FindProofReply {
+            found: proof_path(&self.access.dir, &request.get_ref().proof).exists(),
+        }))
+    }
+}
+
+impl Service {
+    /// The newest settings, on the leader. Asks the table again, because the gate may be a moment behind the state.
+    pub(super) async fn require_keys(&self, method: Method) -> Result<Arc<AccessSettings>> {
+        self.leader.require_leadership()?;
+        self.catch_up_with_leader().await?;
+        let settings = self.access.settings()?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
+        method.check(&current_call().caller, settings.mode())?;
+        Ok(settings)
+    }
+
+    /// Returns when the change is in effect on this master.
+    pub(super) async fn change_access(&self, change: AccessChange) -> Result<u64> {
+        let text = change.to_string();
+        let is_routine = matches!(change, AccessChange::RaisePassEpoch { by: 1 });
+        let rev = self.propose(None, 0, Command::ChangeAccess { change }).await?.rev;
+        if !is_routine {
+            tracing::info!(change = text, by = %current_call().caller, "access changed");
+        }
+        self.node.until_applied(gfs_proto::id::LogIndex::from_raw(rev)).await?;
+        // The change may end the connection of this call, and with it this task.
+        let access = self.access.clone();
+        tokio::spawn(async move { access.follow_state().await }).await.map_err(Error::internal)??;
+        Ok(rev)
+    }
+
+    pub(super) fn uuid_of_server(&self, server: ServerId) -> Result<Uuid> {
+        let row = read::server(&self.node.view(), server)?;
+        row.map(|row| row.uuid).ok_or_else(|| Error::NotFound { what: format!("chunkserver {server}") })
+    }
+
+    async fn certify(
+        &self,
+        request: &pb::CertifyRequest,
+        role: Role,
+        proof: KeyProof,
+    ) -> Result<pb::CertifyReply> {
+        self.check_cluster(&request.cluster)?;
+        let (uuid, key) = parse_applicant(request)?;
+        let settings = self.require_keys(Method::AccessEnroll).await?;
+        if role == Role::Chunkserver {
+            let known = access::server_keys(&self.node.view(), uuid)?;
+            access::check_key(
+                &self.node.view(),
+                known.as_deref(),
+                key.fingerprint(),
+                &proof,
+                settings.is_closed,
+            )?;
+            if !known.unwrap_or_default().contains(&key.fingerprint()) {
+                self.change_access(AccessChange::NoteKey { uuid, key: key.fingerprint(), proof }).await?;
+            }
+        }
+        let view = self.node.view();
+        let settings = access::settings(&view)?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
+        // Check in the state that gives the authorities: a key that was revoked before a renewal must not outlive it.
+        if access::revoked_keys(&view)?.contains(&key.fingerprint()) {
+            return Err(Error::from(&AccessRefusal::Revoked {}));
+        }
+        let policy = Some(policy_of(&view, &settings)?);
+        view.check()?;
+        let chain =
+            certificate::sign_chain(&settings.authorities, role, uuid, &key, self.environment.clock.wall())?;
+        Ok(pb::CertifyReply { chain, policy })
+    }
+
+    /// Refuses a chunkserver that speaks for another one. Returns whether the caller has shown a certificate.
+    pub(super) fn check_caller_is_server(&self, server: ServerId) -> Result<bool> {
+        let Caller::Server(caller) = current_call().caller else { return Ok(false) };
+        match read::server(&self.node.view(), server)? {
+            Some(row) if row.uuid == caller.uuid => Ok(true),
+            Some(_) => Err(other_server_error()),
+            // The server registers again, or this master catches up.
+            None => Ok(false),
+        }
+    }
+
+    /// The leader's answer to the part of a heartbeat that is about access.
+    pub(super) fn access_update(
+        &self,
+        server: ServerId,
+        report: Option<&pb::AccessReport>,
+        has_certificate: bool,
+    ) -> Result<Option<pb::AccessUpdate>> {
+        let Some(report) = report else { return Ok(None) };
+        self.access.reports.lock().insert(server, (report.clone(), self.environment.clock.moment()));
+        let Some(settings) = self.access.settings()? else { return Ok(None) };
+        let mut update = pb::AccessUpdate::default();
+        if report.serial != settings.serial.raw() {
+            let view = self.node.view();
+            update.policy = Some(policy_of(&view, &settings)?);
+            view.check()?;
+        }
+        if has_certificate {
+            update.pass_key = server_pass_key(&settings.pass_root.0, server).to_vec().into();
+            update.oldest_pass_epoch = settings.oldest_pass_epoch();
+        }
+        Ok(Some(update))
+    }
+}
+
+pub(super) fn other_server_error() -> Error {
+    Error::Denied {
+        what: "the certificate is that of another chunkserver: was its directory `tls` copied?".to_owned(),
+    }
+}
+
+fn parse_applicant(request: &pb::CertifyRequest) -> Result<(Uuid, PublicKey)> {
+    let uuid = Uuid::from_slice(&request.uuid).ok_or_else(|| Error::bad_argument("a uuid has 16 bytes"))?;
+    Ok((uuid, PublicKey::parse(&request.public_key)?))
+}
+
+fn parse_hash(bytes: &[u8]) -> Result<Fingerprint> {
+    Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("the hash of a secret has 32 bytes"))
+}
+
+fn check_name(name: &str) -> Result<()> {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || "._-@$".contains(letter);
+    if name.is_empty()
+        || name.len() > NAME_BYTES_MAX
+        || name.starts_with('-')
+        || !name.chars().all(is_allowed)
+    {
+        return Err(Error::bad_argument(format!(
+            "the name of a user has up to {NAME_BYTES_MAX} letters, digits and the signs . _ - @ $, and no - at its start"
+        )));
+    }
+    Ok(())
+}
+
+fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
+    let record = record.filter(|record| pb::UserKind::try_from(record.kind).is_ok());
+    let user =
+        User::from(record.ok_or_else(|| Error::bad_argument("the masters don't know this kind of user"))?);
+    check_name(&user.name)?;
+    if user.groups.len() > GROUPS_MAX {
+        let what = "the list of groups".to_owned();
+        return Err(Error::TooLarge { what, size: user.groups.len() as u64, limit: GROUPS_MAX as u64 });
+    }
+    if user.root && user.kind != UserKind::Host {
+        return Err(Error::bad_argument("only a host can speak for root"));
+    }
+    Ok(user)
+}

@@ -1,0 +1,115 @@
+//! A server asks the masters for certificates: the first ones with an invitation, later ones with those that it has.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::certificate::{PrivateKey, verify_chain};
+use super::{Fingerprint, Gate, Invitation, Role, TokenNet};
+use crate::id::Uuid;
+use crate::leader::MasterChannel;
+use crate::{Environment, Error, Result, pb};
+
+/// How long one attempt looks for the leader.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Where a server finds its invitation.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum InvitationSource {
+    #[default]
+    None,
+    Given(Invitation),
+    /// A file that is read whenever an invitation is needed. It may appear later, or never.
+    File(PathBuf),
+}
+
+impl InvitationSource {
+    pub fn load(&self) -> Result<Option<Invitation>> {
+        let path = match self {
+            Self::None => return Ok(None),
+            Self::Given(invitation) => return Ok(Some(invitation.clone())),
+            Self::File(path) => path,
+        };
+        let unusable =
+            |why: &str| Error::bad_argument(format!("the invitation in {}: {why}", path.display()));
+        // Zero bytes and the mark of the byte order remain of the UTF-16 that PowerShell writes.
+        let text: String = match std::fs::read(path) {
+            Ok(bytes) => bytes.into_iter().filter(u8::is_ascii_graphic).map(char::from).collect(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(unusable(&error.to_string())),
+        };
+        if text.is_empty() {
+            return Ok(None);
+        }
+        match Invitation::parse(&text) {
+            Err(Error::BadArgument { what }) => Err(unusable(&what)),
+            parsed => parsed.map(Some),
+        }
+    }
+}
+
+/// A server that asks for certificates.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    pub role: Role,
+    pub uuid: Uuid,
+    /// Empty if the server has never been a member.
+    pub cluster: String,
+    pub masters: Vec<String>,
+}
+
+impl Applicant {
+    fn request(&self, key: &PrivateKey) -> Result<pb::CertifyRequest> {
+        Ok(pb::CertifyRequest {
+            cluster: self.cluster.clone(),
+            master: self.role == Role::Master,
+            uuid: self.uuid.bytes().to_vec().into(),
+            public_key: key.public_key()?.to_bytes(),
+        })
+    }
+}
+
+/// Fetches certificates for a new key from masters of these authorities. Without an invitation, `gfs access prepare`
+/// must have listed the server.
+pub async fn enroll(
+    gate: &Gate,
+    environment: &Environment,
+    applicant: &Applicant,
+    invitation: Option<&Invitation>,
+    trusted: &[Fingerprint],
+) -> Result<()> {
+    let invited_by = invitation.map_or(&[][..], |invitation| &invitation.masters);
+    let key = gate.key_for_enrolment(invited_by).await?;
+    let secret = invitation.map(|invitation| invitation.secret);
+    let net = Arc::new(TokenNet::for_enrolment(environment.net.clone(), secret, trusted.to_vec())?);
+    let addresses = [&applicant.masters, invited_by].concat();
+    let masters = MasterChannel::new(&Environment { net, ..environment.clone() }, &addresses)?;
+    let request = applicant.request(&key)?;
+    let ask = |master: crate::leader::Master| {
+        let request = request.clone();
+        async move { Ok(master.access().enroll(request).await?.into_inner()) }
+    };
+    install(gate, &key, masters.call(PATIENCE, ask).await?).await?;
+    tracing::info!("fetched a certificate");
+    Ok(())
+}
+
+/// Fetches new certificates for the present key. The network of `environment` must be [`Gate::net`].
+pub async fn renew(gate: &Gate, environment: &Environment, applicant: &Applicant) -> Result<()> {
+    let key = gate.key().ok_or_else(|| Error::internal("this server has no key to renew"))?;
+    let request = applicant.request(&key)?;
+    let ask = |master: crate::leader::Master| {
+        let request = request.clone();
+        async move { Ok(master.access().renew(request).await?.into_inner()) }
+    };
+    let masters = MasterChannel::new(environment, &applicant.masters)?;
+    install(gate, &key, masters.call(PATIENCE, ask).await?).await
+}
+
+async fn install(gate: &Gate, key: &PrivateKey, reply: pb::CertifyReply) -> Result<()> {
+    let policy = reply.policy.unwrap_or_default();
+    verify_chain(&reply.chain, &Fingerprint::from_wire::<Vec<_>>(&policy.authorities), None)
+        .map_err(|_| Error::internal("the masters have sent a certificate that their policy refuses"))?;
+    gate.set_certificates(key, reply.chain, policy).await
+}

@@ -1,0 +1,108 @@
+//! The check in front of all services and pages of a server.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
+use tonic::Status;
+use tonic::service::Routes;
+
+use super::table::Method;
+use super::{Caller, Credential, Gate, Mode, Token};
+use crate::net::Origin;
+use crate::{Error, Result};
+
+/// The call that a task is answering.
+#[derive(Clone, Debug, Default)]
+pub struct Call {
+    pub caller: Caller,
+    pub address: Option<SocketAddr>,
+    pub is_encrypted: bool,
+}
+
+tokio::task_local! {
+    static CALL: Call;
+}
+
+/// The call that this task is answering. In other tasks, and in an open cluster, its caller is a stranger.
+pub fn current_call() -> Call {
+    CALL.try_with(Call::clone).unwrap_or_default()
+}
+
+impl Call {
+    /// Runs work as a part of this call, so that [`current_call`] returns it.
+    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CALL.scope(self, work)
+    }
+}
+
+/// What a server knows about callers beyond its [`Gate`].
+pub trait Authenticator: Send + Sync + 'static {
+    fn gate(&self) -> &Gate;
+
+    /// Who has shown this credential. Fails if it is not valid any more.
+    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
+        Box::pin(std::future::ready(self.gate().identify(credential)))
+    }
+
+    /// Learns how each call has ended, also if it was refused here. Not called in an open cluster.
+    fn record_call(&self, _call: &Call, _method: Method, _error: Option<&Error>) {}
+}
+
+/// Puts the check in front of these services and pages.
+pub fn with_access_check(services: Routes, server: Arc<dyn Authenticator>) -> Routes {
+    let check = middleware::from_fn(move |request, next| check_request(server.clone(), request, next));
+    Routes::from(services.into_axum_router().layer(check)).prepare()
+}
+
+async fn check_request(server: Arc<dyn Authenticator>, request: Request, next: Next) -> Response {
+    let mode = server.gate().mode();
+    if mode == Mode::Open {
+        return next.run(request).await;
+    }
+    let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
+    let Some(method) = Method::from_path(request.uri().path()) else {
+        // All other paths are the pages about health, or lead to nothing.
+        if request.uri().path() == "/metrics" && !may_read_metrics(server.gate(), &origin, &request) {
+            let text = "this cluster is closed: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n";
+            return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text).into_response();
+        }
+        return next.run(request).await;
+    };
+    let mut call =
+        Call { caller: Caller::Stranger, address: origin.address, is_encrypted: origin.is_encrypted };
+    let admitted = server.authenticate(&origin.credential).await.and_then(|caller| {
+        if caller == Caller::Stranger && !method.is_among_servers() {
+            server.gate().note_stranger(origin.address, method.name());
+        }
+        call.caller = caller;
+        method.check(&call.caller, mode)
+    });
+    if let Err(error) = admitted {
+        server.record_call(&call, method, Some(&error));
+        return Status::from(error).into_http();
+    }
+    let response = call.clone().scope(next.run(request)).await;
+    let failure =
+        Status::from_header_map(response.headers()).filter(|status| status.code() != tonic::Code::Ok);
+    server.record_call(&call, method, failure.map(Error::from).as_ref());
+    response
+}
+
+fn may_read_metrics(gate: &Gate, origin: &Origin, request: &Request) -> bool {
+    let policy = gate.policy();
+    let is_local = origin.address.is_some_and(|address| address.ip().to_canonical().is_loopback());
+    let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let token = bearer.and_then(|value| Token::parse(value.split_once(' ')?.1).ok());
+    let is_monitor =
+        origin.is_encrypted && token.is_some_and(|token| policy.monitors.contains(&token.hash()));
+    if is_local || is_monitor || policy.open_metrics {
+        return true;
+    }
+    gate.note_stranger(origin.address, "/metrics");
+    policy.mode != Mode::Closed
+}

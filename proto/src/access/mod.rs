@@ -1,0 +1,241 @@
+//! Who may use a cluster (docs/security.md, decision 0034).
+//!
+//! A connection shows a [`Credential`] once, in or right behind its TLS handshake. At each call the server finds
+//! out what it is worth now, a [`Caller`], and asks the [`table`] whether this caller may make the call.
+
+pub mod certificate;
+mod certify;
+mod gate;
+mod layer;
+mod saved;
+mod secret;
+mod strangers;
+pub mod table;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ring::{digest, hmac};
+
+use crate::id::{ServerId, Uuid};
+use crate::{Error, pb};
+
+pub use certify::{Applicant, InvitationSource, enroll, renew};
+pub use gate::{Gate, PassCheck, Policy};
+pub use layer::{Authenticator, Call, current_call, with_access_check};
+pub use saved::{forget_credentials, is_readable_by_others, saved_masters};
+pub use secret::{Invitation, Token, random_secret};
+pub use tls::{TokenNet, crypto_provider, is_handshake_of_a_server, token_net};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Mode {
+    /// The cluster has no keys.
+    #[default]
+    Open,
+    /// It has keys, but also serves callers without credentials.
+    Prepared,
+    Closed,
+}
+
+impl Mode {
+    /// A mode of a later release counts as closed.
+    pub fn from_wire(mode: i32) -> Self {
+        match pb::AccessMode::try_from(mode) {
+            Ok(pb::AccessMode::Open) => Self::Open,
+            Ok(pb::AccessMode::Prepared) => Self::Prepared,
+            Ok(pb::AccessMode::Closed) | Err(_) => Self::Closed,
+        }
+    }
+    pub fn to_wire(self) -> i32 {
+        match self {
+            Self::Open => pb::AccessMode::Open,
+            Self::Prepared => pb::AccessMode::Prepared,
+            Self::Closed => pb::AccessMode::Closed,
+        }
+        .into()
+    }
+}
+
+/// The kind of a server. Shadows are masters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    Master,
+    Chunkserver,
+}
+
+impl Role {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Master => "master",
+            Self::Chunkserver => "chunkserver",
+        }
+    }
+}
+
+/// The SHA-256 of a secret, a key or a certificate.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Fingerprint(pub [u8; 32]);
+
+impl Fingerprint {
+    pub fn of(bytes: &[u8]) -> Self {
+        let mut hash = [0; 32];
+        hash.copy_from_slice(digest::digest(&digest::SHA256, bytes).as_ref());
+        Self(hash)
+    }
+    /// The fingerprint with these bytes, if there are 32 of them.
+    pub fn from_slice(bytes: &[u8]) -> Option<Self> {
+        bytes.try_into().ok().map(Self)
+    }
+    /// The valid fingerprints of a list.
+    pub fn from_wire<T: FromIterator<Self>>(list: &[Bytes]) -> T {
+        list.iter().filter_map(|bytes| Self::from_slice(bytes)).collect()
+    }
+    pub fn to_bytes(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0)
+    }
+}
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+impl fmt::Debug for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.to_string()[..8])
+    }
+}
+
+/// What a certificate says about a server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ServerIdentity {
+    pub role: Role,
+    /// The identity of a chunkserver's directories. Zero for masters: each of them can sign any certificate.
+    pub uuid: Uuid,
+    pub key: Fingerprint,
+}
+
+/// What the other side of a connection has shown.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Credential {
+    #[default]
+    None,
+    /// A certificate of a trusted authority. Its key may be revoked by now.
+    Server(ServerIdentity),
+    /// A token or an invitation, which only masters can look up.
+    Secret {
+        hash: Fingerprint,
+        /// The name of the user that a gateway acts for.
+        acting_for: Option<Arc<str>>,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UserKind {
+    /// Owners and modes decide what it may do.
+    User,
+    Admin,
+    /// A machine whose mount serves many users.
+    Host,
+    /// Reads the secrets of S3 keys, and acts for their users.
+    Gateway,
+    /// Reads the state of the cluster and metrics, but no files.
+    Monitor,
+}
+
+impl From<pb::UserKind> for UserKind {
+    fn from(kind: pb::UserKind) -> Self {
+        match kind {
+            pb::UserKind::User => Self::User,
+            pb::UserKind::Admin => Self::Admin,
+            pb::UserKind::Host => Self::Host,
+            pb::UserKind::Gateway => Self::Gateway,
+            pb::UserKind::Monitor => Self::Monitor,
+        }
+    }
+}
+impl From<UserKind> for pb::UserKind {
+    fn from(kind: UserKind) -> Self {
+        match kind {
+            UserKind::User => Self::User,
+            UserKind::Admin => Self::Admin,
+            UserKind::Host => Self::Host,
+            UserKind::Gateway => Self::Gateway,
+            UserKind::Monitor => Self::Monitor,
+        }
+    }
+}
+
+/// The holder of a token.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct User {
+    /// Never used twice, and new with each token.
+    pub id: u64,
+    pub name: String,
+    pub kind: UserKind,
+    pub uid: u32,
+    pub gid: u32,
+    pub groups: Vec<u32>,
+    /// Whether a host also speaks for root and the other ids below 1000.
+    pub root: bool,
+}
+
+impl From<pb::UserRecord> for User {
+    fn from(record: pb::UserRecord) -> Self {
+        let kind = record.kind().into();
+        let pb::UserRecord { id, name, uid, gid, groups, root, .. } = record;
+        Self { id, name, kind, uid, gid, groups, root }
+    }
+}
+impl From<User> for pb::UserRecord {
+    fn from(User { id, name, kind, uid, gid, groups, root }: User) -> Self {
+        Self { id, name, kind: pb::UserKind::from(kind).into(), uid, gid, groups, root }
+    }
+}
+
+/// Who makes a call.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Caller {
+    /// Has shown nothing. While the cluster is not closed, a stranger has all rights to files.
+    #[default]
+    Stranger,
+    /// Has shown an invitation for a server of this kind.
+    Invited(Role),
+    User(Arc<User>),
+    Server(ServerIdentity),
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stranger => f.write_str("a caller without a token"),
+            Self::Invited(role) => write!(f, "an invited {}", role.name()),
+            Self::User(user) => write!(f, "the user {}", user.name),
+            Self::Server(server) => write!(f, "a {}", server.role.name()),
+        }
+    }
+}
+
+/// The one answer of a closed cluster to clients without credentials.
+pub fn closed_error() -> Error {
+    let what = "this cluster is closed: ask its administrator for a token, then run `gfs login`";
+    Error::NotLoggedIn { what: what.to_owned() }
+}
+
+/// The key with which one chunkserver checks passes. It tells nothing about the keys of other servers.
+pub fn server_pass_key(root: &[u8], server: ServerId) -> [u8; 32] {
+    let mut key = [0; 32];
+    key.copy_from_slice(
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, root), &server.raw().to_be_bytes()).as_ref(),
+    );
+    key
+}
+
+/// The file by which the caller of `Access.Prepare` proves that it can write in the directory of a master.
+pub fn proof_path(dir: &Path, proof: &[u8]) -> PathBuf {
+    dir.join(format!("proof-{}", Fingerprint::of(proof)))
+}

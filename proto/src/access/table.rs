@@ -1,0 +1,177 @@
+//! Who may call each RPC. `build.rs` lists the calls, so a new one does not compile until it has a row here. The
+//! manual shows the table in docs/security.md.
+
+use super::{Caller, Mode, Role, UserKind, closed_error};
+use crate::{Error, Result};
+
+include!(concat!(env!("OUT_DIR"), "/methods.rs"));
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Allowed {
+    /// The handler asks for a proof of its own.
+    Everybody,
+    /// All tokens, and all servers.
+    Members,
+    /// All tokens.
+    Tokens,
+    /// All tokens but those of monitors. Owners and modes decide the rest.
+    FileUsers,
+    Admins,
+    /// Administrators, and no stranger as soon as the cluster has keys: the call would give the keys away.
+    KeyHolders,
+    Masters,
+    Chunkservers,
+}
+
+impl Method {
+    pub fn allowed(self) -> Allowed {
+        match self {
+            Self::AccessEnroll => Allowed::Everybody,
+            Self::MasterLeader | Self::AccessIdentify => Allowed::Members,
+            Self::MasterClusterStatus
+            | Self::MasterClusterDetails
+            | Self::MasterDiskFree
+            | Self::ServersList => Allowed::Tokens,
+            Self::MasterOpenSession
+            | Self::MasterRenewSession
+            | Self::MasterCloseSession
+            | Self::MasterMkdir
+            | Self::MasterCreate
+            | Self::MasterDelete
+            | Self::MasterRename
+            | Self::MasterSnapshot
+            | Self::MasterStat
+            | Self::MasterList
+            | Self::MasterListTrash
+            | Self::MasterUndelete
+            | Self::MasterExpedite
+            | Self::MasterAddChunk
+            | Self::MasterFindLease
+            | Self::MasterLocate
+            | Self::FilesLook
+            | Self::FilesBrowse
+            | Self::FilesFind
+            | Self::FilesMake
+            | Self::FilesLink
+            | Self::FilesRemove
+            | Self::FilesMove
+            | Self::FilesMoveIf
+            | Self::FilesChange
+            | Self::FilesTruncate
+            | Self::FilesSettle
+            | Self::FilesListExtended
+            | Self::FilesSetExtended
+            | Self::FilesHold
+            | Self::FilesRelease
+            | Self::FilesUsage
+            | Self::DraftsBegin
+            | Self::DraftsPublish
+            | Self::DraftsPublishInto
+            | Self::ClaimsClaim
+            | Self::ClaimsUnclaim
+            | Self::ClaimsWatch => Allowed::FileUsers,
+            Self::MasterCheckChunks
+            | Self::MasterInspectChunk
+            | Self::MasterAcceptReplica
+            | Self::MasterListOrphans
+            | Self::MasterReleaseOrphans
+            | Self::MasterSetMinReplicas
+            | Self::MasterMisplacedChunks
+            | Self::MasterForgetServer
+            | Self::MasterHoldVersion
+            | Self::MastersPromote
+            | Self::MastersRemove
+            | Self::MastersTransferLeader
+            | Self::ServersDrain
+            | Self::ServersMaintain
+            | Self::ServersSetLostAfter
+            | Self::ServersSetRepairRate
+            | Self::ServersCheckStop
+            | Self::ServersSurvey
+            | Self::PeerStateHash
+            | Self::AccessPrepare => Allowed::Admins,
+            Self::MastersBackup
+            | Self::AccessStatus
+            | Self::AccessChange
+            | Self::AccessPutUser
+            | Self::AccessRemoveUser
+            | Self::AccessListUsers
+            | Self::AccessInvite
+            | Self::AccessRevoke => Allowed::KeyHolders,
+            Self::RaftAppend
+            | Self::RaftVote
+            | Self::RaftPreVote
+            | Self::RaftTransferLeader
+            | Self::RaftInstallSnapshot
+            | Self::PeerJoin
+            | Self::PeerReadIndex
+            | Self::PeerIntroduce
+            | Self::AccessReport
+            | Self::AccessFindProof
+            | Self::ChunkserverStoreVersion
+            | Self::ChunkserverReconcile
+            | Self::ChunkserverActivate
+            | Self::ChunkserverExclude
+            | Self::ChunkserverDeleteReplica
+            | Self::ChunkserverCopyReplica
+            | Self::ChunkserverInspectReplica
+            | Self::ChunkserverProbe => Allowed::Masters,
+            Self::RegistryRegister
+            | Self::RegistryReport
+            | Self::RegistryHeartbeat
+            | Self::RegistryExpiredClients
+            | Self::RegistryLeave
+            | Self::AccessRenew
+            | Self::ChunkserverCollect
+            | Self::ChunkserverAdopt => Allowed::Chunkservers,
+        }
+    }
+
+    /// Whether only servers make this call.
+    pub fn is_among_servers(self) -> bool {
+        matches!(self.allowed(), Allowed::Everybody | Allowed::Masters | Allowed::Chunkservers)
+    }
+
+    pub fn check(self, caller: &Caller, mode: Mode) -> Result<()> {
+        let allowed = self.allowed();
+        let may = match caller {
+            _ if allowed == Allowed::Everybody => true,
+            Caller::Stranger => return self.check_stranger(mode),
+            Caller::Invited(_) => false,
+            // A master is an administrator: it has the key of the authority.
+            Caller::Server(server) if server.role == Role::Master => allowed != Allowed::Chunkservers,
+            Caller::Server(_) => matches!(allowed, Allowed::Members | Allowed::Chunkservers),
+            Caller::User(user) => match allowed {
+                Allowed::Everybody | Allowed::Members | Allowed::Tokens => true,
+                Allowed::FileUsers => user.kind != UserKind::Monitor,
+                Allowed::Admins | Allowed::KeyHolders => user.kind == UserKind::Admin,
+                Allowed::Masters | Allowed::Chunkservers => false,
+            },
+        };
+        let who = match allowed {
+            _ if may => return Ok(()),
+            Allowed::Everybody | Allowed::Members | Allowed::Tokens => "it needs a token",
+            Allowed::FileUsers => "it needs a token that may use files",
+            Allowed::Admins | Allowed::KeyHolders => "it needs the token of an administrator",
+            Allowed::Masters => "only masters may",
+            Allowed::Chunkservers => "only chunkservers may",
+        };
+        Err(Error::Denied { what: format!("{caller} may not call {}: {who}", self.name()) })
+    }
+
+    fn check_stranger(self, mode: Mode) -> Result<()> {
+        match mode {
+            Mode::Prepared if self.allowed() == Allowed::KeyHolders => Err(Error::NotLoggedIn {
+                what: "this needs the token of an administrator, because the cluster has keys: run \
+                       `gfs login --data DIRECTORY` on the machine of a master"
+                    .to_owned(),
+            }),
+            Mode::Open | Mode::Prepared => Ok(()),
+            // Any error that is final would end a chunkserver of an older release.
+            Mode::Closed if self.is_among_servers() => Err(Error::unavailable(
+                "this cluster is closed: make an invitation with `gfs invite`, and start this server with --invited",
+            )),
+            Mode::Closed => Err(closed_error()),
+        }
+    }
+}
