@@ -35,12 +35,14 @@ mod core;
 mod opened;
 mod session;
 mod spare;
+pub mod tokens;
 
 // Requests that all masters understand.
 mod lease;
 mod older;
 
 // Names, attributes, and the calls for operators: requests to the masters only.
+mod access;
 mod check;
 mod cluster;
 mod files;
@@ -70,6 +72,7 @@ mod write;
 mod claim;
 mod connect;
 mod extended;
+mod login;
 mod plan;
 mod transfer;
 mod unpadded;

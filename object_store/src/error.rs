@@ -17,6 +17,10 @@ pub(super) fn convert_error(error: fs::Error, location: &Path) -> Error {
         ErrorKind::NotFound => Error::NotFound { path, source: error.into() },
         ErrorKind::AlreadyExists => Error::AlreadyExists { path, source: error.into() },
         ErrorKind::Changed => Error::Precondition { path, source: error.into() },
+        ErrorKind::PermissionDenied if matches!(error.cause(), Some(fs::Cause::NotLoggedIn { .. })) => {
+            Error::Unauthenticated { path, source: error.into() }
+        }
+        ErrorKind::PermissionDenied => Error::PermissionDenied { path, source: error.into() },
         ErrorKind::Unsupported => Error::NotSupported { source: error.into() },
         _ => generic(error),
     }

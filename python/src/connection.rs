@@ -48,6 +48,7 @@ macro_rules! with_store_options {
 struct ConnectOptions {
     patience: f64,
     durability: String,
+    token_file: Option<std::path::PathBuf>,
     window: usize,
     host: Option<String>,
     max_staleness: f64,
@@ -144,7 +145,7 @@ impl Connection {
             .durability(durability)
             .window(options.window)
             .max_staleness(parse_seconds(options.max_staleness)?);
-        let fs = block_on(py, with_values!(connect, options: host => |host| host))?;
+        let fs = block_on(py, with_values!(connect, options: host, token_file => |value| value))?;
         Ok(Self(ProcessLocal::new(py, fs)?))
     }
 

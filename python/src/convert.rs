@@ -41,6 +41,7 @@ pub(crate) fn raise(error: fs::Error) -> PyErr {
         ErrorKind::Unavailable => "UnavailableError",
         ErrorKind::Damaged => "DamagedError",
         ErrorKind::Unsupported => "UnsupportedError",
+        ErrorKind::PermissionDenied => "PermissionDeniedError",
         _ => "InternalError",
     };
     new_exception(class, |class| {

@@ -11,7 +11,8 @@ use gfs_proto::pb::{
     SurveyCursor, SurveyReply,
 };
 
-use super::{File, Result, run_change, run_read};
+use super::{File, Invitation, Result, Token, run_change, run_read};
+use crate::access::{AccessChange, AccessStatus, User};
 use crate::cluster::{ClusterDetails, MisplacedChunk};
 use crate::core::Core;
 use crate::entry::{Chunk, Server};
@@ -22,8 +23,8 @@ use crate::servers::{ListedServer, StopCheck};
 
 /// The calls for operators of a cluster. [`Gfs::admin`](super::Gfs::admin) returns them.
 ///
-/// Each call names the [kinds](super::ErrorKind) of its errors. All can fail with `Unavailable`. `Unsupported` means that
-/// the masters are too old for the call.
+/// Each call names the [kinds](super::ErrorKind) of its errors. All can fail with `Unavailable`, and with
+/// `PermissionDenied` for those who are no administrators. `Unsupported` means that the masters are too old for the call.
 #[derive(Clone, Debug)]
 pub struct Admin {
     core: Arc<Core>,
@@ -112,6 +113,10 @@ impl Admin {
         /// Backs up names, attributes and the chunks of each file, but no file data. The backup has everything that was
         /// acknowledged before the call.
         backup() -> Backup, fails "`Unsupported`.";
+        /// Whom the cluster lets in, and who still comes without credentials.
+        access_status() -> AccessStatus, fails "`Unsupported`.";
+        /// All users, by name.
+        list_users() -> Vec<User>, fails "`Unsupported`.";
     }
     calls! { run_admin_change:
         /// Lets the other chunkservers take over the replicas of this one, which gets no new ones. The masters go on
@@ -155,5 +160,25 @@ impl Admin {
         /// go back to older releases. So hold it before the last master is upgraded.
         hold_version(hold: bool) -> u32,
             fails "`Unsupported` if all masters are too old; `Unavailable` if a silent master may still hold the version.";
+        /// Gives an open cluster its keys, and lets these chunkservers fetch a certificate. The directory of a master
+        /// must have the file that [`proof_path`](gfs_proto::access::proof_path) names for the random bytes `proof`.
+        prepare_access(proof: &[u8], servers: &[ServerId]) -> (),
+            fails "`PermissionDenied` without that file; `Unsupported`.";
+        /// Closes or opens the cluster, or changes how it is protected.
+        change_access(change: AccessChange) -> (),
+            fails "`InvalidInput` if the cluster has no keys, or somebody would be locked out; `Unsupported`.";
+        /// Makes a user, and returns its token. The cluster keeps only a hash of it.
+        add_user(user: &User) -> Token, fails "`AlreadyExists`; `InvalidInput` for a bad name; `Unsupported`.";
+        /// Makes a user in place of any with this name, whose token ends. Returns the new token.
+        replace_user(user: &User) -> Token, fails "`InvalidInput` for a bad name; `Unsupported`.";
+        /// Removes a user. Its token ends, and its files stay.
+        remove_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
+        /// An invitation for masters and shadows, and how long it lasts.
+        invite_master() -> (Invitation, Duration), fails "`InvalidInput` if the cluster has no keys; `Unsupported`.";
+        /// An invitation for chunkservers, and how long it lasts.
+        invite_chunkserver() -> (Invitation, Duration),
+            fails "`InvalidInput` if the cluster has no keys; `Unsupported`.";
+        /// Refuses the key of a chunkserver for good, for example after its theft.
+        revoke_server(server: ServerId) -> (), fails "`NotFound`; `Unsupported`.";
     }
 }

@@ -1,12 +1,14 @@
 //! Connects to a cluster.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use gfs_proto::Environment;
 
-use super::{Error, Gfs, Result, impl_into_future, run_read};
-use crate::connect::connect;
+use super::{Error, Gfs, Result, Token, impl_into_future, run_read};
+use crate::login::connect_and_log_in;
 use crate::options::{Durability, Options};
+use crate::tokens::TokenSource;
 
 /// The addresses of one or more masters, `host:port` each. Made from a text with commas between them, or from a
 /// list of texts. One address is enough: the client then learns the others.
@@ -69,6 +71,8 @@ pub struct Connect {
     masters: Masters,
     options: Options,
     environment: Option<Environment>,
+    tokens: Option<TokenSource>,
+    acting_for: Option<String>,
 }
 
 impl Connect {
@@ -100,7 +104,24 @@ impl Connect {
         self.options.max_staleness = age;
         self
     }
-    /// Uses another network, clock and source of randomness than those of the machine, as simulations do.
+    /// Logs in with this token instead of a saved one. If the cluster renews its authority, the connection follows,
+    /// but the program's copy of the token does not: prefer [`Connect::token_file`].
+    pub fn token(mut self, token: Token) -> Self {
+        self.tokens = Some(TokenSource::Given(token));
+        self
+    }
+    /// Logs in with a token from this file instead of the usual ones.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tokens = Some(TokenSource::File(path.into()));
+        self
+    }
+    /// Makes all calls as this user. Needs the token of a gateway.
+    pub fn acting_for(mut self, user: impl Into<String>) -> Self {
+        self.acting_for = Some(user.into());
+        self
+    }
+    /// Uses another network, clock and source of randomness than those of the machine, as simulations do. The
+    /// machine's token files are not used then.
     pub fn environment(mut self, environment: &Environment) -> Self {
         self.environment = Some(environment.clone());
         self
@@ -116,8 +137,13 @@ impl Connect {
                 "the address of a master has no scheme: write {host:?}"
             )));
         }
+        let tokens = self.tokens.unwrap_or_else(|| match self.environment {
+            Some(_) => TokenSource::None,
+            None => TokenSource::of_this_machine(),
+        });
         let environment = self.environment.unwrap_or_else(Environment::real);
-        Ok(Gfs::new(run_read("", connect(&environment, &addresses, self.options)).await?))
+        let connecting = connect_and_log_in(&environment, &addresses, self.options, &tokens, self.acting_for);
+        Ok(Gfs::new(run_read("", connecting).await?))
     }
 }
 impl_into_future!(Connect -> Gfs);
@@ -134,14 +160,24 @@ impl Gfs {
     /// # }
     /// ```
     ///
+    /// A closed cluster wants a token. The client takes it from the file that `GFS_TOKEN_FILE` names, or else from
+    /// `~/.config/gfs/token` or `/etc/gfs/token`, where `gfs login` saves it.
+    ///
     /// The connection belongs to the tokio runtime in which it is made, and can't be used after the end of that
     /// runtime. With `#[tokio::test]`, connect in each test.
     ///
     /// # Errors
     /// [`InvalidInput`](super::ErrorKind::InvalidInput) for a bad address or option,
+    /// [`PermissionDenied`](super::ErrorKind::PermissionDenied) without a valid token for a closed cluster,
     /// [`Unavailable`](super::ErrorKind::Unavailable) if no master answers in time.
     pub fn connect(masters: impl Into<Masters>) -> Connect {
-        Connect { masters: masters.into(), options: Options::default(), environment: None }
+        Connect {
+            masters: masters.into(),
+            options: Options::default(),
+            environment: None,
+            tokens: None,
+            acting_for: None,
+        }
     }
 }
 

@@ -23,6 +23,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | `NotFound`, `AlreadyExists`, `WrongType`, `NotEmpty`, `InvalidInput` | correct the call |
 /// | `Changed` | look again, and decide anew |
 /// | `Full`, `TooFewServers` | free space or ask for fewer replicas, or tell an operator |
+/// | `PermissionDenied` | log in, or ask the owner or an administrator |
 /// | `Unavailable` | try later |
 /// | `Damaged`, `Internal` | tell an operator |
 /// | `Unsupported` | wait until the servers are upgraded |
@@ -56,6 +57,8 @@ pub enum ErrorKind {
     Local,
     /// A bug, or an answer that this release can't read.
     Internal,
+    /// The client has no valid token, or its user may not do this.
+    PermissionDenied,
 }
 
 /// Why a call failed.
@@ -202,6 +205,8 @@ fn leaves_outcome_unknown(error: &Cause) -> bool {
             | Cause::Unavailable { .. }
             | Cause::Internal { .. }
             | Cause::Newer { .. }
+            // The token may have ended between two attempts.
+            | Cause::NotLoggedIn { .. }
     )
 }
 
@@ -223,6 +228,7 @@ fn kind_of(error: &Cause) -> ErrorKind {
         | Cause::WrongCluster { .. } => ErrorKind::InvalidInput,
         Cause::OverQuota { .. } | Cause::DiskFull { .. } | Cause::MastersFull { .. } => ErrorKind::Full,
         Cause::NotEnoughServers { .. } => ErrorKind::TooFewServers,
+        Cause::Denied { .. } | Cause::NotLoggedIn { .. } => ErrorKind::PermissionDenied,
         Cause::NotUpgraded { .. } | Cause::UnsupportedVersion { .. } => ErrorKind::Unsupported,
         Cause::Internal { .. } | Cause::Newer { retry: Retry::Never, .. } => ErrorKind::Internal,
         damage if damage.is_damage() => ErrorKind::Damaged,
@@ -333,6 +339,7 @@ impl From<Error> for io::Error {
                 ErrorSource::Cluster(_) => io::ErrorKind::Other,
             },
             ErrorKind::Internal => io::ErrorKind::Other,
+            ErrorKind::PermissionDenied => io::ErrorKind::PermissionDenied,
         };
         Self::new(kind, error)
     }
@@ -373,6 +380,12 @@ mod tests {
             (Cause::NotValidated { handle, damaged: true }, ErrorKind::Damaged, io::ErrorKind::InvalidData),
             (Cause::NotValidated { handle, damaged: false }, ErrorKind::Unavailable, io::ErrorKind::TimedOut),
             (Cause::NotUpgraded { what: what() }, ErrorKind::Unsupported, io::ErrorKind::Unsupported),
+            (Cause::Denied { what: what() }, ErrorKind::PermissionDenied, io::ErrorKind::PermissionDenied),
+            (
+                Cause::NotLoggedIn { what: what() },
+                ErrorKind::PermissionDenied,
+                io::ErrorKind::PermissionDenied,
+            ),
             (Cause::internal("x"), ErrorKind::Internal, io::ErrorKind::Other),
         ] {
             let error = Error::from(cause.clone()).with_path("/a");

@@ -22,7 +22,7 @@
 //! made its change, too.
 //!
 //! Each call names the [kinds](ErrorKind) of its errors. All calls can also fail with `Unavailable` if the cluster does not
-//! answer, `InvalidInput` for a bad path, and `Unsupported` if the servers are too old for them.
+//! answer, `InvalidInput` for a bad path, `PermissionDenied` in a closed cluster, and `Unsupported` if the servers are too old for them.
 
 mod admin;
 mod change;
@@ -73,6 +73,9 @@ pub use version::Version;
 pub use write::{Upload, Write};
 pub use writer::Writer;
 
+pub use crate::access::{
+    AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
+};
 pub use crate::at::At;
 pub use crate::attributes::{Attributes, Kind};
 pub use crate::changes::{Changes, New};
@@ -83,6 +86,7 @@ pub use crate::search::{Found, Search};
 pub use crate::trash::Trashed;
 pub use crate::unpadded::Appending;
 pub use gfs_proto::Error as Cause;
+pub use gfs_proto::access::{Invitation, Token};
 pub use gfs_proto::id::EntryId;
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.
@@ -112,6 +116,13 @@ impl Gfs {
     /// The size of the cluster's chunks.
     pub fn chunk_bytes(&self) -> ChunkBytes {
         self.core().chunk_bytes
+    }
+    /// Who this client is for the masters, and whether the cluster is closed. Older masters are open.
+    ///
+    /// # Errors
+    /// [`PermissionDenied`](ErrorKind::PermissionDenied) if the token has ended.
+    pub async fn identity(&self) -> Result<Identity> {
+        run_read("", self.core().identity()).await
     }
     /// The calls for operators: servers, repairs, backups.
     pub fn admin(&self) -> Admin {

@@ -20,9 +20,11 @@ use crate::entry::{Chunk, Entry};
 use crate::extended::{Replace, Usage};
 use crate::file::OpenFile;
 use crate::files::Names;
+use crate::login::connect_and_log_in;
 use crate::options::Options;
 use crate::plan::{PutOptions, UploadOptions};
 use crate::search::{Found, Search};
+use crate::tokens::TokenSource;
 use crate::transfer::TransferError;
 use crate::trash::Trashed;
 
@@ -37,12 +39,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects through any of `masters` (`host:port` each).
+    /// Connects through any of `masters` (`host:port` each). Finds its token like [`Gfs::connect`](crate::fs::Gfs::connect).
     #[deprecated(note = "use `Gfs::connect`")]
     pub async fn connect(masters: &[String], options: Options) -> Result<Self> {
-        Self::connect_with(&Environment::real(), masters, options).await
+        let tokens = TokenSource::of_this_machine();
+        Ok(Self { core: connect_and_log_in(&Environment::real(), masters, options, &tokens, None).await? })
     }
-    /// Connects over a given network, clock and source of randomness.
+    /// Connects over a given network, clock and source of randomness, without a token.
     #[deprecated(note = "use `Gfs::connect(..).environment(..)`")]
     pub async fn connect_with(
         environment: &Environment,

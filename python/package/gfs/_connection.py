@@ -68,6 +68,8 @@ class Gfs:
         window: MiB in flight for each stream, 1 to 64.
         host: This machine's address as its chunkserver uses it. Replicas there are read first.
         max_staleness: How many seconds old the answer to a lookup may be. Above 0, shadows answer too.
+        token_file: The file with the token for a closed cluster. By default `GFS_TOKEN_FILE`, or the files
+            in which `gfs login` saves it.
     """
 
     def __init__(
@@ -79,6 +81,7 @@ class Gfs:
         window: int = 8,
         host: str | None = None,
         max_staleness: float = 0,
+        token_file: str | os.PathLike[str] | None = None,
     ) -> None:
         if masters is None:
             masters = os.environ.get("GFS_MASTERS")
@@ -91,6 +94,8 @@ class Gfs:
             "window": window,
             "host": host,
             "max_staleness": max_staleness,
+            # A forked process may have another working directory when it connects.
+            "token_file": None if token_file is None else os.path.abspath(token_file),
         }
         self._connection = PerProcess(functools.partial(_native.Connection, self.masters, self._options))
         _connections.add(self)

@@ -20,6 +20,7 @@ class ErrorKind(enum.StrEnum):
     DAMAGED = "damaged"
     UNSUPPORTED = "unsupported"
     INTERNAL = "internal"
+    PERMISSION_DENIED = "permission_denied"
 
 
 class Error(OSError):
@@ -139,6 +140,13 @@ class UnsupportedError(Error):
 
     kind = ErrorKind.UNSUPPORTED
     _errno = errno.ENOTSUP
+
+
+class PermissionDeniedError(Error, PermissionError):
+    """The program has no valid token, or its user may not do this."""
+
+    kind = ErrorKind.PERMISSION_DENIED
+    _errno = errno.EACCES
 
 
 class InternalError(Error):

@@ -27,7 +27,7 @@ _MISSING = (NotFoundError, NotDirectoryError)
 # The name of a file that a client has not finished.
 _UNFINISHED = re.compile(r"\.gfs-put-[0-9a-f]{16}")
 # fsspec passes its own options, such as those of its caches, to the same constructor.
-_CONNECT_OPTIONS = ("patience", "durability", "window", "host", "max_staleness")
+_CONNECT_OPTIONS = ("patience", "durability", "window", "host", "max_staleness", "token_file")
 
 
 class GfsFileSystem(AbstractFileSystem):

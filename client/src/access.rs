@@ -1,0 +1,348 @@
+//! Users, invitations, and the closing of a cluster: the values, and the requests to the masters.
+
+use std::time::Duration;
+
+use gfs_proto::access::{Invitation, Token};
+use gfs_proto::id::ServerId;
+use gfs_proto::leader::Master;
+use gfs_proto::pb::change_access_request::Change;
+use gfs_proto::{Error, Result, pb};
+
+use crate::core::{Core, unimplemented_to_not_upgraded};
+
+/// Whom a cluster lets in.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum AccessMode {
+    /// Everybody. The cluster has no keys.
+    #[default]
+    Open,
+    /// Everybody, but the cluster has keys and users, and can be closed.
+    Prepared,
+    /// Only servers with certificates and clients with tokens.
+    Closed,
+}
+
+impl AccessMode {
+    /// `open`, `prepared` or `closed`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Prepared => "prepared",
+            Self::Closed => "closed",
+        }
+    }
+
+    /// A mode of a later release counts as closed.
+    fn from_wire(mode: i32) -> Self {
+        match pb::AccessMode::try_from(mode) {
+            Ok(pb::AccessMode::Open) => Self::Open,
+            Ok(pb::AccessMode::Prepared) => Self::Prepared,
+            Ok(pb::AccessMode::Closed) | Err(_) => Self::Closed,
+        }
+    }
+}
+
+/// What the holder of a token may do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum UserKind {
+    /// What owners and modes allow.
+    #[default]
+    User,
+    /// Everything.
+    Admin,
+    /// A machine whose mount serves many users: what any of them may do.
+    Host,
+    /// An S3 gateway: it reads the secrets of keys, and acts for their users.
+    Gateway,
+    /// It reads the state of the cluster and metrics, but no files.
+    Monitor,
+}
+
+impl UserKind {
+    /// `user`, `admin`, `host`, `gateway` or `monitor`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Admin => "admin",
+            Self::Host => "host",
+            Self::Gateway => "gateway",
+            Self::Monitor => "monitor",
+        }
+    }
+}
+
+/// A person, program or machine with a token.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct User {
+    /// The name, which is unique in the cluster.
+    pub name: String,
+    /// What the user may do.
+    pub kind: UserKind,
+    /// The owner of the user's files.
+    pub uid: u32,
+    /// The group of the user's files.
+    pub gid: u32,
+    /// Further groups of the user.
+    pub groups: Vec<u32>,
+    /// Whether a host also speaks for root and the other ids below 1000.
+    pub root: bool,
+}
+
+impl User {
+    /// A user with these ids and no further groups.
+    pub fn new(name: impl Into<String>, kind: UserKind, uid: u32, gid: u32) -> Self {
+        Self { name: name.into(), kind, uid, gid, ..Self::default() }
+    }
+
+    fn from_wire(record: pb::UserRecord) -> Self {
+        let kind = match record.kind() {
+            pb::UserKind::User => UserKind::User,
+            pb::UserKind::Admin => UserKind::Admin,
+            pb::UserKind::Host => UserKind::Host,
+            pb::UserKind::Gateway => UserKind::Gateway,
+            pb::UserKind::Monitor => UserKind::Monitor,
+        };
+        let pb::UserRecord { name, uid, gid, groups, root, .. } = record;
+        Self { name, kind, uid, gid, groups, root }
+    }
+
+    fn to_wire(&self) -> pb::UserRecord {
+        let Self { name, kind, uid, gid, groups, root } = self.clone();
+        let kind = match kind {
+            UserKind::User => pb::UserKind::User,
+            UserKind::Admin => pb::UserKind::Admin,
+            UserKind::Host => pb::UserKind::Host,
+            UserKind::Gateway => pb::UserKind::Gateway,
+            UserKind::Monitor => pb::UserKind::Monitor,
+        };
+        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0 }
+    }
+}
+
+/// Who a client is for its cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Identity {
+    /// Whom the cluster lets in.
+    pub mode: AccessMode,
+    /// `None` for a client without a token.
+    pub user: Option<User>,
+    /// The certificates of the cluster's authorities in DER, the newest last. An open cluster has none.
+    pub authorities: Vec<Vec<u8>>,
+}
+
+/// Whom a cluster lets in, and who would be locked out by closing it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct AccessStatus {
+    /// Whom the cluster lets in.
+    pub mode: AccessMode,
+    /// Whether `/metrics` needs no token.
+    pub open_metrics: bool,
+    /// Whether clients exchange data with chunkservers without TLS.
+    pub plain_data: bool,
+    /// Whether a new authority is about to replace the old one.
+    pub is_renewing: bool,
+    /// The masters, shadows and chunkservers.
+    pub servers: Vec<ServerAccess>,
+    /// Machines from which clients came without a token, the latest first.
+    pub strangers: Vec<Stranger>,
+    /// During a renewal: users who came with a token that lacks the new authority.
+    pub outdated_users: Vec<String>,
+}
+
+/// A server in the [`AccessStatus`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct ServerAccess {
+    /// For example `m1` or `s7`.
+    pub name: String,
+    /// Its `host:port`.
+    pub address: String,
+    /// Why closing, or the end of the old authority, would lock it out.
+    pub problem: Option<String>,
+    /// Whether other users of its machine can read its directory.
+    pub readable_by_others: bool,
+}
+
+/// A machine from which clients came without a token.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Stranger {
+    /// Its address.
+    pub address: String,
+    /// The name of its last call.
+    pub last_call: String,
+    /// How many calls it has made.
+    pub calls: u64,
+    /// The time since its last call.
+    pub age: Duration,
+}
+
+/// A change of how a cluster is protected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum AccessChange {
+    /// Refuses everybody without credentials.
+    Close {
+        /// Whether `/metrics` still needs no token.
+        open_metrics: bool,
+        /// Also if that locks out servers or clients that the [`AccessStatus`] names.
+        anyway: bool,
+    },
+    /// Serves everybody again. Certificates and tokens stay.
+    Open,
+    /// Whether clients exchange data with chunkservers without TLS.
+    PlainData(bool),
+    /// Ends all passes for chunks. Clients that still have the right fetch new ones.
+    RenewPasses,
+    /// Adds a new authority beside the present one.
+    RenewAuthority,
+    /// Stops trusting the old authority.
+    FinishRenewal {
+        /// Also if that locks out servers or users that the [`AccessStatus`] names.
+        anyway: bool,
+    },
+}
+
+/// Sends a request of the service `Access`.
+macro_rules! ask {
+    ($core:ident.$call:ident($request:expr)) => {{
+        let request = &$request;
+        $core
+            .ask_leader($core.patience(), move |master: Master| {
+                let request = Clone::clone(request);
+                async move { unimplemented_to_not_upgraded(master.access().$call(request).await) }
+            })
+            .await
+    }};
+}
+
+impl Core {
+    pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
+        match ask!(self.identify(request)) {
+            // Masters that don't know the call are open.
+            Err(Error::NotUpgraded { .. }) => Ok(pb::IdentifyReply::default()),
+            answer => answer,
+        }
+    }
+
+    pub(crate) async fn identity(&self) -> Result<Identity> {
+        let reply = self.identify(pb::IdentifyRequest::default()).await?;
+        Ok(Identity {
+            mode: AccessMode::from_wire(reply.mode),
+            user: reply.user.map(User::from_wire),
+            authorities: reply.contact.unwrap_or_default().authorities.into_iter().map(Vec::from).collect(),
+        })
+    }
+
+    pub(crate) async fn access_status(&self) -> Result<AccessStatus> {
+        let reply = ask!(self.status(pb::AccessStatusRequest {}))?;
+        let servers = reply.servers.into_iter().map(|server| ServerAccess {
+            name: server.name,
+            address: server.address,
+            problem: Some(server.problem).filter(|problem| !problem.is_empty()),
+            readable_by_others: server.readable_by_others,
+        });
+        let strangers = reply.strangers.into_iter().map(|stranger| Stranger {
+            address: stranger.address,
+            last_call: stranger.last_call,
+            calls: stranger.calls,
+            age: Duration::from_millis(stranger.age_ms),
+        });
+        Ok(AccessStatus {
+            mode: AccessMode::from_wire(reply.mode),
+            open_metrics: reply.open_metrics,
+            plain_data: reply.plain_data,
+            is_renewing: reply.contact.is_some_and(|contact| contact.authorities.len() > 1),
+            servers: servers.collect(),
+            strangers: strangers.collect(),
+            outdated_users: reply.outdated_users,
+        })
+    }
+
+    pub(crate) async fn prepare_access(&self, proof: &[u8], servers: &[ServerId]) -> Result<()> {
+        let servers = servers.iter().map(|server| server.raw()).collect();
+        let reply = ask!(self.prepare(pb::PrepareAccessRequest { proof: proof.to_vec().into(), servers }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+
+    pub(crate) async fn change_access(&self, change: AccessChange) -> Result<()> {
+        let (change, anyway) = match change {
+            AccessChange::Close { open_metrics, anyway } => {
+                (Change::Close(pb::CloseAccess { open_metrics }), anyway)
+            }
+            AccessChange::Open => (Change::Open(true), false),
+            AccessChange::PlainData(is_plain) => (Change::PlainData(is_plain), false),
+            AccessChange::RenewPasses => (Change::RenewPasses(true), false),
+            AccessChange::RenewAuthority => (Change::RenewAuthority(true), false),
+            AccessChange::FinishRenewal { anyway } => (Change::FinishRenewal(true), anyway),
+        };
+        let reply = ask!(self.change(pb::ChangeAccessRequest { change: Some(change), anyway }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+
+    pub(crate) async fn add_user(&self, user: &User) -> Result<Token> {
+        self.put_user(pb::PutUserRequest { user: Some(user.to_wire()), ..Default::default() }).await
+    }
+
+    pub(crate) async fn replace_user(&self, user: &User) -> Result<Token> {
+        self.put_user(pb::PutUserRequest { user: Some(user.to_wire()), replace: true, ..Default::default() })
+            .await
+    }
+
+    /// The secret is made here: masters get only its hash, and a repeated request means the same.
+    async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
+        let token = Token::generate()?;
+        let token_hash = token.hash().to_bytes();
+        let reply = ask!(self.put_user(pb::PutUserRequest { token_hash, ..request }))?;
+        self.observe_rev(reply.rev);
+        Ok(token.with_contact(&reply.contact.unwrap_or_default()))
+    }
+
+    pub(crate) async fn remove_user(&self, name: &str) -> Result<()> {
+        let reply = ask!(self.remove_user(pb::RemoveUserRequest { name: name.to_owned() }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+
+    pub(crate) async fn list_users(&self) -> Result<Vec<User>> {
+        let mut users: Vec<User> = Vec::new();
+        loop {
+            let after = users.last().map(|user| user.name.clone()).unwrap_or_default();
+            let page = ask!(self.list_users(pb::ListUsersRequest { after }))?;
+            let is_last = !page.more || page.users.is_empty();
+            users.extend(page.users.into_iter().map(User::from_wire));
+            if is_last {
+                return Ok(users);
+            }
+        }
+    }
+
+    pub(crate) async fn invite_master(&self) -> Result<(Invitation, Duration)> {
+        self.invite(pb::InviteRequest { master: true, ..Default::default() }).await
+    }
+
+    pub(crate) async fn invite_chunkserver(&self) -> Result<(Invitation, Duration)> {
+        self.invite(pb::InviteRequest::default()).await
+    }
+
+    async fn invite(&self, request: pb::InviteRequest) -> Result<(Invitation, Duration)> {
+        let invitation = Invitation::generate()?;
+        let secret_hash = invitation.hash().to_bytes();
+        let reply = ask!(self.invite(pb::InviteRequest { secret_hash, ..request }))?;
+        let invitation = invitation.with_contact(&reply.contact.unwrap_or_default());
+        Ok((invitation, Duration::from_millis(reply.expires_in_ms)))
+    }
+
+    pub(crate) async fn revoke_server(&self, server: ServerId) -> Result<()> {
+        let reply = ask!(self.revoke(pb::RevokeServerRequest { server: server.raw() }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+}
