@@ -1,6 +1,7 @@
 //! The command line: every flag, its help and its examples. `config.rs` merges the flags with the settings
 //! file.
 
+mod access;
 mod attributes;
 mod check;
 mod familiar;
@@ -26,6 +27,9 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::units::{parse_bytes, parse_duration, parse_number, parse_switch, parse_timeout};
 
+pub(crate) use access::{
+    Access, AccessPrepare, Invite, InvitedRole, Login, Logout, Plain, Transport, User, UserAdd, UserRemove,
+};
 pub(crate) use attributes::{Chmod, Chown, Ln, NewLength, Set, Touch, Truncate};
 pub(crate) use check::{Chunks, Fsck};
 pub(crate) use familiar::normalize_arguments;
@@ -39,7 +43,7 @@ pub(crate) use masters::{
 pub(crate) use mount::Mount;
 pub(crate) use moving::{Mv, Snapshot};
 pub(crate) use server::{Chunkserver, Dev, Master};
-pub(crate) use servers::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance};
+pub(crate) use servers::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke};
 pub(crate) use setting::{ReadFrom, Setting, parse_read_from};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
 
@@ -78,12 +82,14 @@ Exit codes:
   4  exists already
   5  unavailable: no leader, no live replica, too few chunkservers, or the time limit passed
   6  corruption: no replica matches its checksum; fsck: also a chunk that is lost or needs a decision
+  7  not allowed: no valid token, or its user may not do this
   130  put or get was interrupted: incomplete files were removed
 
 Environment:
-  GFS_MASTERS   addresses of masters, for every command that talks to a cluster
-  GFS_CONFIG    a TOML file with the same settings as the flags (flags win)
-  RUST_LOG      log level on stderr, e.g. debug or gfs_client=trace";
+  GFS_MASTERS     addresses of masters, for every command that talks to a cluster
+  GFS_CONFIG      a TOML file with the same settings as the flags (flags win)
+  GFS_TOKEN_FILE  a file with the token for a closed cluster, instead of those of `gfs login`
+  RUST_LOG        log level on stderr, e.g. debug or gfs_client=trace";
 
 #[derive(Parser, Debug)]
 #[command(name = "gfs", version = version(), about = ABOUT, after_help = AFTER_HELP, max_term_width = 110)]
@@ -113,6 +119,9 @@ pub(crate) struct TopSettings {
     /// whose state is at most MAX_AGE old [default: leader]
     #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
     pub(crate) read_from: Option<ReadFrom>,
+    /// File with the token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token]
+    #[arg(long, value_name = "FILE", env = "GFS_TOKEN_FILE", value_parser = local::path_or_empty_parser())]
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 /// The settings of every user command.
@@ -134,6 +143,9 @@ pub(crate) struct ClientSettings {
     /// whose state is at most MAX_AGE old [default: leader]
     #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
     pub(crate) read_from: Option<ReadFrom>,
+    /// File with the token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env: GFS_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -210,6 +222,20 @@ pub(crate) enum Command {
     /// Show the state of the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Save a token, with which commands and programs use a closed cluster
+    Login(Login),
+    /// Remove a saved token from this machine
+    Logout(Logout),
+    /// Show who you are for the cluster
+    Whoami(Plain),
+    /// Make, list and remove users and their tokens
+    #[command(subcommand)]
+    User(User),
+    /// Print an invitation, with which servers join a closed cluster
+    Invite(Invite),
+    /// Close a running cluster to strangers, open it, and renew its keys
+    #[command(subcommand)]
+    Access(Access),
     /// Print completions for a shell
     Completions(Completions),
     /// Write manual pages, one for each command

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_chunkserver::ChunkserverConfig;
+use gfs_client::fs::{Connect, Gfs};
+use gfs_client::tokens::TokenSource;
 use gfs_gateway::Config as GatewayConfig;
 use gfs_master::{MasterConfig, Start, identity};
 use gfs_proto::path::FilePath;
@@ -20,7 +22,7 @@ use crate::units::{
     parse_bytes, parse_number, parse_switch, parse_timeout, parse_unambiguous_duration, show_bytes,
     suggest_binary_size,
 };
-use crate::{address, args, local_path};
+use crate::{address, args, invitation, local_path};
 
 /// How long a user command tries before it gives up.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -30,6 +32,7 @@ struct ClientFile {
     timeout: Option<Duration>,
     json: bool,
     read_from: Option<args::ReadFrom>,
+    token_file: Option<PathBuf>,
 }
 
 impl ClientFile {
@@ -39,6 +42,7 @@ impl ClientFile {
             timeout: file.take_one("timeout", parse_timeout)?,
             json: file.take_one("json", parse_switch)?.unwrap_or_default(),
             read_from: file.take_one("read-from", args::parse_read_from)?,
+            token_file: file.take_path("token-file")?,
         };
         file.refuse_unused()?;
         Ok(parsed)
@@ -51,6 +55,9 @@ struct MasterFile {
     advertise: Option<String>,
     bootstrap: bool,
     join: Vec<String>,
+    closed: bool,
+    invited: Option<PathBuf>,
+    invite_file: Option<PathBuf>,
     shadow: bool,
     chunk_size: Option<u64>,
     replication: Option<u32>,
@@ -65,6 +72,9 @@ impl MasterFile {
             advertise: file.take_text("advertise")?,
             bootstrap: file.take_one("bootstrap", parse_switch)?.unwrap_or_default(),
             join: file.take_texts("join"),
+            closed: file.take_one("closed", parse_switch)?.unwrap_or_default(),
+            invited: file.take_path("invited")?,
+            invite_file: file.take_path("invite-file")?,
             shadow: file.take_one("shadow", parse_switch)?.unwrap_or_default(),
             chunk_size: file.take_one("chunk-size", parse_bytes)?,
             replication: file.take_one("replication", parse_number)?,
@@ -80,6 +90,7 @@ struct ChunkserverFile {
     listen: Option<String>,
     advertise: Option<String>,
     masters: Vec<String>,
+    invited: Option<PathBuf>,
     rack: Option<String>,
     buffer: Option<u64>,
     add_disks: bool,
@@ -92,6 +103,7 @@ impl ChunkserverFile {
             listen: file.take_text("listen")?,
             advertise: file.take_text("advertise")?,
             masters: file.take_texts("masters"),
+            invited: file.take_path("invited")?,
             rack: file.take_text("rack")?,
             buffer: file.take_one("buffer", parse_bytes)?,
             add_disks: file.take_one("add-disks", parse_switch)?.unwrap_or_default(),
@@ -163,16 +175,35 @@ pub(crate) struct CommandSettings {
     pub(crate) json: bool,
     /// Maximum age of the answers to commands that only read.
     pub(crate) max_age: Duration,
+    /// `None`: the files in which `gfs login` saves tokens.
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 impl CommandSettings {
     /// Merges the flags after the command, the flags before the command, and the settings file. The first one
-    /// that has a setting wins.
+    /// that has a setting wins. Without masters, takes those of the last login.
     pub(crate) fn merge(top: &args::TopSettings, own: &args::ClientSettings) -> Result<Self> {
+        let mut settings = Self::merge_without_login(top, own)?;
+        if settings.masters.is_empty() {
+            let saved = settings.token_source().candidates(&[])?;
+            settings.masters =
+                saved.tokens.first().map(|found| found.token.masters.clone()).unwrap_or_default();
+        }
+        if settings.masters.is_empty() {
+            return Err(usage_error(
+                "no masters given: add --masters HOST:PORT,.. or set GFS_MASTERS (`gfs dev` prints the line to paste); for a \
+                 closed cluster, `gfs login` is enough",
+            ));
+        }
+        Ok(settings)
+    }
+
+    /// As [`CommandSettings::merge`], but the list of masters may be empty.
+    pub(crate) fn merge_without_login(top: &args::TopSettings, own: &args::ClientSettings) -> Result<Self> {
         let file = ClientFile::parse(read_settings_file(own.config.as_deref(), top, ProgramKind::Commands)?)?;
-        let masters = first_master_list([&own.masters, &top.masters, &file.masters])?.ok_or_else(|| {
-            usage_error("no masters given: add --masters HOST:PORT,.. or set GFS_MASTERS (`gfs dev` prints the line to paste)")
-        })?;
+        let masters = first_master_list([&own.masters, &top.masters, &file.masters])?.unwrap_or_default();
+        let token_files = [&own.token_file, &top.token_file, &file.token_file];
+        let token_file = token_files.into_iter().flatten().find(|path| !path.as_os_str().is_empty());
         let timeout = own.timeout.or(top.timeout).or(file.timeout);
         let read_from = own.read_from.or(top.read_from).or(file.read_from);
         Ok(Self {
@@ -180,7 +211,24 @@ impl CommandSettings {
             timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
             json: own.json || top.json || file.json,
             max_age: read_from.unwrap_or_default().max_age,
+            // Absolute, because a mount changes its working directory, and may rewrite the file later.
+            token_file: token_file
+                .map(|path| anyhow::Ok(std::path::absolute(local_path::resolve(path)?)?))
+                .transpose()?,
         })
+    }
+
+    pub(crate) fn token_source(&self) -> TokenSource {
+        self.token_file.clone().map_or_else(TokenSource::of_this_machine, TokenSource::File)
+    }
+
+    /// A connection with these masters, time limit and token.
+    pub(crate) fn connect(&self) -> Connect {
+        let connect = Gfs::connect(&self.masters).patience(self.timeout);
+        match &self.token_file {
+            Some(file) => connect.token_file(file),
+            None => connect,
+        }
     }
 }
 
@@ -197,6 +245,7 @@ pub(crate) fn master_settings(
 ) -> Result<(MasterConfig, String)> {
     let file = MasterFile::parse(read_settings_file(flags.config.as_deref(), top, ProgramKind::Master)?)?;
     let given = [
+        ("--closed", flags.closed),
         ("--chunk-size", flags.chunk_size.is_some()),
         ("--replication", flags.replication.is_some()),
         ("--trash", flags.trash.is_some()),
@@ -209,6 +258,11 @@ pub(crate) fn master_settings(
     let known_masters = known_masters(top, &file.join, advertise.as_ref().unwrap_or(&listen));
     let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
     let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
+    let directories = [data.clone()];
+    let invited = flags.invited.or(file.invited).filter(|_| !bootstrap);
+    let invitation = invitation::source(invited.as_deref(), &directories)?;
+    let needs_masters = join.is_empty() && !bootstrap && !identity::has_started(&data);
+    let join = if needs_masters { invitation::masters(&invitation, &directories)? } else { join };
     let start = match (bootstrap, join.is_empty()) {
         (true, _) => Start::Bootstrap,
         // The directory already has the data of a master. `Bootstrap` then continues with this data instead
@@ -217,9 +271,10 @@ pub(crate) fn master_settings(
         (false, false) => Start::Join(address::parse_list("--join", &join)?),
         (false, true) => {
             return Err(usage_error(format!(
-                "{} is empty: if its disk is not mounted, mount it; to join a cluster, add --join HOST:PORT,..; to make a \
-                 new one, run `gfs master create` first",
-                data.display()
+                "{} is empty{}: if its disk is not mounted, mount it; to join a cluster, add --invited, or --join \
+                 HOST:PORT,.. if it is open; to make a new one, run `gfs master create` first",
+                data.display(),
+                invitation::describe_missing_file(&invitation)
             )));
         }
     };
@@ -227,6 +282,10 @@ pub(crate) fn master_settings(
     config.release = args::version().to_owned();
     config.advertise = advertise;
     config.known_masters = known_masters;
+    config.access.closed = flags.closed || file.closed;
+    config.access.invitation = invitation;
+    config.access.invite_file =
+        flags.invite_file.or(file.invite_file).map(|path| local_path::resolve(&path)).transpose()?;
     config.shadow = flags.shadow || file.shadow;
     if let Some(bytes) = flags.chunk_size.or(file.chunk_size) {
         config.chunk_bytes = parse_chunk_size(bytes)?;
@@ -275,9 +334,17 @@ pub(crate) fn chunkserver_settings(
     let listen = flags.listen.or(file.listen).ok_or_else(|| usage_error("--listen HOST:PORT is missing"))?;
     let (listen, advertise) =
         parse_listen_and_advertise(&listen, flags.advertise.or(file.advertise).as_deref())?;
-    let masters = first_master_list([&flags.masters, &top.masters, &file.masters])?
-        .ok_or_else(|| usage_error("--masters HOST:PORT,.. is missing"))?;
+    let invitation = invitation::source(flags.invited.or(file.invited).as_deref(), &data)?;
+    let masters = match first_master_list([&flags.masters, &top.masters, &file.masters])? {
+        Some(masters) => masters,
+        None => invitation::masters(&invitation, &data)?,
+    };
+    if masters.is_empty() {
+        let file = invitation::describe_missing_file(&invitation);
+        return Err(usage_error(format!("--masters HOST:PORT,.. is missing{file}")));
+    }
     let mut config = ChunkserverConfig::new(data, masters);
+    config.invitation = invitation;
     config.release = args::version().to_owned();
     config.advertise = advertise;
     config.add_disks = flags.add_disks || file.add_disks;

@@ -19,6 +19,8 @@ pub(crate) const EXISTS: u8 = 4;
 /// Unavailable, or the time limit passed.
 pub(crate) const UNAVAILABLE: u8 = 5;
 pub(crate) const CORRUPTION: u8 = 6;
+/// No valid token, or its user may not do this.
+pub(crate) const DENIED: u8 = 7;
 
 /// Interrupted by Ctrl-C, SIGTERM or SIGHUP.
 pub(crate) const INTERRUPTED: u8 = 130;
@@ -157,6 +159,7 @@ fn code_of_cluster_error(error: &Error) -> u8 {
         // `Changed`: the rest of a file is gone, because it was truncated while it was read.
         Error::NotFound { .. } | Error::Changed { .. } => NOT_FOUND,
         Error::AlreadyExists { .. } => EXISTS,
+        Error::Denied { .. } | Error::NotLoggedIn { .. } => DENIED,
         _ if error.is_damage() => CORRUPTION,
         Error::DeadlineExceeded { .. } => UNAVAILABLE,
         _ if error.retry() != Retry::Never => UNAVAILABLE,
@@ -200,6 +203,7 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
         _ if is_timeout => SERVERS_DOWN,
         Error::NotFound { .. } => "`gfs ls -R /` lists all files; `gfs mkdir -p` makes directories",
         Error::AlreadyExists { .. } => "--force replaces a file; `mkdir -p` accepts a directory that exists",
+        Error::Denied { .. } => "`gfs whoami` shows who you are; `gfs ls -l` shows owners and modes",
         Error::IsADirectory { .. } => {
             "`gfs ls PATH` lists the directory; `gfs get -r` fetches it with its contents"
         }
@@ -302,6 +306,8 @@ mod tests {
             (std::io::Error::other(corrupt).into(), CORRUPTION),
             (Error::NotValidated { handle: ChunkHandle::from_raw(1), damaged: true }.into(), CORRUPTION),
             (Error::NotValidated { handle: ChunkHandle::from_raw(1), damaged: false }.into(), UNAVAILABLE),
+            (Error::Denied { what: "x".into() }.into(), DENIED),
+            (Error::NotLoggedIn { what: "x".into() }.into(), DENIED),
             (usage_error("no"), USAGE),
             (Error::internal("x").into(), OTHER),
             (PartialFailure { failed: 1, all: 2, given_up: false, code: EXISTS }.into(), EXISTS),

@@ -9,10 +9,13 @@ mod date;
 mod exit;
 #[cfg(test)]
 mod fuzz;
+mod invitation;
 mod limits;
 mod local_path;
 mod mode;
+mod own_master;
 mod parent;
+mod secret;
 mod settings_file;
 mod signal;
 mod syslog;
@@ -31,7 +34,11 @@ use crate::telemetry::Verbosity;
 /// Runs the command line of this process. `commit` is " (a1b2c3d)", or empty.
 pub fn main(commit: &str) -> ExitCode {
     args::set_version(commit);
-    let cli = Cli::parse_from(args::normalize_arguments(std::env::args_os()));
+    let arguments = args::normalize_arguments(std::env::args_os());
+    if let Err(error) = secret::refuse_secret_arguments(&arguments) {
+        return exit::report_error(&error, Verbosity::Command);
+    }
+    let cli = Cli::parse_from(arguments);
     let server = matches!(
         &cli.command,
         Command::Master(args::Master { command: None, .. })

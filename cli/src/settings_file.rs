@@ -2,7 +2,7 @@
 //! they are written as text, number or list.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::CommandFactory;
@@ -166,6 +166,11 @@ impl SettingsFile {
     /// As [`SettingsFile::take_one`], for a setting that can be any text.
     pub(crate) fn take_text(&mut self, key: &str) -> Result<Option<String>> {
         self.take_one(key, |text| Ok(text.trim().to_owned()))
+    }
+
+    /// As [`SettingsFile::take_one`], for the path of a file. An empty path counts as unset.
+    pub(crate) fn take_path(&mut self, key: &str) -> Result<Option<PathBuf>> {
+        Ok(self.take_text(key)?.filter(|text| !text.is_empty()).map(PathBuf::from))
     }
 
     /// Takes a list of texts out of the file. A text may itself be a list with commas, as in a flag.

@@ -83,7 +83,7 @@ fn find_user(name: &str) -> Result<(u32, Option<u32>), String> {
     }
 }
 
-fn find_group(name: &str) -> Result<u32, String> {
+pub(crate) fn find_group(name: &str) -> Result<u32, String> {
     if let Some(id) = parse_id(name) {
         return Ok(id);
     }

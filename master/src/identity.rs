@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 /// The format number that this release writes. Other numbers are refused.
 const FORMAT: u32 = 1;
 const IDENTITY: &str = "identity.json";
+const ADDRESS: &str = "address";
 const LOCK: &str = "LOCK";
 /// Files that show that a directory belongs to a chunkserver (`chunkserver/src/store/`).
 const CHUNKSERVER_IDENTITY: &str = "identity";
@@ -68,6 +69,20 @@ pub fn has_started(dir: &Path) -> bool {
     read_started_flag(dir).unwrap_or(false)
 }
 
+/// The address at which the master of a data directory has started last. Only commands on its machine use this.
+pub fn last_address(dir: &Path) -> Option<String> {
+    Some(fs::read_to_string(dir.join(ADDRESS)).ok()?.trim().to_owned()).filter(|address| !address.is_empty())
+}
+
+/// Saves the [`last_address`]. A master with a full disk must start nevertheless.
+pub(crate) fn save_address(dir: &Path, address: &str) {
+    if last_address(dir).as_deref() != Some(address)
+        && let Err(error) = fs::write(dir.join(ADDRESS), format!("{address}\n"))
+    {
+        tracing::debug!(%error, "can't save the address");
+    }
+}
+
 /// Like [`has_started`], but refuses an identity that this release can't read: its cluster may exist.
 pub(crate) fn read_started_flag(dir: &Path) -> Result<bool> {
     match fs::read(dir.join(IDENTITY)) {
@@ -83,7 +98,7 @@ impl DataDir {
     /// Another process uses the directory, a later release wrote it, or it was emptied.
     pub fn open(dir: &Path, random: &dyn Random) -> Result<Self> {
         let failed = |error: io::Error| directory_error(dir, error);
-        fs::create_dir_all(dir).map_err(failed)?;
+        gfs_proto::files::create_private_directory(dir).map_err(failed)?;
         let lock = lock_directory(dir)?;
         let log = Self::log_dir_in(dir);
         let state = Self::state_dir_in(dir);

@@ -76,6 +76,13 @@ pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_file_in(&RealFiles, path, &path.with_extension("tmp"), |_| Ok(content.to_vec()), || Ok(()))
 }
 
+/// Makes a directory that only its owner can enter, and its missing parents with the usual mode. One that exists stays as
+/// it is.
+pub fn create_private_directory(directory: &Path) -> io::Result<()> {
+    directory.parent().map_or(Ok(()), fs::create_dir_all)?;
+    std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(directory)
+}
+
 /// Replaces a small file atomically and durably: after a power cut it has either its old or its new content.
 ///
 /// `temporary` must be in the same directory as `path`. `content` gets the new, empty file, because the content
@@ -134,7 +141,7 @@ impl Files for RealFiles {
         fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
-        fs::create_dir_all(directory).map_err(|error| match fs::metadata(directory) {
+        create_private_directory(directory).map_err(|error| match fs::metadata(directory) {
             // On a broken disk, an existing directory fails with `AlreadyExists`: return the real error.
             Err(broken) if error.kind() == io::ErrorKind::AlreadyExists => broken,
             Ok(_) | Err(_) => error,

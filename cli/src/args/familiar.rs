@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 use crate::cmd::mount::strip_mount_helper_flags;
 
 /// The flags that can stand before the command and take a value.
-const WITH_VALUE: [&str; 4] = ["--masters", "--config", "--timeout", "--read-from"];
+const WITH_VALUE: [&str; 5] = ["--masters", "--config", "--timeout", "--read-from", "--token-file"];
 /// Options of `find` that `gfs find` has as long flags, with two dashes.
 const WORDS: [&str; 6] = ["-name", "-type", "-size", "-newer", "-maxdepth", "-print0"];
 

@@ -30,7 +30,7 @@ Run it once, on the machine of the first master, and then start that master. The
 master at this address already.
 
 Example:
-  gfs master create --data /srv/gfs-master --listen 10.0.0.1:7000
+  gfs master create --data /srv/gfs-master --listen 10.0.0.1:7000 --closed
   gfs master --data /srv/gfs-master --listen 10.0.0.1:7000";
 
 #[derive(Args, Debug)]
@@ -45,6 +45,9 @@ pub(crate) struct MasterCreate {
     /// Address that other servers connect to, if it differs from --listen
     #[arg(long, value_name = "ADDR")]
     pub(crate) advertise: Option<String>,
+    /// Let in only servers with invitations and clients with tokens
+    #[arg(long)]
+    pub(crate) closed: bool,
     /// Size of a chunk; can't change later [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) chunk_size: Option<u64>,
@@ -180,6 +183,9 @@ pub(crate) struct Restore {
     /// Address at which other servers will reach the new master
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: String,
+    /// Close the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
+    #[arg(long)]
+    pub(crate) closed: bool,
     /// Print JSON instead of text
     #[arg(long)]
     pub(crate) json: bool,

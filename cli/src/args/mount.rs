@@ -45,8 +45,8 @@ pub(crate) struct Mount {
     /// more [default: 456MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) memory: Option<u64>,
-    /// Options of mount: ro, allow_other, fast_close, replace, memory=SIZE, timeout=TIME, noexec, suid, dev,
-    /// noatime, ..
+    /// Options of mount: ro, allow_other, fast_close, replace, memory=SIZE, timeout=TIME, token_file=FILE,
+    /// noexec, suid, dev, noatime, ..
     #[arg(short, value_name = "OPTION,..", value_delimiter = ',')]
     pub(crate) options: Vec<String>,
     /// Return as soon as the cluster is mounted, as `mount` expects

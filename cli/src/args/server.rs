@@ -42,6 +42,9 @@ pub(crate) struct Dev {
     /// Port of the S3 gateway; 0 for none [default: the first free one from 9000 on]
     #[arg(long, value_name = "PORT")]
     pub(crate) s3: Option<u16>,
+    /// Make a new cluster a closed one; DIR/token is the token of an administrator
+    #[arg(long)]
+    pub(crate) closed: bool,
     /// Restart a server that dies
     #[arg(long)]
     pub(crate) restart: bool,
@@ -51,14 +54,15 @@ pub(crate) struct Dev {
 }
 
 const MASTER_HELP: &str = "\
-A group of three and a shadow:
-  gfs master create --data /srv/m1 --listen 10.0.0.1:7000
-  gfs master --data /srv/m1 --listen 10.0.0.1:7000 --join 10.0.0.2:7000
-  gfs master --data /srv/m2 --listen 10.0.0.2:7000 --join 10.0.0.1:7000
-  gfs master --data /srv/m3 --listen 10.0.0.3:7000 --join 10.0.0.1:7000
-  gfs master --data /srv/s1 --listen 10.0.0.4:7000 --join 10.0.0.1:7000 --shadow
-The first command is needed once. The others also restart the masters later: each continues with the data in its
-directory, or joins its cluster again if the directory is lost.";
+A closed group of three and a shadow:
+  gfs master create --data /srv/m1 --listen 10.0.0.1:7000 --closed
+  gfs master --data /srv/m1 --listen 10.0.0.1:7000
+  gfs login --data /srv/m1 && gfs invite master
+  gfs master --data /srv/m2 --listen 10.0.0.2:7000 --invited
+  gfs master --data /srv/m3 --listen 10.0.0.3:7000 --invited
+  gfs master --data /srv/s1 --listen 10.0.0.4:7000 --invited --shadow
+The same commands restart the masters later: each continues with the data in its directory. Masters join an open cluster
+with --join 10.0.0.1:7000 instead of --invited.";
 
 #[derive(Args, Debug)]
 #[command(after_help = MASTER_HELP, args_conflicts_with_subcommands = true)]
@@ -80,6 +84,16 @@ pub(crate) struct Master {
     /// Join the cluster of these masters
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
+    /// Let in only servers with invitations and clients with tokens (with --bootstrap)
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
+    /// first start
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) invited: Option<PathBuf>,
+    /// Keep a fresh invitation for chunkservers in this file, and one for masters in FILE.master
+    #[arg(long, value_name = "FILE")]
+    pub(crate) invite_file: Option<PathBuf>,
     /// Join as a shadow: it answers lookups but has no vote
     #[arg(long)]
     pub(crate) shadow: bool,
@@ -100,7 +114,8 @@ pub(crate) struct Master {
 const CHUNKSERVER_HELP: &str = "\
 Example:
   gfs chunkserver --data /disk1/gfs,/disk2/gfs --listen 10.0.0.5:7100 \\
-      --masters 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 --rack r1";
+      --masters 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 --rack r1
+The first start in a closed cluster also needs --invited, and what `gfs invite chunkserver` prints.";
 
 #[derive(Args, Debug, Default)]
 #[command(after_help = CHUNKSERVER_HELP)]
@@ -117,6 +132,10 @@ pub(crate) struct Chunkserver {
     /// Addresses of one or more masters, from which the server learns the others [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,
+    /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
+    /// first start
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) invited: Option<PathBuf>,
     /// Rack of this server; the replicas of a chunk are spread over racks
     #[arg(long, value_name = "NAME")]
     pub(crate) rack: Option<String>,

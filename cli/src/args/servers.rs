@@ -18,6 +18,25 @@ pub(crate) enum Server {
     Maintenance(ServerMaintenance),
     /// Remove a lost chunkserver from all lists
     Forget(ClusterForget),
+    /// Refuse the key of a chunkserver for good, for example after a theft
+    Revoke(ServerRevoke),
+}
+
+const REVOKE_HELP: &str = "\
+The server can't take part any more, and the others replace its replicas. To use its machine again, start a chunkserver \
+with empty directories and an invitation. Revoke a server before you forget it.
+
+Example:
+  gfs server revoke s5";
+
+#[derive(Args, Debug)]
+#[command(after_help = REVOKE_HELP)]
+pub(crate) struct ServerRevoke {
+    /// The server, as `gfs server list` shows it
+    #[arg(value_parser = parse_server)]
+    pub(crate) server: u64,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
 }
 
 #[derive(Args, Debug)]

@@ -17,6 +17,13 @@ use crate::date::show_date_from_ms;
 use crate::units::show_bytes;
 use crate::{address, local_path};
 
+const RESTORED_AS_IT_WAS: &str = "\
+users and servers that were removed or revoked since the backup are valid again; a backup from before the closing \
+brings back an open cluster, unless you add --closed";
+const RESTORED_CLOSED: &str = "\
+the cluster is closed; users and servers that were removed or revoked since the backup are valid again
+if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
+
 pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
     if args.file == Path::new("-") {
         write_backup(session, &mut tokio::io::stdout()).await?;
@@ -79,17 +86,19 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
         let file = std::fs::File::open(&args.file).with_context(|| args.file.display().to_string())?;
         Box::new(BufReader::new(file))
     };
-    let founded = raft::restore_backup(source, &data, &listen, &Environment::real()).await?;
+    let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };
+    let founded = raft::restore_with_access(source, &data, &listen, access, &Environment::real()).await?;
     if args.json || top.json {
         return print_json(&json!({
             "cluster": founded.cluster.to_string(), "master": founded.master.raw(), "date_ms": founded.date.raw(),
         }));
     }
     print_line(&format!(
-        "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}",
+        "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}\n{}",
         founded.cluster,
         show_date_from_ms(founded.date.raw()),
         shell_quote(&data.display().to_string()),
-        listen
+        listen,
+        if args.closed { RESTORED_CLOSED } else { RESTORED_AS_IT_WAS }
     ))
 }

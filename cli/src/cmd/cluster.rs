@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::args::{ClusterForget, ClusterSet, ClusterStatus};
 use crate::cmd::master::{describe_lag, role_name};
 use crate::cmd::widths::ColumnWidths;
-use crate::cmd::{Session, df, escape_controls, servers};
+use crate::cmd::{Session, access, df, escape_controls, servers};
 use crate::units::show_bytes;
 
 /// The status warns if the cluster's date, by which trash expires, is further ahead of the clocks than this.
@@ -18,7 +18,10 @@ const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn print_status(session: &Session, _: &ClusterStatus) -> Result<()> {
     let details = session.fs.admin().cluster_details().await?;
-    session.print(&as_json(&details), || as_text(&details))
+    let mode = session.fs.identity().await?.mode;
+    let mut value = as_json(&details);
+    value["access"] = json!(mode.name());
+    session.print(&value, || format!("{}\nthe cluster is {}", as_text(&details), access::describe_mode(mode)))
 }
 
 pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {

@@ -17,8 +17,8 @@ use crate::cmd::{Session, masters, print_json, print_line, run_connected, server
 use crate::config;
 use crate::date::show_date_from_ms;
 use crate::exit::{self, ErrorWithAdvice, failed_with};
-use crate::local_path;
 use crate::units::show_bytes;
+use crate::{local_path, own_master};
 
 pub(crate) async fn run(top: &TopSettings, command: MasterCommand) -> Result<()> {
     match command {
@@ -35,7 +35,7 @@ pub(crate) async fn run(top: &TopSettings, command: MasterCommand) -> Result<()>
 
 /// Makes the directory of the first master of a new cluster.
 async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
-    let MasterCreate { data, listen, advertise, chunk_size, replication, trash, config, json } = args;
+    let MasterCreate { data, listen, advertise, closed, chunk_size, replication, trash, config, json } = args;
     let flags = Master {
         command: None,
         data,
@@ -43,6 +43,9 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
         advertise,
         bootstrap: true,
         join: Vec::new(),
+        closed,
+        invited: None,
+        invite_file: None,
         shadow: false,
         chunk_size,
         replication,
@@ -50,16 +53,21 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
         config,
     };
     let (config, listen) = config::master_settings(top, flags)?;
-    let data = config.data.clone();
+    let (data, is_closed) = (config.data.clone(), config.access.closed);
     let environment = Environment::real();
     let listener = server::bind_listener(&environment, &listen).await?;
     let cluster = gfs_master::create(config, environment, listener).await?;
     if json || top.json {
         return print_json(&json!({"cluster": cluster.to_string()}));
     }
+    let data = data.display();
+    let next = match is_closed {
+        true => format!("then become its administrator: gfs login --data {data}"),
+        false => "it is open: whoever reaches a server can do everything (--closed makes a closed cluster)"
+            .to_owned(),
+    };
     print_line(&format!(
-        "created cluster {cluster}\nstart its first master: gfs master --data {} --listen {listen}",
-        data.display()
+        "created cluster {cluster}\nstart its first master: gfs master --data {data} --listen {listen}\n{next}"
     ))
 }
 
@@ -171,7 +179,8 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     let survivor = raft::inspect_directory(&data, &environment).await?;
     let others = survivor.members.iter().filter(|member| member.id != survivor.id);
     let others: Vec<String> = others.map(|member| member.address.clone()).collect();
-    if let Some(running) = masters::find_running_master(&others, survivor.cluster).await {
+    let net = own_master::environment(&data)?.map_or_else(|| environment.net.clone(), |own| own.net);
+    if let Some(running) = masters::find_running_master(net, &others, survivor.cluster).await {
         let what = format!("another master of this cluster runs at {running}");
         let step = format!(
             "start the missing masters if you can; if too few are left, stop {running}, too, and recover the master with the \

@@ -1,15 +1,18 @@
 //! Finds out why the cluster is unavailable: asks each master whether there is a leader.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use gfs_client::LeaderReply;
+use gfs_proto::Environment;
 use gfs_proto::id::ClusterId;
+use gfs_proto::net::{self, Net};
 use gfs_proto::pb::LeaderRequest;
 use gfs_proto::pb::master_client::MasterClient;
-use gfs_proto::{Environment, net};
 
+use crate::config::CommandSettings;
 use crate::exit::{self, ErrorWithAdvice};
 
 /// Time for a master to answer.
@@ -19,14 +22,15 @@ const QUIET: Duration = Duration::from_secs(2);
 
 /// Waits for the connection. If no master answers for a while, tells the user.
 pub(crate) async fn warn_if_masters_silent<T>(
-    masters: &[String],
-    timeout: Duration,
+    settings: &CommandSettings,
     connecting: impl Future<Output = T>,
 ) -> T {
+    let (masters, timeout) = (&settings.masters, settings.timeout);
     let mut connecting = std::pin::pin!(connecting);
     let warn_after_pause = async {
         tokio::time::sleep(QUIET).await;
-        if timeout > 2 * QUIET && ask_each_for_leader(masters).await.iter().all(|(_, reply)| reply.is_none())
+        if timeout > 2 * QUIET
+            && ask_each_for_leader(&nets_of(settings), masters).await.iter().all(|(_, reply)| reply.is_none())
         {
             exit::print_to_stderr(&format!(
                 "gfs: no master answers at {} yet, trying for {} s{}",
@@ -53,11 +57,12 @@ fn dev_cluster_hint(masters: &[String]) -> &'static str {
 }
 
 /// If a command failed because too few masters answer, adds advice to its error.
-pub(crate) async fn add_quorum_advice(masters: &[String], error: anyhow::Error) -> anyhow::Error {
+pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow::Error) -> anyhow::Error {
     if exit::code_of(&error) != exit::UNAVAILABLE {
         return error;
     }
-    let known = ask_each_for_leader(masters).await;
+    let (masters, nets) = (&settings.masters, nets_of(settings));
+    let known = ask_each_for_leader(&nets, masters).await;
     let Some(reply) = known.iter().find_map(|(_, reply)| reply.as_ref()) else {
         let here = dev_cluster_hint(masters);
         let masters = masters.join(",");
@@ -66,7 +71,7 @@ pub(crate) async fn add_quorum_advice(masters: &[String], error: anyhow::Error) 
         return ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into();
     };
     let voters = reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone());
-    match lost_quorum_advice(&ask_each_for_leader(&voters.collect::<Vec<_>>()).await) {
+    match lost_quorum_advice(&ask_each_for_leader(&nets, &voters.collect::<Vec<_>>()).await) {
         Some(step) => {
             ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into()
         }
@@ -74,23 +79,40 @@ pub(crate) async fn add_quorum_advice(masters: &[String], error: anyhow::Error) 
     }
 }
 
-/// Asks each master for the current leader. The reply is `None` if a master doesn't answer.
-async fn ask_each_for_leader(masters: &[String]) -> Vec<(String, Option<LeaderReply>)> {
-    let ask = |address: &String| {
-        let address = address.clone();
-        async move {
-            let channel = net::channel(Environment::real().net, &address, PATIENCE).ok();
-            let reply = async { MasterClient::new(channel?).leader(LeaderRequest {}).await.ok() };
-            let reply = tokio::time::timeout(PATIENCE, reply).await.ok().flatten();
-            (address, reply.map(|reply| reply.into_inner()))
-        }
+/// The ways in which the command may reach the masters: with its tokens, and without unless they are required.
+fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
+    let plain = Environment::real().net;
+    let candidates = settings.token_source().candidates(&settings.masters).unwrap_or_default();
+    let with_tokens = candidates.net(plain.clone(), None).ok().filter(|_| !candidates.tokens.is_empty());
+    let with_tokens = with_tokens.map(|net| net as Arc<dyn Net>);
+    with_tokens.into_iter().chain((!candidates.are_required).then_some(plain)).collect()
+}
+
+/// Asks each master for the current leader. The reply is `None` if a master doesn't answer in any of these ways.
+async fn ask_each_for_leader(
+    nets: &[Arc<dyn Net>],
+    masters: &[String],
+) -> Vec<(String, Option<LeaderReply>)> {
+    let ask = async |address: &String| {
+        let replies = join_all(nets.iter().map(|net| ask_for_leader(net.clone(), address))).await;
+        (address.clone(), replies.into_iter().flatten().next())
     };
     join_all(masters.iter().map(ask)).await
 }
 
+async fn ask_for_leader(net: Arc<dyn Net>, address: &str) -> Option<LeaderReply> {
+    let mut master = MasterClient::new(net::channel(net, address, PATIENCE).ok()?);
+    let reply = tokio::time::timeout(PATIENCE, master.leader(LeaderRequest {})).await;
+    Some(reply.ok()?.ok()?.into_inner())
+}
+
 /// The first of these addresses at which a master of this cluster runs.
-pub(crate) async fn find_running_master(masters: &[String], cluster: ClusterId) -> Option<String> {
-    let answers = ask_each_for_leader(masters).await;
+pub(crate) async fn find_running_master(
+    net: Arc<dyn Net>,
+    masters: &[String],
+    cluster: ClusterId,
+) -> Option<String> {
+    let answers = ask_each_for_leader(&[net], masters).await;
     let is_ours = |reply: &LeaderReply| ClusterId::from_hex(&reply.cluster) == Some(cluster);
     answers.into_iter().find(|(_, reply)| reply.as_ref().is_some_and(is_ours)).map(|(address, _)| address)
 }

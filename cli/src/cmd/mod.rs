@@ -1,5 +1,6 @@
 //! The commands, one file each, and their common code for connecting and printing.
 
+mod access;
 mod append;
 mod aside;
 mod backup;
@@ -21,6 +22,7 @@ mod generate;
 mod get;
 mod key;
 mod ln;
+mod login;
 mod ls;
 mod master;
 mod masters;
@@ -43,20 +45,22 @@ mod touch;
 mod transfer;
 mod trash;
 mod truncate;
+mod user;
 mod widths;
 
 use std::ffi::OsStr;
 use std::io::Write;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_client::fs::{Cause, Durability, Error, Gfs};
+use gfs_client::fs::{Cause, Connect, Durability, Error, Gfs};
 use gfs_proto::error::UNKNOWN_REQUEST;
 use serde::Serialize;
 
 use crate::args::{self, Cli, ClientSettings, Command, TopSettings};
-use crate::config;
 use crate::exit::usage_error;
+use crate::{config, own_master};
 
 pub(crate) async fn run(cli: Cli) -> Result<()> {
     let top = cli.settings;
@@ -113,6 +117,12 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Cluster(args::Cluster::Status(args)) => {
             run_connected(&top, &args.settings, cluster::print_status, &args).await
         }
+        Command::Login(args) => login::login(&top, &args).await,
+        Command::Logout(args) => login::logout(&top, &args),
+        Command::Whoami(args) => run_connected(&top, &args.settings, login::whoami, &args).await,
+        Command::User(args) => user::run(&top, args).await,
+        Command::Invite(args) => run_connected(&top, &args.settings, user::invite, &args).await,
+        Command::Access(args) => access::run(&top, args).await,
         Command::Completions(args) => generate::print_completions(args.shell),
         Command::Man(args) => generate::write_man_pages(&args.dir),
         Command::Cluster(args::Cluster::Set(args)) => {
@@ -152,7 +162,7 @@ pub(crate) struct Session {
     pub(crate) json: bool,
     /// The value of `--timeout`.
     pub(crate) timeout: Duration,
-    masters: Vec<String>,
+    settings: config::CommandSettings,
 }
 
 impl Session {
@@ -178,15 +188,23 @@ impl Session {
         settings: config::CommandSettings,
         durability: Durability,
     ) -> Result<Self> {
-        let connect = Gfs::connect(&settings.masters).patience(settings.timeout).durability(durability);
-        let connecting = connect.max_staleness(settings.max_age).into_future();
-        let connected =
-            masters::warn_if_masters_silent(&settings.masters, settings.timeout, connecting).await;
-        let config::CommandSettings { masters, timeout, json, .. } = settings;
-        match connected {
-            Ok(fs) => Ok(Self { fs, json, timeout, masters }),
+        let connect = settings.connect().durability(durability).max_staleness(settings.max_age);
+        Self::start(settings, connect).await
+    }
+
+    /// Connects with the certificate of the master in `data` if it has one, and never with a token.
+    async fn connect_as_master(settings: config::CommandSettings, data: &Path) -> Result<Self> {
+        let environment = own_master::environment(data)?.unwrap_or_else(gfs_proto::Environment::real);
+        let connect = Gfs::connect(&settings.masters).patience(settings.timeout).environment(&environment);
+        Self::start(settings, connect).await
+    }
+
+    async fn start(settings: config::CommandSettings, connect: Connect) -> Result<Self> {
+        match masters::warn_if_masters_silent(&settings, connect.into_future()).await {
+            Ok(fs) => Ok(Self { fs, json: settings.json, timeout: settings.timeout, settings }),
             Err(error) => {
-                Err(masters::add_quorum_advice(&masters, explain_not_a_master(&masters, error)).await)
+                Err(masters::add_quorum_advice(&settings, explain_not_a_master(&settings.masters, error))
+                    .await)
             }
         }
     }
@@ -199,7 +217,7 @@ impl Session {
         let outcome = command(&self, args).await;
         let explained = async {
             match outcome {
-                Err(error) => Err(masters::add_quorum_advice(&self.masters, error).await),
+                Err(error) => Err(masters::add_quorum_advice(&self.settings, error).await),
                 done => done,
             }
         };
@@ -209,15 +227,20 @@ impl Session {
 
     /// Prints a value: as a line of JSON, or as `text`.
     pub(crate) fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<()> {
-        if self.json {
-            return print_json(value);
-        }
-        let text = text();
-        if !text.is_empty() {
-            print_line(&text)?;
-        }
-        Ok(())
+        print_value(self.json, value, text)
     }
+}
+
+/// [`Session::print`] for commands without a session.
+fn print_value(is_json: bool, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<()> {
+    if is_json {
+        return print_json(value);
+    }
+    let text = text();
+    if !text.is_empty() {
+        print_line(&text)?;
+    }
+    Ok(())
 }
 
 /// The error for a path that has to be a directory. If nothing is there, it says how to make one.

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_client::fs::{Cause, Gfs};
+use gfs_client::fs::Cause;
 use gfs_mount::{Mount, MountError};
 
 use crate::args::{self, ClientSettings, TopSettings};
@@ -39,19 +39,28 @@ pub(crate) async fn run(top: &TopSettings, args: args::Mount) -> Result<()> {
         return tokio::task::spawn_blocking(background::start_keeper).await?;
     }
     if args.keeper {
-        return background::keep_mounted(&wanted.point).await;
+        let files = [&wanted.token_file, &args.settings.token_file, &top.token_file];
+        let paths = files.into_iter().flatten().filter(|path| !path.as_os_str().is_empty());
+        return background::keep_mounted(
+            &wanted.point,
+            paths.chain([&wanted.point]).all(|path| path.is_absolute()),
+        )
+        .await;
     }
     parent::exit_with_parent()?;
     crate::limits::raise_open_file_limit();
     let is_for_mount = args.is_for_mount();
     let mut settings = args.settings;
     settings.timeout = settings.timeout.or(wanted.timeout);
+    settings.token_file = settings.token_file.or_else(|| wanted.token_file.clone());
     if !wanted.masters.is_empty() {
         settings.masters.clone_from(&wanted.masters);
     }
     let has_settings = [&settings.masters, &top.masters].iter().any(|masters| !masters.is_empty())
         || settings.config.as_ref().or(top.config.as_ref()).is_some();
-    if !has_settings && Path::new(MACHINE_SETTINGS).exists() {
+    // A user who has logged in means that cluster, like in all other commands.
+    let has_login = || !is_for_mount && config::CommandSettings::merge(top, &settings).is_ok();
+    if !has_settings && Path::new(MACHINE_SETTINGS).exists() && !has_login() {
         settings = ClientSettings { config: Some(MACHINE_SETTINGS.into()), ..settings };
     }
     if !is_for_mount {
@@ -73,7 +82,7 @@ async fn serve(session: &Session, wanted: &MountRequest) -> Result<()> {
     let mut options = options.clone();
     if wanted.masters.is_empty() && options.source().starts_with('/') && !wanted.is_for_mount {
         // Name the source `MASTERS:/dir`, as NFS does. Otherwise source and mount point look alike in `df`.
-        options = options.name(format!("{}:{directory}", session.masters.join(",")));
+        options = options.name(format!("{}:{directory}", session.settings.masters.join(",")));
     }
     let mount = match Mount::start(session.fs.clone(), directory, point, &options).await {
         Err(MountError::Cluster(Cause::NotFound { .. })) if Path::new(directory).is_dir() => {
@@ -92,7 +101,7 @@ async fn serve_without_masters(settings: config::CommandSettings, wanted: MountR
     let patience = settings.timeout;
     let client = async move {
         loop {
-            match Gfs::connect(&settings.masters).patience(patience).await {
+            match settings.connect().await {
                 Ok(fs) => return fs,
                 Err(error) => tracing::warn!(%error, "no master answers yet"),
             }

@@ -41,7 +41,7 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
 }
 
 pub(crate) fn create_data_directory(dir: &Path) -> Result<()> {
-    std::fs::create_dir_all(dir).map_err(|error| {
+    gfs_proto::files::create_private_directory(dir).map_err(|error| {
         let step = if error.kind() == ErrorKind::PermissionDenied {
             ": make it as root, and give it to the user who runs this server"
         } else {

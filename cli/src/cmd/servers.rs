@@ -8,7 +8,7 @@ use gfs_client::{AffectedFile, Drain, ListedServer, StopCheck};
 use gfs_proto::id::ServerId;
 use serde_json::{Value, json};
 
-use crate::args::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, TopSettings};
+use crate::args::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke, TopSettings};
 use crate::cmd::widths::ColumnWidths;
 use crate::cmd::{Session, cluster, df, escape_controls, print_line, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
@@ -25,7 +25,16 @@ pub(crate) async fn run(top: &TopSettings, args: Server) -> Result<()> {
         Server::Drain(args) => run_connected(top, &args.settings, drain, &args).await,
         Server::Maintenance(args) => run_connected(top, &args.settings, set_maintenance, &args).await,
         Server::Forget(args) => run_connected(top, &args.settings, cluster::forget_server, &args).await,
+        Server::Revoke(args) => run_connected(top, &args.settings, revoke, &args).await,
     }
+}
+
+async fn revoke(session: &Session, args: &ServerRevoke) -> Result<()> {
+    let server = ServerId::from_raw(args.server);
+    session.fs.admin().revoke_server(server).await.map_err(explain_unknown_server)?;
+    session.print(&json!({"revoked": args.server}), || {
+        format!("the key of {server} is refused; when `gfs fsck` finds nothing missing: `gfs server forget {server}`")
+    })
 }
 
 pub(crate) fn explain_unknown_server(error: Error) -> anyhow::Error {

@@ -133,7 +133,10 @@ pub(super) async fn start(
 ) -> Result<NodeInner> {
     let dir = config.dir.clone();
     let random = environment.random.clone();
-    let mut data_dir = environment.workers.run(move || DataDir::open(&dir, &*random)).await??;
+    let address = config.address.clone();
+    let open =
+        move || DataDir::open(&dir, &*random).inspect(|_| crate::identity::save_address(&dir, &address));
+    let mut data_dir = environment.workers.run(open).await??;
     let member = match data_dir.member() {
         Some(member) => member,
         None => {

@@ -96,7 +96,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let plan = ClusterPlan { masters: 1, shadows: 0, chunkservers: 1, port, chunk_bytes: 1 << 26 };
+        let plan = ClusterPlan {
+            masters: 1,
+            shadows: 0,
+            chunkservers: 1,
+            port,
+            chunk_bytes: 1 << 26,
+            closed: false,
+        };
         let refuse =
             || ensure_ports_are_free(dir.path(), &plan, &plan.servers(dir.path())).unwrap_err().to_string();
         let error = refuse();

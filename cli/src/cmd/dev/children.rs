@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 
+use super::closed;
 use super::plan::Server;
 use crate::parent;
 
@@ -71,6 +72,11 @@ impl ServerProcesses {
             .env(parent::VARIABLE, std::process::id().to_string())
             .env_remove("GFS_MASTERS")
             .env_remove("GFS_CONFIG")
+            // For the gateway. An empty value counts as unset.
+            .env(
+                gfs_client::tokens::FILE_VARIABLE,
+                Some(closed::token_file(dir)).filter(|file| file.exists()).unwrap_or_default(),
+            )
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

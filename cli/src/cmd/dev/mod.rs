@@ -2,6 +2,7 @@
 
 mod check;
 mod children;
+mod closed;
 mod plan;
 mod s3;
 
@@ -9,15 +10,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use gfs_proto::leader::MasterChannel;
-use gfs_proto::{Environment, Error, pb};
+use gfs_proto::pb;
 use serde::{Deserialize, Serialize};
 
 use self::children::{ServerExit, ServerProcesses};
 use self::plan::{ClusterPlan, Role, Server};
 use self::s3::RunningGateway;
 use crate::cmd::server::create_data_directory;
-use crate::cmd::{print_json, print_line};
+use crate::cmd::{print_json, print_line, shell_quote};
 use crate::signal::StopSignal;
 use crate::{args, local_path};
 
@@ -52,7 +52,8 @@ struct ProcessEntry {
 
 pub(crate) async fn run(flags: args::Dev) -> Result<()> {
     let flags = args::Dev { dir: local_path::resolve_directory(&flags.dir)?, ..flags };
-    create_data_directory(&flags.dir)?;
+    // Others may read cluster.json and the logs. The directories of the servers are private.
+    std::fs::create_dir_all(&flags.dir).or_else(|_| create_data_directory(&flags.dir))?;
     let plan = ClusterPlan::from_flags_and_saved(&flags, &flags.dir)?;
     let servers = plan.servers(&flags.dir);
     check::ensure_ports_are_free(&flags.dir, &plan, &servers)?;
@@ -99,23 +100,15 @@ async fn supervise(flags: &args::Dev, plan: &ClusterPlan, children: &mut ServerP
 }
 
 async fn wait_until_up(flags: &args::Dev, plan: &ClusterPlan, children: &mut ServerProcesses) -> Result<()> {
-    let masters = MasterChannel::new(&Environment::real(), &plan.master_addresses())?;
     let waited = tokio::time::timeout(START_PATIENCE, async {
         loop {
             tokio::select! {
                 exit = children.wait_for_exit() => return Err(exit_at_start_error(&flags.dir, &exit)),
                 () = tokio::time::sleep(START_POLL) => {}
             }
-            let status = masters
-                .call(Duration::from_secs(1), async |mut master| {
-                    Ok(master
-                        .cluster_status(pb::ClusterStatusRequest {})
-                        .await
-                        .map_err(Error::from)?
-                        .into_inner())
-                })
-                .await;
-            match status.map(|status| describe_missing_servers(plan, &status)) {
+            let status =
+                async { anyhow::Ok(closed::log_in(&flags.dir, plan).await?.admin().cluster_status().await?) };
+            match status.await.map(|status| describe_missing_servers(plan, &status)) {
                 Ok(None) => return Ok(()),
                 Ok(Some(missing)) => tracing::debug!(%missing, "the cluster is not up yet"),
                 Err(error) => tracing::debug!(%error, "the cluster is not up yet"),
@@ -210,9 +203,10 @@ fn print_instructions(
         flags.dir.display()
     ))?;
     print_line(&format!(
-        "  export {}GFS_MASTERS={}",
+        "  export {}GFS_MASTERS={}{}",
         path_assignment_if_needed(),
-        plan.master_addresses().join(",")
+        plan.master_addresses().join(","),
+        token_assignment_if_needed(&flags.dir)?
     ))?;
     if plan.chunkservers == 0 {
         print_line("The cluster has no chunkserver: it can make directories, but can't store files.")?;
@@ -225,6 +219,15 @@ fn print_instructions(
         s3.print_instructions()?;
     }
     print_line("Ctrl-C stops the cluster; the same command starts it again with its data.")
+}
+
+fn token_assignment_if_needed(dir: &Path) -> Result<String> {
+    let file = std::path::absolute(closed::token_file(dir))?;
+    Ok(if file.exists() {
+        format!(" GFS_TOKEN_FILE={}", shell_quote(&file.display().to_string()))
+    } else {
+        String::new()
+    })
 }
 
 /// The `PATH` setting with which a shell finds this program as `gfs`; empty if the shell finds it anyway.

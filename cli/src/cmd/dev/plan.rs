@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+use super::closed;
 use crate::args;
 use crate::config::parse_chunk_size;
 use crate::exit::usage_error;
@@ -25,6 +26,9 @@ pub(crate) struct ClusterPlan {
     pub(crate) chunkservers: u16,
     pub(crate) port: u16,
     pub(crate) chunk_bytes: u64,
+    /// Left out for an open cluster: older releases refuse the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) closed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -50,7 +54,14 @@ impl ClusterPlan {
     /// Merges the flags, the plan saved in the directory, and the defaults.
     pub(crate) fn from_flags_and_saved(flags: &args::Dev, dir: &Path) -> Result<Self> {
         let saved = Self::load(dir)?;
-        let default = Self { masters: 3, shadows: 1, chunkservers: 4, port: 7000, chunk_bytes: 64 << 20 };
+        let default = Self {
+            masters: 3,
+            shadows: 1,
+            chunkservers: 4,
+            port: 7000,
+            chunk_bytes: 64 << 20,
+            closed: false,
+        };
         let base = saved.clone().unwrap_or(default);
         let plan = Self {
             masters: flags.masters.unwrap_or(base.masters),
@@ -58,6 +69,7 @@ impl ClusterPlan {
             chunkservers: flags.chunkservers.unwrap_or(base.chunkservers),
             port: flags.port.unwrap_or(base.port),
             chunk_bytes: flags.chunk_size.unwrap_or(base.chunk_bytes),
+            closed: flags.closed || base.closed,
         };
         plan.validate()?;
         if let Some(saved) = saved {
@@ -90,6 +102,12 @@ impl ClusterPlan {
 
     /// Only the number of chunkservers can change: masters know each other by address, and the chunk size is fixed.
     fn check_compatible_with(&self, saved: &Self, dir: &Path) -> Result<()> {
+        if self.closed && !saved.closed {
+            return Err(usage_error(format!(
+                "the cluster in {} was made without --closed: use another --dir, or close it with `gfs access`",
+                dir.display()
+            )));
+        }
         for (flag, wanted, fixed) in [
             ("--masters", u64::from(self.masters), u64::from(saved.masters)),
             ("--shadows", u64::from(self.shadows), u64::from(saved.shadows)),
@@ -208,6 +226,19 @@ impl ClusterPlan {
                 }
             }
         }
+        if self.closed {
+            let invitation = closed::chunkserver_invitation(dir).into_os_string();
+            if index == 0 {
+                arguments.extend(["--invite-file".into(), invitation.clone()]);
+            }
+            match role {
+                Role::Chunkserver => arguments.extend(["--invited".into(), invitation]),
+                Role::Master if index == 0 && !self.has_cluster(dir) => arguments.push("--closed".into()),
+                Role::Master | Role::Shadow | Role::Gateway => {
+                    arguments.extend(["--invited".into(), closed::master_invitation(dir).into()]);
+                }
+            }
+        }
         Server { role, name, address, arguments }
     }
 }
@@ -229,6 +260,7 @@ mod tests {
             port: None,
             chunk_size: None,
             s3: None,
+            closed: false,
             restart: false,
             json: false,
         }
@@ -267,7 +299,14 @@ mod tests {
 
     #[test]
     fn first_master_bootstraps_and_others_join() {
-        let plan = ClusterPlan { masters: 3, shadows: 1, chunkservers: 1, port: 7000, chunk_bytes: 1 << 26 };
+        let plan = ClusterPlan {
+            masters: 3,
+            shadows: 1,
+            chunkservers: 1,
+            port: 7000,
+            chunk_bytes: 1 << 26,
+            closed: false,
+        };
         let lines: Vec<String> = plan
             .servers(Path::new("d"))
             .into_iter()

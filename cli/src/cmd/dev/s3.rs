@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
 use super::children::{ServerProcesses, log_path};
+use super::closed;
 use super::plan::{Role, Server};
 use crate::args;
 use crate::cmd::print_line;
@@ -66,7 +67,7 @@ async fn try_start_gateway(
         Some(port) => Some(port).filter(is_port_free).with_context(|| format!("port {port} is in use"))?,
         None => PORTS.into_iter().find(is_port_free).context("no port from 9000 to 9099 is free")?,
     };
-    let fs = Gfs::connect(masters).patience(PATIENCE).await?;
+    let fs = closed::connect(&flags.dir, masters, PATIENCE).await?;
     let key = load_or_create_key_and_bucket(&flags.dir, &fs).await;
     fs.close().await;
     let key = key?;

@@ -82,13 +82,13 @@ fn logs_to_journal() -> bool {
 }
 
 /// Keeps a mount alive until somebody unmounts it, or a signal ends this process.
-pub(super) async fn keep_mounted(point: &Path) -> Result<()> {
+pub(super) async fn keep_mounted(point: &Path, are_paths_absolute: bool) -> Result<()> {
     // Leave the terminal's session: the mount must stay when the terminal closes.
     rustix::process::setsid()?;
     let mut stop = StopSignal::listen()?;
     // An upgrade can replace the program meanwhile: find its path now.
     let (program, arguments) = command_line_replacing_flag(KEEPER, DETACHED)?;
-    if point.is_absolute() {
+    if are_paths_absolute {
         // The user may have called this in the mounted directory, which the keeper must not keep in use.
         std::env::set_current_dir("/")?;
     }

@@ -45,6 +45,7 @@ pub(super) struct MountRequest {
     pub(super) masters: Vec<String>,
     /// Time without progress after which calls fail, if the options name it.
     pub(super) timeout: Option<Duration>,
+    pub(super) token_file: Option<PathBuf>,
     /// Whether mount(8) started this program.
     pub(super) is_for_mount: bool,
     /// Whether to change the options of a mount instead of making one.
@@ -74,6 +75,7 @@ impl MountRequest {
             point: point.into(),
             masters,
             timeout: None,
+            token_file: None,
             is_for_mount: args.is_for_mount(),
             is_remount: false,
             options,
@@ -118,13 +120,14 @@ impl MountRequest {
         match option.split_once('=') {
             Some(("memory", size)) => return self.limit_memory(parse_bytes(size).map_err(usage_error)?),
             Some(("timeout", time)) => self.timeout = Some(parse_duration(time).map_err(usage_error)?),
+            Some(("token_file" | "token-file", path)) => self.token_file = Some(path.into()),
             None if option == "remount" => self.is_remount = true,
             _ if IGNORED.contains(&option)
                 || IGNORED_BEGINNINGS.iter().any(|beginning| option.starts_with(beginning)) => {}
             _ => {
                 return Err(usage_error(format!(
-                    "-o {option}: there is no such option; known are allow_other, fast_close, memory=SIZE, timeout=TIME and those \
-                     that `man mount` lists for all file systems"
+                    "-o {option}: there is no such option; known are allow_other, fast_close, memory=SIZE, timeout=TIME, \
+                     token_file=FILE and those that `man mount` lists for all file systems"
                 )));
             }
         }
@@ -192,6 +195,12 @@ mod tests {
         assert_eq!((options, timeout), (expected, Some(Duration::from_secs(120))));
         let little = wanted("gfs mount /mnt --memory 1MiB").unwrap_err().to_string();
         assert!(little.contains("32.0 MiB or more"), "{little}");
+    }
+
+    #[test]
+    fn token_file_can_be_given_as_an_option() {
+        let file = wanted("gfs mount /mnt -o ro,token_file=/etc/t").unwrap().token_file;
+        assert_eq!(file, Some("/etc/t".into()));
     }
 
     #[test]

@@ -1,0 +1,237 @@
+//! The arguments of `gfs login`, `logout`, `whoami`, `user`, `invite` and `access`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::ClientSettings;
+use crate::users::find_group;
+
+/// A command that has only the flags of all user commands.
+#[derive(Args, Debug)]
+pub(crate) struct Plain {
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const LOGIN_HELP: &str = "\
+Asks for a token, or reads it from the standard input, and saves it in ~/.config/gfs/token or in the file of --token-file. \
+Commands and programs find it there. Without --masters, commands use the cluster of the last login.
+
+Whoever can read the directory of a master is an administrator: --data makes a new token, also if all others are lost. It \
+replaces the one that an earlier login under the same name has made.
+
+Examples:
+  gfs login
+  gfs login --token-file /etc/gfs/token < token-of-this-machine
+  gfs login --data /srv/gfs-master";
+
+#[derive(Args, Debug)]
+#[command(after_help = LOGIN_HELP)]
+pub(crate) struct Login {
+    /// Become an administrator through the directory of a master on this machine
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// With --data: the administrator's name [default: USER@MACHINE]
+    #[arg(long, requires = "data")]
+    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const LOGOUT_HELP: &str = "\
+Removes the token for --masters, or that of the last login, from ~/.config/gfs/token or from the file of --token-file. \
+Copies of it stay valid: `gfs user remove` ends a token.";
+
+#[derive(Args, Debug)]
+#[command(after_help = LOGOUT_HELP)]
+pub(crate) struct Logout {
+    /// Remove the tokens of all clusters
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum User {
+    /// Make a user, and print its token
+    Add(UserAdd),
+    /// List the users
+    List(Plain),
+    /// Remove a user: its token ends with its next call
+    Remove(UserRemove),
+}
+
+const USER_ADD_HELP: &str = "\
+The token is printed once: the cluster keeps only its hash. A plain user has the ids of the account with this name on this \
+machine, unless flags give them.
+
+Examples:
+  gfs user add alice                         alice then runs `gfs login`
+  gfs user add bob --uid 1001 --gid 1001 --groups staff,2000
+  (umask 077; gfs user add nightly --admin > nightly.token)
+  gfs user add alice --replace               a new token; the old one ends";
+
+#[derive(Args, Debug)]
+#[command(after_help = USER_ADD_HELP)]
+pub(crate) struct UserAdd {
+    /// The user's name
+    pub(crate) name: String,
+    /// An administrator, who may do everything
+    #[arg(long, group = "kind")]
+    pub(crate) admin: bool,
+    /// A machine whose mount serves all its users with ids from 1000 on
+    #[arg(long, group = "kind")]
+    pub(crate) host: bool,
+    /// With --host: also root and the other ids below 1000
+    #[arg(long, requires = "host", conflicts_with_all = ["admin", "gateway", "monitor"])]
+    pub(crate) root: bool,
+    /// An S3 gateway
+    #[arg(long, group = "kind")]
+    pub(crate) gateway: bool,
+    /// A monitor, which reads the status and metrics, but no files
+    #[arg(long, group = "kind")]
+    pub(crate) monitor: bool,
+    /// The owner of the user's files
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)))]
+    pub(crate) uid: Option<u32>,
+    /// The group of the user's files, as name or number [default: the account's, or the same as --uid]
+    #[arg(long, value_name = "GROUP", value_parser = find_group)]
+    pub(crate) gid: Option<u32>,
+    /// Further groups, as names or numbers
+    #[arg(long, value_name = "GROUP,..", value_delimiter = ',', value_parser = find_group)]
+    pub(crate) groups: Option<Vec<u32>>,
+    /// Replace a user of this name, and end its token
+    #[arg(long)]
+    pub(crate) replace: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct UserRemove {
+    /// The user, as `gfs user list` shows it
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum InvitedRole {
+    /// Masters and shadows, which get all keys of the cluster
+    Master,
+    /// Chunkservers
+    Chunkserver,
+}
+
+const INVITE_HELP: &str = "\
+An invitation lets servers join for 24 hours. Each needs it only for its first start.
+
+Examples:
+  gfs invite chunkserver
+  gfs chunkserver --data /disk1/gfs --listen 10.0.0.5:7100 --invited      on the new machine; asks for it";
+
+#[derive(Args, Debug)]
+#[command(after_help = INVITE_HELP)]
+pub(crate) struct Invite {
+    /// Who may join
+    pub(crate) role: InvitedRole,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Access {
+    /// Give an open cluster its keys, so that it can be closed
+    Prepare(AccessPrepare),
+    /// Show whether the cluster is closed, and who still comes without credentials
+    Status(Plain),
+    /// Refuse everybody without credentials
+    Close(AccessClose),
+    /// Serve everybody again; certificates and tokens stay
+    Open(Plain),
+    /// Choose whether file data between clients and chunkservers is encrypted
+    Data(AccessData),
+    /// End all passes for chunks at once
+    RenewPasses(Plain),
+    /// Replace the cluster's certificate authority
+    RenewCa(AccessRenewCa),
+    /// Print the cluster's certificate authority as PEM, for Prometheus and S3 clients
+    Ca(Plain),
+}
+
+const PREPARE_HELP: &str = "\
+Run it on the machine of a master. It lists all servers and asks whether they are yours: each of them then gets a \
+certificate. You are logged in as an administrator. Clients without a token go on working, except for `gfs backup`.
+
+Example:
+  gfs access prepare --data /srv/gfs-master";
+
+#[derive(Args, Debug)]
+#[command(after_help = PREPARE_HELP)]
+pub(crate) struct AccessPrepare {
+    /// Directory of a running master on this machine
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: PathBuf,
+    /// Accept the servers without asking
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const CLOSE_HELP: &str = "\
+Refused while `gfs access status` names a server without a certificate, or a client that came without a token in the last \
+day. Connections without credentials end at once. `gfs access open` is the way back.";
+
+#[derive(Args, Debug)]
+#[command(after_help = CLOSE_HELP)]
+pub(crate) struct AccessClose {
+    /// Lock out the servers and clients that `gfs access status` names
+    #[arg(long)]
+    pub(crate) anyway: bool,
+    /// Serve /metrics without a token
+    #[arg(long)]
+    pub(crate) open_metrics: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Transport {
+    /// Encrypted, as in a new cluster
+    Tls,
+    /// Faster, but whoever listens on the network can read and change the data
+    Plain,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct AccessData {
+    /// How data travels
+    pub(crate) transport: Transport,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const RENEW_CA_HELP: &str = "\
+Adds a new authority. Servers fetch certificates of it, and clients add it to their token files. The old one counts until \
+--finish, or for 30 days. A token that was not used meanwhile has to be replaced.
+
+Examples:
+  gfs access renew-ca
+  gfs access status                          names who lacks the new authority
+  gfs access renew-ca --finish";
+
+#[derive(Args, Debug)]
+#[command(after_help = RENEW_CA_HELP)]
+pub(crate) struct AccessRenewCa {
+    /// Stop trusting the old authority
+    #[arg(long)]
+    pub(crate) finish: bool,
+    /// With --finish: lock out those that `gfs access status` names
+    #[arg(long, requires = "finish")]
+    pub(crate) anyway: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}

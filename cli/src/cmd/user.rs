@@ -1,0 +1,166 @@
+//! `gfs user ..` and `gfs invite`
+
+use std::ffi::CString;
+
+use anyhow::Result;
+use gfs_client::fs::{User, UserKind};
+use serde_json::{Value, json};
+
+use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove};
+use crate::cmd::{Session, escape_controls, run_connected};
+use crate::exit::{self, failed_with, usage_error};
+
+pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
+    match args {
+        args::User::Add(args) => run_connected(top, &args.settings, add, &args).await,
+        args::User::List(args) => run_connected(top, &args.settings, list, &args).await,
+        args::User::Remove(args) => run_connected(top, &args.settings, remove, &args).await,
+    }
+}
+
+/// Prints only the token on stdout, so that it can go to a file.
+async fn add(session: &Session, args: &UserAdd) -> Result<()> {
+    let user = describe_new_user(args)?;
+    let admin = session.fs.admin();
+    let added = if args.replace { admin.replace_user(&user).await } else { admin.add_user(&user).await };
+    let token = added.map_err(|error| match failed_with!(error, AlreadyExists) {
+        true => exit::with_advice(error, "--replace gives this user a new token, and ends the old one"),
+        false => error.into(),
+    })?;
+    let mut value = as_json(&user);
+    value["token"] = json!(token.to_text());
+    if !session.json {
+        let (name, rights) = (&user.name, describe_rights(&user));
+        exit::print_to_stderr(&format!(
+            "{name}: {rights}. The token is shown only once; `gfs login` saves it"
+        ));
+    }
+    session.print(&value, || token.to_text())
+}
+
+/// Ids that no flag gives are those of the account with this name. Other kinds than plain users are root by default.
+fn describe_new_user(args: &UserAdd) -> Result<User> {
+    let kinds = [
+        (args.admin, UserKind::Admin),
+        (args.host, UserKind::Host),
+        (args.gateway, UserKind::Gateway),
+        (args.monitor, UserKind::Monitor),
+    ];
+    let kind = kinds.into_iter().find_map(|(is_given, kind)| is_given.then_some(kind)).unwrap_or_default();
+    let account = nix::unistd::User::from_name(&args.name).ok().flatten();
+    let account = account
+        .filter(|account| kind == UserKind::User && args.uid.is_none_or(|uid| uid == account.uid.as_raw()));
+    let uid = match (args.uid, &account) {
+        (Some(uid), _) => uid,
+        (None, Some(account)) => account.uid.as_raw(),
+        (None, None) if kind != UserKind::User => 0,
+        (None, None) => {
+            return Err(usage_error(format!(
+                "this machine has no account {}: give the owner of its files with --uid N",
+                args.name
+            )));
+        }
+    };
+    let gid = args.gid.or(account.as_ref().map(|account| account.gid.as_raw())).unwrap_or(uid);
+    let mut user = User::new(&args.name, kind, uid, gid);
+    user.root = args.root;
+    user.groups = match (&args.groups, account) {
+        (Some(groups), _) => groups.clone(),
+        (None, Some(account)) => {
+            let groups = nix::unistd::getgrouplist(&CString::new(account.name)?, account.gid)?;
+            groups.into_iter().map(|group| group.as_raw()).filter(|group| *group != gid).collect()
+        }
+        (None, None) => Vec::new(),
+    };
+    Ok(user)
+}
+
+async fn list(session: &Session, _: &Plain) -> Result<()> {
+    let users = session.fs.admin().list_users().await?;
+    let width = users.iter().map(|user| user.name.len()).max().unwrap_or_default();
+    users.iter().try_for_each(|user| {
+        session.print(&as_json(user), || {
+            format!("{:<width$}  {}", escape_controls(&user.name), describe_rights(user))
+        })
+    })
+}
+
+async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
+    session.fs.admin().remove_user(&args.name).await.map_err(|error| {
+        match failed_with!(error, NotFound) {
+            true => exit::with_advice(error, "`gfs user list` shows the users"),
+            false => error.into(),
+        }
+    })?;
+    session.print(&json!({"user": args.name, "removed": true}), || {
+        format!("{} is removed, and its token has ended; its files stay", args.name)
+    })
+}
+
+pub(crate) fn as_json(user: &User) -> Value {
+    json!({
+        "user": user.name, "kind": user.kind.name(), "uid": user.uid, "gid": user.gid, "groups": user.groups,
+        "root": user.root,
+    })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the name of the other kinds says all")]
+pub(crate) fn describe_rights(user: &User) -> String {
+    match user.kind {
+        UserKind::User => {
+            let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
+            let groups =
+                if groups.is_empty() { String::new() } else { format!(", groups {}", groups.join(",")) };
+            format!("user with uid {}, gid {}{groups}", user.uid, user.gid)
+        }
+        UserKind::Admin => "administrator".to_owned(),
+        UserKind::Host if user.root => "host for all its users, root too".to_owned(),
+        UserKind::Host => "host for its users from uid 1000 on".to_owned(),
+        other => other.name().to_owned(),
+    }
+}
+
+/// Prints only the invitation on stdout, so that it can go to a file.
+pub(crate) async fn invite(session: &Session, args: &Invite) -> Result<()> {
+    let admin = session.fs.admin();
+    let (role, (invitation, lasts)) = match args.role {
+        InvitedRole::Master => ("master", admin.invite_master().await?),
+        InvitedRole::Chunkserver => ("chunkserver", admin.invite_chunkserver().await?),
+    };
+    if !session.json {
+        let hours = lasts.as_secs().div_ceil(3600);
+        exit::print_to_stderr(&format!(
+            "for {hours} hours, `gfs {role} --invited` joins the cluster with this:"
+        ));
+    }
+    let expires_in_ms = u64::try_from(lasts.as_millis()).ok();
+    let value = json!({"role": role, "invitation": invitation.to_text(), "expires_in_ms": expires_in_ms});
+    session.print(&value, || invitation.to_text())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{Cli, Command};
+
+    fn new_user(line: &str) -> Result<User> {
+        let cli = Cli::try_parse_from(["gfs", "user", "add"].into_iter().chain(line.split(' ')))?;
+        let Command::User(args::User::Add(args)) = cli.command else { panic!("{line}") };
+        describe_new_user(&args)
+    }
+
+    #[test]
+    fn ids_come_from_the_flags_or_the_account() {
+        let ids = |line| new_user(line).map(|user| (user.kind, user.uid, user.gid, user.groups)).unwrap();
+        assert_eq!(ids("no-account --uid 1500"), (UserKind::User, 1500, 1500, vec![]));
+        assert_eq!(ids("root --uid 7"), (UserKind::User, 7, 7, vec![]), "another uid is another account");
+        assert_eq!(ids("root --gid 5 --groups 6,root"), (UserKind::User, 0, 5, vec![6, 0]));
+        assert_eq!(ids("no-account --gateway"), (UserKind::Gateway, 0, 0, vec![]));
+        assert!(new_user("no-account").unwrap_err().to_string().contains("--uid"));
+        for contradiction in ["a --admin --host", "a --admin --root", "a --uid 1 --root"] {
+            assert!(new_user(contradiction).is_err(), "{contradiction}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Reaches a cluster through the directory of one of its masters. Whoever can read that is an administrator.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures::future::BoxFuture;
+use gfs_master::identity;
+use gfs_proto::Environment;
+use gfs_proto::access::Gate;
+use gfs_proto::net::{Connection, Listener, Net};
+
+use crate::exit::{self, ErrorWithAdvice, usage_error};
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// The masters that the user has given, or else the address of the master in `data`.
+pub(crate) fn addresses(data: &Path, given: &[String]) -> Result<Vec<String>> {
+    let shown = data.display();
+    if let Err(error) = std::fs::read_dir(data) {
+        let step = match error.kind() == io::ErrorKind::PermissionDenied {
+            true => ": run this as root, or as the user of the master",
+            false => "",
+        };
+        return Err(error).with_context(|| format!("can't read {shown}{step}"));
+    }
+    if !identity::has_started(data) {
+        return Err(usage_error(format!("--data {shown}: no master has started in this directory")));
+    }
+    if !given.is_empty() {
+        return Ok(given.to_vec());
+    }
+    let own = identity::last_address(data).map(|address| vec![address]);
+    own.ok_or_else(|| {
+        usage_error(format!("{shown} does not say where its master listens: add --masters HOST:PORT"))
+    })
+}
+
+/// An environment whose network shows the master's certificate; `None` if it has none.
+pub(crate) fn environment(data: &Path) -> Result<Option<Environment>> {
+    let real = Environment::real();
+    let gate = Gate::open(&[data.to_owned()], &real)?;
+    Ok(gate
+        .has_certificate()
+        .then(|| Environment { net: Arc::new(OnlyTls(gate.net(real.net.clone()))), ..real }))
+}
+
+/// As [`environment`], for a master that may be about to get its certificate.
+pub(crate) async fn wait_for_certificate(data: &Path, patience: Duration) -> Result<Environment> {
+    let deadline = tokio::time::Instant::now().checked_add(patience);
+    loop {
+        if let Some(environment) = environment(data)? {
+            return Ok(environment);
+        }
+        if deadline.is_some_and(|deadline| tokio::time::Instant::now() >= deadline) {
+            let what = format!("the master in {} has no certificate", data.display());
+            let step = "an open cluster needs no login, and `gfs access prepare` begins to close it; in any other, \
+                        start this master";
+            return Err(ErrorWithAdvice { what, step: step.to_owned(), code: exit::OTHER }.into());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Servers of a prepared cluster fall back to plain connections. On those, a command would count as a stranger.
+struct OnlyTls(Arc<dyn Net>);
+
+impl Net for OnlyTls {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
+        Box::pin(async move {
+            let connection = Some(self.0.connect(address).await?).filter(Connection::is_encrypted);
+            connection
+                .ok_or_else(|| io::Error::other(format!("{address} has no certificate of this cluster")))
+        })
+    }
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        self.0.listen(address)
+    }
+}
