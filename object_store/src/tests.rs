@@ -15,7 +15,7 @@ use crate::GfsStore;
 
 async fn start() -> (Cluster, Gfs) {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
-    let fs = Gfs::connect(cluster.masters()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
     (cluster, fs)
 }
 

@@ -213,6 +213,18 @@ def test_cluster_without_chunkservers_stores_no_file():
         gfs.Gfs(cluster.masters, patience=3).write("/a", "text")
 
 
+def test_closed_cluster_wants_a_token(monkeypatch):
+    with Cluster(masters=1, chunkservers=1, closed=True) as cluster:
+        with pytest.raises(PermissionError, match="closed") as refused:
+            gfs.Gfs(cluster.masters).exists("/")
+        assert refused.value.kind == gfs.ErrorKind.PERMISSION_DENIED
+        with gfs.Gfs(cluster.masters, token_file=cluster.token_file) as fs:
+            fs.write("/a", "text")
+        monkeypatch.setenv("GFS_TOKEN_FILE", str(cluster.token_file))
+        with gfs.Gfs(cluster.masters) as fs:
+            assert fs.read_text("/a") == "text"
+
+
 def test_bad_arguments_are_refused(fs, home, monkeypatch):
     path = f"{home}/a"
     for call, hint in [

@@ -1,6 +1,7 @@
 //! A cluster of real processes in a temporary directory. All run on this host, or each on a host of its own.
 
 mod change;
+mod closed;
 mod disk;
 mod ends;
 mod upgrade;
@@ -44,6 +45,8 @@ pub struct Shape {
     pub disk_bytes: Option<u64>,
     /// `RUST_LOG` of the servers; `None` keeps the value of this process.
     pub log: Option<&'static str>,
+    /// Whether the cluster is closed from its start. `GFS_CLOSED=1` makes that the default.
+    pub closed: bool,
 }
 
 impl Default for Shape {
@@ -57,6 +60,7 @@ impl Default for Shape {
             trash: Duration::from_secs(3 * 24 * 3600),
             disk_bytes: None,
             log: None,
+            closed: std::env::var_os("GFS_CLOSED").is_some_and(|value| value == "1"),
         }
     }
 }
@@ -199,11 +203,14 @@ impl Cluster {
         if role == Role::Shadow {
             arguments.push("--shadow".into());
         }
+        arguments.extend(self.access_flags(role, role == Role::Master && index == 0));
         self.add(role.name(index), "master", address, arguments)
     }
 
     fn add_chunkserver(&mut self, name: String, address: String, masters: &[String]) -> Result<()> {
-        self.add(name, "chunkserver", address, ["--masters".into(), masters.join(",").into()])
+        let mut arguments = vec!["--masters".into(), masters.join(",").into()];
+        arguments.extend(self.access_flags(Role::Chunkserver, false));
+        self.add(name, "chunkserver", address, arguments)
     }
 
     fn add(
@@ -356,7 +363,7 @@ impl Cluster {
     /// # Errors
     /// No leader answers.
     pub async fn client(&self) -> Result<Client> {
-        Ok(Client::connect(&self.masters(), Options::default()).await?)
+        self.client_with(&self.masters(), Options::default()).await
     }
 
     /// The state of the cluster as its leader sees it.
@@ -365,7 +372,7 @@ impl Cluster {
     /// No leader answers soon.
     pub async fn status(&self) -> Result<ClusterStatusReply> {
         let options = Options { patience: Duration::from_secs(5), ..Options::default() };
-        Ok(Client::connect(&self.masters(), options).await?.cluster_status().await?)
+        Ok(self.client_with(&self.masters(), options).await?.cluster_status().await?)
     }
 
     /// The name of the leader.
@@ -392,7 +399,8 @@ impl Cluster {
             if let Err(ended) = self.check_runs() {
                 return Ok(Err(ended));
             }
-            let status = Client::connect(&masters, options.clone()).await?.cluster_status().await?;
+            self.log_in()?;
+            let status = self.client_with(&masters, options.clone()).await?.cluster_status().await?;
             self.missing(&status).map(Ok)
         })
         .await?
@@ -450,6 +458,7 @@ impl Cluster {
     pub fn gfs(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(gfs_binary()?);
         command.env("GFS_MASTERS", self.masters().join(",")).env_remove("RUST_LOG").args(arguments);
+        command.env("GFS_TOKEN_FILE", self.token_file().unwrap_or_default());
         // If the command starts a server, this variable makes the server end with the test.
         command.env("GFS_PARENT_PID", std::process::id().to_string());
         Ok(command)

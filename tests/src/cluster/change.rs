@@ -84,6 +84,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Sets variables for all servers, from their next start on.
+    pub fn set_variables(&mut self, variables: &[(&str, &str)]) {
+        let words = variables.iter().map(|(name, value)| OsString::from(format!("{name}={value}")));
+        let wrapper: Vec<OsString> = std::iter::once("env".into()).chain(words).collect();
+        self.servers.values_mut().for_each(|server| server.wrap(wrapper.clone()));
+    }
+
     /// Gives a server a new address for its next start.
     ///
     /// # Errors

@@ -121,7 +121,7 @@ async fn writes_survive_lost_primary_and_lost_leader() {
     assert_eq!(offset, 100);
     assert!(began.elapsed() < PRIMARY_LOST, "{:?} without a leader", began.elapsed());
     let hasty = Options { patience: Duration::from_millis(500), ..Options::default() };
-    let hasty = Client::connect(&cluster.masters(), hasty).await.unwrap();
+    let hasty = cluster.client_with(&cluster.masters(), hasty).await.unwrap();
     assert!(hasty.stat("/written").await.is_err(), "a master still leads");
 
     cluster.restart(&leader).unwrap();
@@ -157,7 +157,7 @@ async fn shadow_answers_lookups_without_a_leader() {
     .unwrap();
     // With `max_staleness` a client also reads from the shadow, and needs no leader.
     let options = Options { max_staleness: Duration::from_secs(3600), ..Options::default() };
-    let lenient = Client::connect(&[cluster.address_of("shadow-1").unwrap()], options).await.unwrap();
+    let lenient = cluster.client_with(&[cluster.address_of("shadow-1").unwrap()], options).await.unwrap();
     lenient.stat("/seen/file").await.unwrap();
     // A client never sees a state older than the last one that it saw. So the shadow must catch up with that
     // state before it answers.

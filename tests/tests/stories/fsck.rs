@@ -96,7 +96,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
     let mut cluster =
         Cluster::start(Shape { disk_bytes: Some(DISK_BYTES), ..Shape::default() }).await.unwrap();
     let options = Options { durability: Durability::Replicated, ..Options::default() };
-    let client = gfs_client::Client::connect(&cluster.masters(), options).await.unwrap();
+    let client = cluster.client_with(&cluster.masters(), options).await.unwrap();
     let synced = cluster.client().await.unwrap();
     synced.create("/synced", 0).await.unwrap().append("safe".into()).await.unwrap();
     let file = client.create("/promised", 0).await.unwrap();

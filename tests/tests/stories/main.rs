@@ -3,6 +3,8 @@
 #![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
 
+mod access;
+mod access_life;
 mod all_year;
 mod attributes;
 mod balance;

@@ -17,7 +17,7 @@ const CHANGES: usize = 250;
 pub(crate) async fn start_old(old: &OldProgram) -> Cluster {
     // `Cluster::upgrade` waits for a log line of this level.
     let shape = Shape { masters: 3, log: Some("info"), ..Shape::default() };
-    let mut cluster = Cluster::prepare(shape).unwrap();
+    let mut cluster = Cluster::prepare(Shape { closed: false, ..shape }).unwrap();
     cluster.use_program(old.path());
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();

@@ -94,7 +94,8 @@ async fn check_that_it_works(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_release_bc98d5d7_is_returned_whole() {
-    let mut cluster = Cluster::prepare(Shape { chunk_bytes: 256 << 10, ..Shape::default() }).unwrap();
+    let mut cluster =
+        Cluster::prepare(Shape { chunk_bytes: 256 << 10, closed: false, ..Shape::default() }).unwrap();
     unpack_old_data("bc98d5d7", cluster.directory()).unwrap();
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
@@ -160,7 +161,7 @@ async fn open(saved: &Path, state: &str) {
     let plan: serde_json::Value = serde_json::from_slice(&plan).unwrap();
     let addresses = SavedAddresses { first_port: plan["port"].as_u64().unwrap().try_into().unwrap() };
     let shape = Shape { masters: 3, shadows: 1, ..Shape::default() };
-    let mut cluster = Cluster::prepare_on(shape, Arc::new(addresses)).unwrap();
+    let mut cluster = Cluster::prepare_on(Shape { closed: false, ..shape }, Arc::new(addresses)).unwrap();
     for entry in std::fs::read_dir(saved.join(state)).unwrap().map(Result::unwrap) {
         if entry.path().is_dir() && entry.file_name() != "logs" {
             std::fs::rename(entry.path(), cluster.directory().join(entry.file_name())).unwrap();

@@ -29,7 +29,7 @@ const EVENTS: usize = 400;
 const LOG: &str = "/logs/events";
 
 async fn connect(cluster: &Cluster) -> Gfs {
-    Gfs::connect(cluster.masters()).patience(PATIENCE).await.unwrap()
+    cluster.connect().patience(PATIENCE).await.unwrap()
 }
 
 /// Appends events, each with the same id until it is there.
@@ -135,7 +135,7 @@ async fn work(fs: &Gfs, worker: &str) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_error_says_what_is_so() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
-    let fs = Gfs::connect(cluster.masters()).patience(Duration::from_secs(4)).await.unwrap();
+    let fs = cluster.connect().patience(Duration::from_secs(4)).await.unwrap();
     fs.create_dir("/d").changes(Changes::new().entries_max(2)).await.unwrap();
     fs.write("/d/a", "old").await.unwrap();
     fs.write("/quiet", "text").await.unwrap();

@@ -23,7 +23,8 @@ const LOG: &str = "/log";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_release_5ff9131_is_returned_whole() {
-    let mut cluster = Cluster::prepare(Shape { chunk_bytes: CHUNK_BYTES, ..Shape::default() }).unwrap();
+    let mut cluster =
+        Cluster::prepare(Shape { chunk_bytes: CHUNK_BYTES, closed: false, ..Shape::default() }).unwrap();
     unpack_old_data("5ff9131", cluster.directory()).unwrap();
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
@@ -284,7 +285,7 @@ async fn upgrade_and_return_under_load(release: &OldProgram) {
         log: Some("info"),
         ..Shape::default()
     };
-    let mut cluster = Cluster::prepare(shape).unwrap();
+    let mut cluster = Cluster::prepare(Shape { closed: false, ..shape }).unwrap();
     cluster.use_program(release.path());
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
