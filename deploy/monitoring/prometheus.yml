@@ -4,7 +4,16 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: gfs
     scrape_interval: 15s
+    # For a closed cluster; delete these three settings for an open one. `gfs access ca` prints the authority, and
+    # `gfs user add prometheus --monitor` the token. All servers have this name in their certificates.
+    scheme: https
+    tls_config: { ca_file: gfs-ca.pem, server_name: gfs.invalid }
+    authorization: { credentials_file: gfs.token }
     static_configs:
       - targets: ["10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"]
       - targets: ["10.0.0.1:7100", "10.0.0.2:7100", "10.0.0.3:7100", "10.0.0.4:7100", "10.0.0.5:7100", "10.0.0.6:7100"]
+  - job_name: gfs-gateways
+    scrape_interval: 15s
+    static_configs:
       - targets: ["10.0.0.4:9001", "10.0.0.5:9001"]
+        labels: { job: gfs }
