@@ -47,6 +47,10 @@ const WRITE_BUFFERS_BYTES: usize = 64 << 20;
 /// Maximum size of one write buffer. When one is full, all are flushed together.
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
 
+/// The write buffers are also flushed after this many entries, because a start after a crash applies all later entries
+/// again. Small changes would take some hundred thousand entries to fill a buffer.
+const FLUSH_ENTRIES: u64 = 50_000;
+
 /// Size of the trash table's write buffer. Small, because rows are read and removed at the front of the table, so each
 /// read steps over all tombstones in the buffer.
 const TRASH_BUFFER_BYTES: usize = 8 << 20;
@@ -107,6 +111,17 @@ pub(crate) struct LiveDatabase {
     pub(crate) db: DB,
     /// Declared after `db`, so that the database is closed before the directory is deleted.
     dir: DeletableDir,
+}
+
+impl LiveDatabase {
+    /// Lets RocksDB's threads write all tables together, so that the rows on disk are those of one log index.
+    fn begin_flush(&self) -> io::Result<()> {
+        let names = Table::ALL.iter().map(|table| table.name()).chain([RAFT]);
+        let tables = names.map(|name| column_family(&self.db, name)).collect::<io::Result<Vec<_>>>()?;
+        let mut options = rocksdb::FlushOptions::default();
+        options.set_wait(false);
+        self.db.flush_cfs_opt(&tables, &options).map_err(io::Error::other)
+    }
 }
 
 pub(super) struct DeletableDir {
@@ -333,6 +348,12 @@ impl StateStore {
         self.poison.record_if_error(fault::try_at("raft::state::before_write"))?;
         self.poison.record_if_error(live.db.write_without_wal(batch))?;
         fault::at("raft::state::written");
+        let before = self.applied.read().0.map_or(0, |before| before.index);
+        if before / FLUSH_ENTRIES != last.index / FLUSH_ENTRIES
+            && Compaction::for_workers(&self.workers) == Compaction::Automatic
+        {
+            self.poison.record_if_error(live.begin_flush())?;
+        }
         let mut applied = self.applied.write();
         applied.0 = Some(last);
         if let Some(membership) = membership {
@@ -443,6 +464,21 @@ mod tests {
             let of_table = files.iter().filter(|file| file.column_family_name == table);
             assert_eq!(of_table.map(|file| file.num_deletions).sum::<u64>(), 0, "{table}");
         }
+    }
+
+    #[test]
+    fn state_is_flushed_after_many_small_entries() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = StateStore::open(&dir.path().join("state"), 1 << 20, &Workers::Threads).unwrap();
+        let live = store.live_database();
+        let files_after = |index| {
+            store
+                .write(&Writes::default(), LogId::new(crate::raft::types::LogLeader::new(1), index), None)
+                .unwrap();
+            live.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+            live.db.live_files().unwrap().len()
+        };
+        assert_eq!([FLUSH_ENTRIES - 1, FLUSH_ENTRIES + 1, FLUSH_ENTRIES + 2].map(files_after), [0, 1, 1]);
     }
 
     #[test]
