@@ -1,5 +1,6 @@
 //! Tests of the whole state, each written as a script.
 
+mod access;
 mod anything;
 mod attributes;
 mod build;

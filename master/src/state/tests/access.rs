@@ -1,0 +1,164 @@
+//! Keys, users and invitations.
+
+use expect_test::expect;
+use gfs_proto::access::certificate::{Authority, PrivateKey};
+use gfs_proto::access::{Fingerprint, User, UserKind};
+use gfs_proto::id::Uuid;
+use gfs_proto::time::UnixMs;
+
+use super::golden::golden_enum;
+use super::script::World;
+use crate::state::access::{self, AccessChange, AccessRefusal, KeyProof, SecretBytes};
+use crate::state::{Command, Proposal, Rejected, Table, View};
+
+const LISTED: Uuid = Uuid::from_bytes([1; 16]);
+const OTHER: Uuid = Uuid::from_bytes([2; 16]);
+
+fn hash(number: u8) -> Fingerprint {
+    Fingerprint([number; 32])
+}
+fn authority(number: u8) -> Authority {
+    Authority { certificate: vec![number], key: PrivateKey(vec![0x77]) }
+}
+fn prepare() -> AccessChange {
+    let pass_root = SecretBytes(vec![0x78]);
+    AccessChange::Prepare { authority: authority(1), pass_root, is_closed: false, servers: vec![LISTED] }
+}
+fn put_user(token: u8, replace: bool) -> AccessChange {
+    let name = "al".to_owned();
+    let user =
+        User { id: 0, name, kind: UserKind::Monitor, uid: 1000, gid: 100, groups: vec![5], root: false };
+    AccessChange::PutUser { user, token: hash(token), replace }
+}
+fn note_key(uuid: Uuid, key: u8, proof: KeyProof) -> AccessChange {
+    AccessChange::NoteKey { uuid, key: hash(key), proof }
+}
+
+fn apply(world: &mut World, change: AccessChange) -> Result<(), Rejected> {
+    let proposal = Proposal::internal(UnixMs::from_raw(world.now), Command::ChangeAccess { change });
+    world.apply(&proposal).reply.map(drop)
+}
+
+fn prepared() -> World {
+    let mut world = World::with_attributes();
+    world.line("level 6");
+    assert_eq!(apply(&mut world, prepare()), Err(Rejected::TooEarly {}));
+    world.line("level 7");
+    assert_eq!(apply(&mut world, put_user(1, false)), Err(AccessRefusal::NoKeys {}.into()));
+    apply(&mut world, prepare()).unwrap();
+    world
+}
+
+#[test]
+fn new_token_ends_the_old_one_and_has_a_new_id() {
+    let mut world = prepared();
+    let holder = |world: &World, token| access::user_with_token(&world.memory, hash(token)).unwrap();
+    apply(&mut world, put_user(1, false)).unwrap();
+    let first = holder(&world, 1).unwrap();
+    apply(&mut world, put_user(1, false)).unwrap();
+    assert_eq!(holder(&world, 1), Some(first.clone()), "a repeat changes nothing");
+    let exists = AccessRefusal::UserExists { name: "al".to_owned() };
+    assert_eq!(apply(&mut world, put_user(2, false)), Err(exists.into()));
+    apply(&mut world, put_user(2, true)).unwrap();
+    assert!(holder(&world, 1).is_none() && holder(&world, 2).unwrap().id > first.id);
+    apply(&mut world, AccessChange::RemoveUser { name: "al".to_owned() }).unwrap();
+    assert_eq!((holder(&world, 2), access::monitor_tokens(&world.memory)), (None, Ok(Vec::new())));
+}
+
+#[test]
+fn listed_server_gets_one_key_without_an_invitation() {
+    let mut world = prepared();
+    let not_invited = Err(AccessRefusal::NotInvited {}.into());
+    assert_eq!(apply(&mut world, note_key(OTHER, 1, KeyProof::Nothing {})), not_invited);
+    for _ in 0..2 {
+        apply(&mut world, note_key(LISTED, 1, KeyProof::Nothing {})).unwrap();
+    }
+    apply(&mut world, prepare()).unwrap();
+    assert_eq!(apply(&mut world, note_key(LISTED, 2, KeyProof::Nothing {})), not_invited);
+    apply(&mut world, AccessChange::SetClosed { is_closed: true, open_metrics: false }).unwrap();
+    assert_eq!(apply(&mut world, note_key(LISTED, 1, KeyProof::Nothing {})), not_invited);
+}
+
+#[test]
+fn invitation_replaces_a_key_only_after_its_revocation() {
+    let mut world = prepared();
+    let invited = |key| note_key(OTHER, key, KeyProof::Invitation {});
+    apply(&mut world, invited(1)).unwrap();
+    assert_eq!(
+        apply(&mut world, invited(2)),
+        Err(AccessRefusal::HasOtherKey {}.into()),
+        "guard invited_impostor"
+    );
+    apply(&mut world, AccessChange::Revoke { uuid: OTHER }).unwrap();
+    assert_eq!(apply(&mut world, invited(1)), Err(AccessRefusal::Revoked {}.into()));
+    apply(&mut world, invited(2)).unwrap();
+}
+
+#[test]
+fn renewal_forgets_only_keys_that_were_revoked_before() {
+    let mut world = prepared();
+    for change in [
+        note_key(LISTED, 1, KeyProof::Invitation {}),
+        note_key(OTHER, 2, KeyProof::Invitation {}),
+        AccessChange::Revoke { uuid: LISTED },
+        AccessChange::AddAuthority { authority: authority(2) },
+        AccessChange::Revoke { uuid: OTHER },
+        AccessChange::AddAuthority { authority: authority(3) },
+        AccessChange::DropOldAuthority { pass_root: SecretBytes(vec![4]) },
+        AccessChange::DropOldAuthority { pass_root: SecretBytes(vec![5]) },
+    ] {
+        apply(&mut world, change).unwrap();
+    }
+    let settings = access::settings(&world.memory).unwrap().unwrap();
+    assert_eq!((settings.authorities, settings.pass_root.0), (vec![authority(2)], vec![4]));
+    assert_eq!(access::revoked_keys(&world.memory), Ok(vec![hash(2)]));
+}
+
+#[test]
+fn invitations_end_after_a_day_and_are_limited() {
+    let mut world = prepared();
+    let count = |world: &World| world.memory.scan(Table::System, &[0x34], &[0x35], usize::MAX).len();
+    for number in 0..300_u32 {
+        world.now += 1;
+        let secret = Fingerprint::of(&number.to_be_bytes());
+        apply(&mut world, AccessChange::Invite { secret, for_masters: false }).unwrap();
+        assert!(access::invitation(&world.memory, secret).unwrap().is_some());
+    }
+    assert_eq!(count(&world), 256);
+    world.now += 24 * 3_600_000;
+    apply(&mut world, AccessChange::Invite { secret: hash(1), for_masters: true }).unwrap();
+    assert_eq!(count(&world), 1);
+}
+
+#[test]
+fn changes_and_rows_of_access_keep_their_golden_bytes() {
+    let changes = [
+        prepare(),
+        AccessChange::SetClosed { is_closed: true, open_metrics: false },
+        AccessChange::SetPlainData { is_plain: true },
+        AccessChange::RaisePassEpoch { by: 3 },
+        AccessChange::AddAuthority { authority: authority(2) },
+        AccessChange::DropOldAuthority { pass_root: SecretBytes(vec![0x78]) },
+        put_user(1, true),
+        AccessChange::RemoveUser { name: "bo".to_owned() },
+        AccessChange::Invite { secret: hash(2), for_masters: true },
+        note_key(LISTED, 3, KeyProof::Certificate {}),
+        AccessChange::Revoke { uuid: OTHER },
+    ];
+    let mut text = golden_enum(AccessChange::TAGS, &changes, AccessChange::tag);
+    let mut world = prepared();
+    for change in changes {
+        assert!(
+            !format!("{change} {change:?}").contains("119") && !format!("{change:?}").contains("120"),
+            "a key shows"
+        );
+        apply(&mut world, change).ok();
+    }
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    for (from, until) in [(0x0d, 0x0e), (0x31, 0x35)] {
+        for (key, row) in world.memory.scan(Table::System, &[from], &[until], usize::MAX) {
+            text += &format!("{} {}\n", hex(&key), hex(&row));
+        }
+    }
+    expect![""].assert_eq(&text);
+}
