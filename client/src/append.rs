@@ -103,8 +103,8 @@ impl OpenFile {
             // If the file has a newer chunk, this one is sealed, and its primary refuses the append.
             return Ok(last);
         }
-        let located = self.core.locate_chunks(&self.state, last, self.core.patience()).await?;
-        Ok(ChunkIndex::from_raw(located.chunk_count.saturating_sub(1)))
+        let count = self.core.count_and_locate_chunks(&self.state, last).await?;
+        Ok(ChunkIndex::from_raw(count.saturating_sub(1)))
     }
 
     /// The chunk in which an append is tried after a sealed one: the last of the file, or a new one.
@@ -124,8 +124,8 @@ impl OpenFile {
             // This chunk may be sealed too: then its primary refuses the append.
             return Ok(ChunkIndex::from_raw(seen - 1));
         }
-        let located = self.core.locate_chunks(&self.state, next, self.core.patience()).await?;
-        let last = ChunkIndex::from_raw(located.chunk_count.saturating_sub(1)).max(next);
+        let count = self.core.count_and_locate_chunks(&self.state, next).await?;
+        let last = ChunkIndex::from_raw(count.saturating_sub(1)).max(next);
         self.core.lease_or_regrow_file(&self.state, last, self.core.patience()).await?;
         Ok(last)
     }

@@ -42,6 +42,10 @@ impl ClaimedDirectories {
         if now >= self.until || session != self.session {
             self.mark_all_lost();
         }
+        if session != self.session {
+            // The masters let a user's session use only the ids that it has reserved itself.
+            self.ids = 0..0;
+        }
         self.session = session;
         self.until = self.until.max(sent.plus(VALIDITY));
     }

@@ -123,6 +123,17 @@ impl Core {
         Ok(None)
     }
 
+    /// The number of chunks of a file. Also caches the locations from `first` on, if this user may read the file.
+    pub(crate) async fn count_and_locate_chunks(&self, file: &FileState, first: ChunkIndex) -> Result<u32> {
+        match self.locate_chunks(file, first, self.patience()).await {
+            Err(Error::Denied { .. }) => {
+                self.refresh_chunk_count(file, self.patience()).await?;
+                Ok(file.chunk_count())
+            }
+            located => Ok(located?.chunk_count),
+        }
+    }
+
     /// Asks how many chunks the file has now.
     pub(crate) async fn refresh_chunk_count(&self, file: &FileState, patience: Duration) -> Result<()> {
         let id = file.id.raw();

@@ -57,6 +57,20 @@ impl Core {
 /// The exact length of a file. The masters know it if no client can be writing the file. Otherwise, the
 /// length is the end of the last chunk that contains data.
 async fn exact_length(core: &Core, file: &FileState) -> Result<u64> {
+    match length_from_masters_or_chunks(core, file).await {
+        // A user who may not read the file can't ask its chunks. The leader asks them instead.
+        Err(denied @ Error::Denied { .. }) => {
+            let at = pb::Address { base: file.id.raw(), path: "/".to_owned(), follow: false };
+            let request = pb::LookRequest { at: Some(at), exact: true, ..pb::LookRequest::default() };
+            let looked = core.send_look_request(request, Duration::ZERO).await?;
+            core.remember_lookup(file, &looked);
+            Ok(looked.attributes.length.ok_or(denied)?.max(file.known_end().length))
+        }
+        length => length,
+    }
+}
+
+async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<u64> {
     let at_masters = core.maybe_ask_masters_for_length(file).await?;
     let seen = file.known_end();
     let mut located = match at_masters {

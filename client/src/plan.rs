@@ -159,7 +159,12 @@ impl<'a> StorePlan<'a> {
         // Older masters store no attributes, and take no condition.
         let has_attributes = old.change != 0;
         let extended =
-            if has_attributes { self.core.extended_attributes(&old).await? } else { BTreeMap::new() };
+            if has_attributes { self.core.extended_attributes(&old).await } else { Ok(BTreeMap::new()) };
+        let extended = match extended {
+            // The right to replace a file belongs to its directory, and does not include reading it.
+            Err(Error::Denied { .. }) => BTreeMap::new(),
+            extended => extended?,
+        };
         let condition = asked.condition.or_else(|| has_attributes.then(|| Condition::is(old.id)));
         let changes = attributes_to_keep(&old, extended).and(asked.changes.clone());
         self.moves = MoveOptions { replace: true, condition, changes, ..asked.clone() };

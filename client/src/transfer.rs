@@ -65,11 +65,11 @@ impl UnfinishedFile {
         Ok(Self { core: core.clone(), at: target.sibling(&hidden)?, id: None, is_gone: false })
     }
 
-    /// Creates the file with its replication. [`Self::publish`] sets the other attributes.
+    /// Creates the file with its replication, and no more readable than it will be. [`Self::publish`] sets the other
+    /// attributes.
     pub(crate) async fn create(&mut self, plan: &mut StorePlan<'_>) -> Result<OpenFile, Error> {
-        let replication = plan.moves.changes.0.replication.unwrap_or(0);
         loop {
-            match self.core.create_and_open(&self.at, replication).await {
+            match self.core.create_and_open(&self.at, &plan.moves.changes).await {
                 Ok(file) => {
                     self.id = Some(file.id());
                     return Ok(file);
@@ -213,11 +213,17 @@ impl Core {
     }
 
     /// Uses the older create call for a full path: older masters would refuse the new one, at the cost of a request.
-    async fn create_and_open(self: &Arc<Self>, at: &At, replication: u32) -> Result<OpenFile, Error> {
-        if let Some(path) = at.full_path() {
+    async fn create_and_open(self: &Arc<Self>, at: &At, wanted: &Changes) -> Result<OpenFile, Error> {
+        const READ_BY_ALL: u32 = 0o444;
+        let replication = wanted.0.replication.unwrap_or(0);
+        let mut changes = Changes::new().replication(replication);
+        if let Some(mode) = wanted.0.mode.filter(|mode| mode & READ_BY_ALL != READ_BY_ALL) {
+            // The file gets its group at the end, so until then the bits of the group would be for another one.
+            changes = changes.mode(mode & 0o700);
+        } else if let Some(path) = at.full_path() {
             return self.create_file(path, replication).await;
         }
-        let new = New::file().changes(Changes::new().replication(replication));
+        let new = New::file().changes(changes);
         self.file_from_attributes(&self.make_entry(at, new).await?)
     }
 

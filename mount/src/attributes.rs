@@ -33,6 +33,26 @@ pub(crate) struct KernelView {
     pub(crate) owner: u32,
     /// The group that is shown for entries without a group.
     pub(crate) group: u32,
+    pub(crate) users: IdSwap,
+    pub(crate) groups: IdSwap,
+}
+
+/// Two ids that change places between the cluster and this host: those of the token and of the user who mounts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct IdSwap {
+    pub(crate) cluster: u32,
+    pub(crate) local: u32,
+}
+
+impl IdSwap {
+    /// Converts an id, in either direction.
+    pub(crate) fn apply(self, id: u32) -> u32 {
+        match id {
+            _ if id == self.cluster => self.local,
+            _ if id == self.local => self.cluster,
+            _ => id,
+        }
+    }
 }
 
 impl KernelView {
@@ -43,7 +63,7 @@ impl KernelView {
     pub(crate) fn entry_id(&self, inode: INodeNo) -> EntryId {
         if inode == INodeNo::ROOT { self.root } else { EntryId::from_raw(inode.0) }
     }
-    pub(crate) fn shown_group(&self, attributes: &Attributes) -> u32 {
+    pub(crate) fn group_or_default(&self, attributes: &Attributes) -> u32 {
         attributes.group.unwrap_or(self.group)
     }
 
@@ -61,8 +81,8 @@ impl KernelView {
             kind: to_file_type(entry.kind),
             perm: u16::try_from(entry.mode & MODE).unwrap_or_default(),
             nlink: entry.links,
-            uid: entry.owner.unwrap_or(self.owner),
-            gid: self.shown_group(entry),
+            uid: self.users.apply(entry.owner.unwrap_or(self.owner)),
+            gid: self.groups.apply(self.group_or_default(entry)),
             rdev: device_number(major, minor),
             blksize: BLOCK_BYTES,
             flags: 0,

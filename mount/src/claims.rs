@@ -93,6 +93,12 @@ impl Claims {
         let known = directories.entry(claim.directory()).or_insert_with(|| DirectoryActivity::new(now));
         known.claim = Some((claim.clone(), now));
     }
+    /// Makes no further files under a claim. It is given back when the directory is idle or wanted.
+    pub(crate) fn stop_using(&self, directory: EntryId) {
+        if let Some(known) = self.0.lock().get_mut(&directory) {
+            known.claim = None;
+        }
+    }
     /// Waits until another host wants a directory, or no more files are made there. Then forgets the claim.
     pub(crate) async fn release_when_wanted_or_idle(&self, claim: &Claim) {
         let is_wanted = loop {

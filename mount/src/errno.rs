@@ -17,6 +17,9 @@ pub(crate) fn is_not_found(error: &Error) -> bool {
 pub(crate) fn is_too_large(error: &Error) -> bool {
     matches!(cause_of_refusal(error), Some(Cause::TooLarge { .. }))
 }
+pub(crate) fn is_denied(error: &Error) -> bool {
+    matches!(refusal(error), Some(Cause::Denied { .. }))
+}
 /// Whether another host has taken the name, or has changed the file.
 pub(crate) fn is_conflict(error: &Error) -> bool {
     matches!(cause_of_refusal(error), Some(Cause::AlreadyExists { .. } | Cause::Changed { .. }))
@@ -40,6 +43,11 @@ pub(crate) fn to_errno(error: &Error) -> Errno {
         Some(Cause::TooLarge { .. }) => Errno::EFBIG,
         Some(Cause::Changed { .. }) => Errno::ESTALE,
         Some(Cause::OverQuota { .. }) => Errno::EDQUOT,
+        Some(Cause::Denied { .. }) => Errno::EACCES,
+        Some(Cause::NotLoggedIn { .. }) => {
+            tracing::warn!(%error, "the masters don't accept the mount's token");
+            Errno::EACCES
+        }
         Some(Cause::NotUpgraded { .. }) => Errno::EOPNOTSUPP,
         Some(_) | None => {
             tracing::warn!(%error, "a program's call fails with EIO");
@@ -51,6 +59,11 @@ pub(crate) fn to_errno(error: &Error) -> Errno {
 /// Like [`to_errno`], but takes the error by value, for [`Result::map_err`].
 pub(crate) fn into_errno(error: Error) -> Errno {
     to_errno(&error)
+}
+
+/// Like [`into_errno`], for the calls that Linux refuses with `EPERM`: those that no mode allows.
+pub(crate) fn into_errno_of_owner(error: Error) -> Errno {
+    if is_denied(&error) { Errno::EPERM } else { to_errno(&error) }
 }
 
 #[cfg(test)]

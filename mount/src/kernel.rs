@@ -292,9 +292,11 @@ impl Filesystem for FuseHandler {
         unprivileged: bool,
         reply: ReplyAttr,
     ) {
-        let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
         self.answer(move |tree| async move {
             let id = tree.view.entry_id(ino);
+            let owner = owner.map(|owner| tree.view.users.apply(owner));
+            let group = group.map(|group| tree.view.groups.apply(group));
+            let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
             reply_attributes(&tree, reply, tree.set_attributes(id, update).await);
             // The kernel takes a new modification time from this answer without dropping its pages.
             if let Some(file) = tree.files.find(id) {
@@ -396,8 +398,13 @@ impl Filesystem for FuseHandler {
 
     fn open(&self, _: &Request, ino: INodeNo, how: OpenFlags, _: bool, reply: ReplyOpen) {
         let access = if how.acc_mode() == OpenAccMode::O_RDONLY { self.read_access } else { Access::Write };
+        let wanted = match how.acc_mode() {
+            OpenAccMode::O_RDONLY => rustix::fs::Access::READ_OK,
+            OpenAccMode::O_WRONLY => rustix::fs::Access::WRITE_OK,
+            OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
+        };
         self.answer(move |tree| async move {
-            match tree.open(tree.view.entry_id(ino), access).await {
+            match tree.open(tree.view.entry_id(ino), access, wanted).await {
                 Ok((handle, caching)) => {
                     reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
                 }
@@ -564,6 +571,9 @@ impl Filesystem for FuseHandler {
         let number = self.next_listing.fetch_add(1, Ordering::Relaxed);
         let listings = self.listings.clone();
         self.answer(move |tree| async move {
+            if let Err(error) = tree.check_may_list(tree.view.entry_id(ino)).await {
+                return reply.error(error);
+            }
             listings.lock().insert(number, Arc::new(OpenDirectory::new(tree.view.entry_id(ino))));
             reply.opened(FileHandle(number), FopenFlags::empty());
         });

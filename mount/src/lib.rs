@@ -6,6 +6,7 @@
 //!   what programs are told about it, `write_buffer` has its unsaved writes, and `ahead` reads ahead.
 //! - `entry_names` knows the names of files for messages. `notices` tells the kernel what has changed on other hosts.
 //! - `claims` and `unannounced` handle new files that the masters don't know yet.
+//! - `rights` knows what the mount's token may do.
 //! - `mount` mounts and unmounts the file system. `mount_point`, `attach` and `table` know what is mounted where.
 //! - `kept` and `restore` keep unsaved changes on the local disk at exit, and store them at the next mount.
 //!
@@ -31,6 +32,7 @@ mod notices;
 mod options;
 mod recent;
 mod restore;
+mod rights;
 mod space;
 mod state;
 mod table;

@@ -17,7 +17,7 @@ use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::attach;
-use crate::attributes::KernelView;
+use crate::attributes::{IdSwap, KernelView};
 use crate::errno::KernelResult;
 use crate::files::UnstoredChanges;
 use crate::kept::{self, KeptChanges};
@@ -25,6 +25,7 @@ use crate::kernel::FuseHandler;
 use crate::mount_point::{self, MountPoint};
 use crate::options::MountOptions;
 use crate::restore::store_and_remove_kept_changes;
+use crate::rights::Rights;
 use crate::table::MountTableEntry;
 use crate::tree::Tree;
 
@@ -380,8 +381,10 @@ async fn open_tree(fs: &Gfs, directory: &str, options: &MountOptions) -> Result<
     }
     let owner = rustix::process::geteuid().as_raw();
     let group = rustix::process::getegid().as_raw();
-    let view = KernelView { root: root.id, owner, group };
-    Ok(Arc::new(Tree::new(fs.clone(), view, options)))
+    let view =
+        KernelView { root: root.id, owner, group, users: IdSwap::default(), groups: IdSwap::default() };
+    let rights = Rights::of(fs.identity().await?.user);
+    Ok(Arc::new(Tree::new(fs.clone(), rights.adjust_view(view), rights, options)))
 }
 
 /// A file system whose calls this process receives.

@@ -6,21 +6,24 @@ use std::time::Duration;
 
 use fuser::{Errno, FileAttr, FileType, Owner, RenameFlags, TimeOrNow};
 use futures::{StreamExt, TryStreamExt};
-use gfs_client::fs::{At, Attributes, Cause, EntryId, Gfs, New, Remove};
+use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Gfs, New, Remove};
 use parking_lot::Mutex;
-use rustix::fs::{OFlags, XattrFlags};
+use rustix::fs::{Access as Wanted, OFlags, XattrFlags};
 use tokio::time::Instant;
 
 use crate::attributes::{FRESH, KernelView, MODE, SET_GID, split_device, utf8_name, without_set_id_bits};
 use crate::claims::Claims;
 use crate::directory::OpenDirectory;
 use crate::directory_cache::{CachedLookup, DirectoryCache, NAMES_MAX};
-use crate::errno::{KernelResult, cause_of_refusal, into_errno, is_not_found, is_too_large, to_errno};
+use crate::errno::{
+    KernelResult, into_errno, into_errno_of_owner, is_denied, is_not_found, is_too_large, cause_of_refusal, to_errno,
+};
 use crate::files::{Access, Caching, OpenFiles};
 use crate::inode::{Inode, truncate};
 use crate::kept::KeptFileInfo;
 use crate::options::MountOptions;
 use crate::recent::RecentMap;
+use crate::rights::Rights;
 use crate::space::{BLOCK_BYTES, SpaceCache};
 use crate::state::AttributeReport;
 use crate::unannounced::UnannouncedFile;
@@ -40,6 +43,7 @@ pub(crate) struct Tree {
     pub(crate) view: KernelView,
     pub(crate) files: OpenFiles,
     pub(crate) space: SpaceCache,
+    rights: Rights,
     claims: Claims,
     /// For each directory, the group that its new entries inherit if it has a set-gid bit. Locked briefly, never across
     /// `.await`.
@@ -79,13 +83,13 @@ pub(crate) struct NewEntry {
 }
 
 impl Tree {
-    pub(crate) fn new(fs: Gfs, view: KernelView, options: &MountOptions) -> Self {
+    pub(crate) fn new(fs: Gfs, view: KernelView, rights: Rights, options: &MountOptions) -> Self {
         let closes_fast = options.closes_fast;
         let files = OpenFiles::new(fs.clone(), view, options);
         let space = SpaceCache::default();
         let claims = Claims::default();
         let groups = Mutex::new(RecentMap::new(GROUPS_MAX));
-        Self { fs, view, files, space, claims, groups, closes_fast }
+        Self { fs, view, files, space, rights, claims, groups, closes_fast }
     }
     fn directory_cache(&self) -> &DirectoryCache {
         &self.files.shared.directories
@@ -104,7 +108,11 @@ impl Tree {
         }
         let mut look = self.directory_cache().look_up(directory, name, Instant::now());
         if let CachedLookup::List(asked) = look {
-            self.fetch_and_cache_listing(directory, asked).await?;
+            match self.fetch_and_cache_listing(directory, asked).await {
+                // Names can be looked up in a directory that may be searched, but not listed.
+                Err(Errno::EACCES) => return self.fetch_entry((directory, name)).await,
+                listed => listed?,
+            }
             look = self.directory_cache().look_up(directory, name, Instant::now());
         }
         match look {
@@ -181,8 +189,29 @@ impl Tree {
             .map(move |entry| self.report_to_kernel_entry(AttributeReport { entry, asked }))
             .zip(behind))
     }
+    pub(crate) async fn check_may_list(&self, directory: EntryId) -> KernelResult<()> {
+        if self.rights.is_full() {
+            return Ok(());
+        }
+        self.rights.check(&self.attributes(directory, true).await?.entry, Wanted::READ_OK)
+    }
+    /// Removes the set-uid and set-gid bits of another user's file. The masters let nobody else write it before that.
+    async fn clear_set_id_bits_of_other(&self, entry: &mut Attributes) -> KernelResult<()> {
+        let mode = without_set_id_bits(entry.mode);
+        if mode != entry.mode && !self.rights.owns(entry) {
+            let changed = self.fs.change(entry.id, Changes::new().mode(mode)).await.map_err(into_errno)?;
+            self.directory_cache().record_change(entry.id);
+            *entry = changed;
+        }
+        Ok(())
+    }
     /// Opens a file. Returns the number of the handle.
-    pub(crate) async fn open(&self, id: EntryId, access: Access) -> KernelResult<(u64, Caching)> {
+    pub(crate) async fn open(
+        &self,
+        id: EntryId,
+        access: Access,
+        wanted: Wanted,
+    ) -> KernelResult<(u64, Caching)> {
         self.files.announce_file(id).await;
         let present = self.files.find(id);
         let asked = Instant::now();
@@ -201,6 +230,14 @@ impl Tree {
                 return Err(Errno::ESTALE);
             }
         };
+        // A mode that a program has just set may not be saved yet.
+        let unsaved = present.filter(|present| !self.rights.is_full() && present.is_unsaved());
+        let unsaved =
+            unsaved.map(|present| present.visible_attributes().0).filter(|seen| self.rights.owns(seen));
+        self.rights.check(unsaved.as_ref().unwrap_or(&entry), wanted)?;
+        if access == Access::Write {
+            self.clear_set_id_bits_of_other(&mut entry).await?;
+        }
         if entry.length.is_none() {
             entry.length = Some(file.len().await.map_err(into_errno)?);
         }
@@ -359,7 +396,7 @@ impl Tree {
     }
     /// The group that new entries in a directory inherit, if it has a set-gid bit.
     fn inherited_group(&self, directory: &Attributes) -> Option<u32> {
-        (directory.mode & SET_GID != 0).then(|| self.view.shown_group(directory))
+        (directory.mode & SET_GID != 0).then(|| self.view.group_or_default(directory))
     }
     /// Called when the kernel has dropped an entry from its cache.
     pub(crate) fn forget(&self, id: EntryId) {
@@ -378,10 +415,12 @@ impl Tree {
         };
         let is_directory = wanted.kind == FileType::Directory;
         let set_gid = if is_directory && inherited.is_some() { SET_GID } else { 0 };
+        let uid = self.view.users.apply(wanted.owner.uid);
+        let owner = self.rights.owner_of_new(Owner { uid, gid: self.view.groups.apply(wanted.owner.gid) });
         Ok(AttributeUpdate {
             mode: Some(wanted.mode & MODE | set_gid),
-            owner: Some(wanted.owner.uid),
-            group: Some(inherited.unwrap_or(wanted.owner.gid)),
+            owner: Some(owner.uid),
+            group: Some(inherited.unwrap_or(owner.gid)),
             ..AttributeUpdate::default()
         })
     }
@@ -429,6 +468,9 @@ impl Tree {
                 Ok(AttributeReport { entry, asked })
             }
             Err(error) if is_too_large(&error) => Err(Errno::ENAMETOOLONG),
+            Err(error) if matches!(wanted.kind, FileType::CharDevice | FileType::BlockDevice) => {
+                Err(into_errno_of_owner(error))
+            }
             Err(error) => Err(to_errno(&error)),
         }
     }
@@ -565,6 +607,9 @@ impl Tree {
         mut update: AttributeUpdate,
     ) -> KernelResult<KernelEntry> {
         let open = self.files.find(id);
+        if !self.rights.is_full() {
+            self.prepare_restricted_update(id, &update).await?;
+        }
         if let Some(length) = update.length {
             let is_changed = match &open {
                 Some(file) => file.truncate(length).await?,
@@ -578,7 +623,9 @@ impl Tree {
                 update.modified = update.modified.or(Some(TimeOrNow::Now));
             }
         } else if let Some(file) = &open {
-            if file.try_defer_update(&update).await {
+            let is_allowed =
+                self.rights.is_full() || self.rights.allows_update(&file.visible_attributes().0, &update);
+            if is_allowed && file.try_defer_update(&update).await {
                 return Ok(self.inode_to_kernel_entry(file, FRESH));
             }
             file.save_or_retry_later().await;
@@ -599,7 +646,20 @@ impl Tree {
         let asked = Instant::now();
         let changed = self.fs.change(id, changes).await;
         self.directory_cache().record_change(id);
-        self.apply_own_change(AttributeReport { entry: changed.map_err(into_errno)?, asked }).await
+        self.apply_own_change(AttributeReport { entry: changed.map_err(into_errno_of_owner)?, asked }).await
+    }
+    /// Does what the masters' checks need before a change of attributes.
+    async fn prepare_restricted_update(&self, id: EntryId, update: &AttributeUpdate) -> KernelResult<()> {
+        if update.length.is_some() {
+            let mut entry = self.attributes(id, true).await?.entry;
+            self.clear_set_id_bits_of_other(&mut entry).await?;
+        }
+        // The new mode of a directory could refuse files that were made there before.
+        if update.mode.or(update.owner).or(update.group).is_some() && self.files.find(id).is_none() {
+            self.claims.stop_using(id);
+            self.files.announce_new_files(Some(id)).await;
+        }
+        Ok(())
     }
     /// Refuses more bytes than `df` shows as free. Programs call `fallocate` to fail early.
     pub(crate) async fn check_fits_free_space(&self, bytes: u64) -> KernelResult<()> {
@@ -630,7 +690,11 @@ impl Tree {
     /// file system.
     pub(crate) async fn extended_names(&self, id: EntryId, is_root: bool) -> KernelResult<Vec<u8>> {
         self.files.announce_file(id).await;
-        let all = self.fs.extended(id).await.map_err(into_errno)?;
+        let all = match self.fs.extended(id).await {
+            // Linux lists names without any right, so `ls -l` expects no refusal.
+            Err(error) if is_denied(&error) => return Ok(Vec::new()),
+            all => all.map_err(into_errno)?,
+        };
         let is_shown = |name: &str| is_root || !name.starts_with(TRUSTED);
         let names = all.keys().filter(|name| storable_xattr_name(OsStr::new(name)).is_ok() && is_shown(name));
         Ok(names.flat_map(|name| name.bytes().chain([0])).collect())
@@ -658,6 +722,7 @@ impl Tree {
             Ok(entry) => self.apply_own_change(AttributeReport { entry, asked }).await.map(drop),
             Err(error) if is_not_found(&error) && flags.contains(XattrFlags::REPLACE) => Err(Errno::NO_XATTR),
             Err(error) if is_too_large(&error) => Err(Errno::ENOSPC),
+            Err(error) if storable_xattr_name(key)?.starts_with(TRUSTED) => Err(into_errno_of_owner(error)),
             Err(error) => Err(to_errno(&error)),
         }
     }

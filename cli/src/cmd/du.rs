@@ -40,10 +40,10 @@ async fn print_subdirectories(session: &Session, args: &Du, top: &str) -> Result
     let mut open: Vec<(String, Usage)> = Vec::new();
     while let Some((path, usage)) = usages.try_next().await? {
         // The caller shows the directory in which the search starts. A directory that was removed meanwhile
-        // is left out.
+        // is left out, and so is one that this user may not list.
         let usage = match usage {
             _ if path == "/" => continue,
-            Err(error) if failed_with!(error, NotFound) => continue,
+            Err(error) if failed_with!(error, NotFound | Denied) => continue,
             usage => usage?,
         };
         while let Some((done, usage)) = open.pop_if(|(open, _)| !path.starts_with(&format!("{open}/"))) {

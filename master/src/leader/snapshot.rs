@@ -33,7 +33,10 @@ pub(super) const STUCK_MAX: Duration = Duration::from_secs(60);
 pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
     match (&rejected, read::running_snapshot(view)) {
         (Rejected::Frozen { .. }, Ok(Some(build))) => {
-            Error::SnapshotRuns { tree: build.source_path.to_string(), copied: build.rows }
+            // The path may be private to the user who makes the snapshot.
+            let is_known = view.actor().is_none() || view.actor() == build.owner.actor.as_ref();
+            let tree = if is_known { build.source_path.to_string() } else { build.source.to_string() };
+            Error::SnapshotRuns { tree, copied: build.rows }
         }
         _ => rejected.into(),
     }

@@ -8,7 +8,7 @@ use crate::raft::ReadView;
 use crate::state::attributes::{Changes, Condition, to_nanoseconds};
 use crate::state::command::KindFilter;
 use crate::state::walk::Address;
-use crate::state::{Entry, EntryKind, Rejected, extended, read, writes};
+use crate::state::{Entry, EntryKind, Rejected, extended, read, rights, writes};
 
 /// Largest number of extended attributes that a lookup returns with an entry.
 const EXTENDED_NAMES_MAX: usize = 4;
@@ -131,7 +131,7 @@ pub(super) fn check_extended_names(names: &[String]) -> Result<&[String]> {
 }
 
 /// An entry as clients see it, with the extended attributes in `names`. Omits attributes that the entry
-/// lacks, and values longer than `bytes_max`.
+/// lacks or the caller may not read, and values longer than `bytes_max`.
 pub(super) fn describe_with_extended(
     view: &ReadView,
     entry: &Entry,
@@ -139,7 +139,10 @@ pub(super) fn describe_with_extended(
     bytes_max: usize,
 ) -> Result<pb::Attributes, Rejected> {
     let mut file = describe_entry(view, entry)?;
-    for name in names.iter().filter(|_| entry.more.extended > 0) {
+    if names.is_empty() || entry.more.extended == 0 || rights::check_read_extended(view, entry, "").is_err() {
+        return Ok(file);
+    }
+    for name in names.iter().filter(|name| rights::is_attribute_visible(view, name)) {
         let value = extended::find(view, entry.id, name)?.filter(|value| value.len() <= bytes_max);
         file.extended.extend(value.map(|value| pb::Extended { name: name.clone(), value: value.into() }));
     }

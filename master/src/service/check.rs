@@ -10,6 +10,7 @@ use crate::cluster::{self, KnownReplica};
 use crate::plan::health::{Health, ReplicaState};
 use crate::raft::ReadView;
 use crate::raft::level::BEFORE_FILES;
+use crate::state::rights::{self, DataUse};
 use crate::state::{Applied, Chunk, Command, Rejected, read};
 
 /// Maximum number of chunks looked at by one call.
@@ -166,7 +167,10 @@ pub(super) fn read_chunk_page(
     first: ChunkIndex,
     count: usize,
 ) -> Result<(u32, Vec<(ChunkIndex, Chunk)>), Rejected> {
-    Ok((read::file_by_id(view, file)?.chunk_count, read::file_chunks(view, file, first, count)?))
+    Ok((
+        rights::file_for(view, file, DataUse::Read)?.chunk_count,
+        read::file_chunks(view, file, first, count)?,
+    ))
 }
 
 /// The chunks to check: the file, the first index, and how many at most.

@@ -147,6 +147,7 @@ impl pb::claims_server::Claims for Service {
         let request = request.into_inner();
         self.leader.require_leadership()?;
         let client = ClientId::from_raw(request.client);
+        self.check_session_is_callers(client).await?;
         let returning: Vec<EntryId> = request.returning.into_iter().map(EntryId::from_raw).collect();
         // A timeout is no error: the answer is then empty.
         let waited =

@@ -11,14 +11,15 @@ use tonic::{Request, Response};
 
 use super::check::read_chunk_page;
 use super::refusal::Refusal;
-use super::{Answer, CommittedCommand, Service, convert, to_millis};
+use super::{Answer, CommittedCommand, Service, convert, rights::open_session_command, to_millis};
 use crate::leader::{ChunkPosition, ClientLease, busy_error};
 use crate::plan;
 use crate::plan::placement::Urgency;
 use crate::raft::ReadView;
 use crate::raft::level::BEFORE_FILES;
+use crate::state::rights::{self, DataUse};
 use crate::state::walk::Address;
-use crate::state::{Applied, Chunk, Command, check_quotas_for_growth, read};
+use crate::state::{Applied, Chunk, Command, check_quotas_for_growth, reach, read};
 
 /// Default and maximum number of entries on a page.
 const PAGE_DEFAULT: u32 = 1000;
@@ -47,7 +48,7 @@ impl pb::master_server::Master for Service {
     async fn open_session(&self, request: Request<pb::OpenSessionRequest>) -> Answer<pb::OpenSessionReply> {
         let _permit = self.acquire_call_permit()?;
         let nonce = convert::parse_nonce(&request.into_inner())?;
-        let CommittedCommand { rev, applied } = self.propose(None, 0, Command::OpenSession { nonce }).await?;
+        let CommittedCommand { rev, applied } = self.propose(None, 0, open_session_command(nonce)).await?;
         let Applied::SessionOpened { client, expires_at } = applied else {
             return Err(convert::unexpected_answer_error(&applied).into());
         };
@@ -139,7 +140,7 @@ impl pb::master_server::Master for Service {
             self.read_state(request.freshness, |view| read::stat(view, &path)).await?
         } else {
             let id = EntryId::from_raw(request.id);
-            self.read_state(request.freshness, |view| read::entry(view, id)).await?
+            self.read_state(request.freshness, |view| reach::entry_by_id(view, id)).await?
         };
         // This older service knows only files and directories, so it reports any other entry as not found.
         // `list` leaves such entries out.
@@ -203,7 +204,7 @@ impl pb::master_server::Master for Service {
         let expected_count = request.expected_count;
         let wanted = ChunkIndex::from_raw(expected_count);
         let lookup = |view: &ReadView| {
-            let entry = read::file_by_id(view, file)?;
+            let entry = rights::file_for(view, file, DataUse::Write)?;
             let existing = read::file_chunks(view, file, wanted, 1)?.into_iter().next();
             if existing.is_none() {
                 // Count all chunks before the new one as full. Otherwise `truncate -s 1T` would get past any quota.
@@ -240,7 +241,9 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let reign = self.leader.require_leadership()?;
         let position = convert::parse_chunk_position(&request)?;
+        let wanted = if request.reads { DataUse::Read } else { DataUse::Write };
         let chunk = |view: &ReadView| {
+            rights::check_file(view, position.file, wanted)?;
             Ok(read::file_chunks(view, position.file, position.index, 1)?.into_iter().next())
         };
         let (chunk, rev) = self.read_state(None, chunk).await?;

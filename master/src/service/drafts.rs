@@ -20,7 +20,8 @@ impl pb::drafts_server::Drafts for Service {
         let at = attributes::parse_address(request.at.as_ref())?;
         // An outdated state is good enough to choose the number of replicas: the number is checked again when
         // the file is published.
-        let goal = draft::replication_at(&self.node.view(), &at, request.replication).map_err(Error::from)?;
+        let goal =
+            draft::replication_at(&self.caller_view(), &at, request.replication).map_err(Error::from)?;
         let handles = self.parts.drafts.allocate_handles(request.count.clamp(1, DRAFTS_MAX)).await?;
         let drafts = handles.into_iter().map(|handle| {
             let (members, _) = self.place_new_chunk(goal)?;

@@ -16,8 +16,10 @@ use crate::state::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
 use crate::state::extended::EXTENDED_BYTES_MAX;
 use crate::state::find::Search;
 use crate::state::read::NameFilter;
+use crate::state::rights::{self, DataUse};
 use crate::state::{
-    Address, Applied, Command, Condition, Entry, extended, read, replication_and_quota_left, walk, writes,
+    Address, Applied, Command, Condition, Entry, extended, reach, read, replication_and_quota_left, walk,
+    writes,
 };
 
 #[tonic::async_trait]
@@ -32,11 +34,12 @@ impl pb::files_server::Files for Service {
         let names = attributes::check_extended_names(&request.extended)?;
         let look = |view: &ReadView| {
             let entry = walk::look_up(view, &at)?;
-            let chunks = if count > 0 && entry.is_file() {
-                read::file_chunks(view, entry.id, ChunkIndex::default(), count)?
-            } else {
-                Vec::new()
-            };
+            let chunks =
+                if count > 0 && entry.is_file() && rights::check_data(view, &entry, DataUse::Read).is_ok() {
+                    read::file_chunks(view, entry.id, ChunkIndex::default(), count)?
+                } else {
+                    Vec::new()
+                };
             Ok((attributes::describe_with_extended(view, &entry, names, EXTENDED_BYTES_MAX)?, chunks))
         };
         let ((mut file, chunks), rev) = self.read_state(request.freshness, look).await?;
@@ -134,10 +137,11 @@ impl pb::files_server::Files for Service {
         let at = attributes::parse_address(request.at.as_ref())?;
         let condition = attributes::parse_condition(request.condition);
         self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
-        if let Some(file) = self.file_with_undecided_condition(request.request, &at, condition).await? {
+        let file = self.file_with_undecided_condition(request.request, &at, condition).await?;
+        let command = Command::Change { at, condition, changes: attributes::parse_changes(request.changes) };
+        if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
             self.parts.lengths.record_latest_writes(&self.leader.require_leadership()?, file).await?;
         }
-        let command = Command::Change { at, condition, changes: attributes::parse_changes(request.changes) };
         self.file_reply(self.propose_mutation(request.request, command).await?)
     }
 
@@ -154,6 +158,9 @@ impl pb::files_server::Files for Service {
         };
         // Apply the log first: it may hold the answer to an earlier attempt of this request.
         self.catch_up_with_leader().await?;
+        if let Some(first_answer) = self.check_truncation(truncation).await? {
+            return self.file_reply(first_answer);
+        }
         let (rev, decided) = self.parts.truncations.truncate_file(&reign, truncation).await?;
         let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
         self.file_reply(CommittedCommand { rev: rev.raw(), applied })
@@ -165,7 +172,10 @@ impl pb::files_server::Files for Service {
         let reign = self.leader.require_leadership()?;
         let file = EntryId::from_raw(request.file);
         let index = ChunkIndex::from_raw(request.index);
-        let chunk = |view: &ReadView| Ok(read::file_chunks(view, file, index, 1)?.into_iter().next());
+        let chunk = |view: &ReadView| {
+            rights::check_file(view, file, DataUse::Write)?;
+            Ok(read::file_chunks(view, file, index, 1)?.into_iter().next())
+        };
         let (chunk, _) = self.read_state(None, chunk).await?;
         let handle = ChunkHandle::from_raw(request.handle);
         let chunk = chunk.map(|(_, chunk)| chunk).filter(|chunk| chunk.handle == handle);
@@ -173,10 +183,8 @@ impl pb::files_server::Files for Service {
         let written = self.parts.lengths.ensure_primary_and_fetch_length(&reign, &chunk).await?;
         let command = Command::NoteWrites { writes: vec![written], is_final: false };
         let rev = self.propose_mutation(request.request, command).await?.rev;
-        let view = self.node.view();
-        let entry = read::file_by_id(&view, file).map_err(Error::from)?;
-        let file = Some(attributes::describe_entry(&view, &entry).map_err(Error::from)?);
-        Ok(Response::new(pb::FileReply { file, rev, chunks: Vec::new() }))
+        let entry = read::file_by_id(&self.node.view(), file).map_err(Error::from)?;
+        self.file_reply(CommittedCommand { rev, applied: Applied::Entry { entry } })
     }
 
     async fn list_extended(
@@ -185,14 +193,7 @@ impl pb::files_server::Files for Service {
     ) -> Answer<pb::ListExtendedReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
-        let list = |view: &ReadView| {
-            let entry = walk::look_up(view, &at)?;
-            if request.name.is_empty() {
-                return extended::list(view, entry.id);
-            }
-            let value = extended::find(view, entry.id, &request.name)?;
-            Ok(value.map(|value| (request.name, value)).into_iter().collect())
-        };
+        let list = |view: &ReadView| extended::read_visible(view, &at, &request.name);
         let (found, rev) = self.read_state(request.freshness, list).await?;
         let attributes = found.into_iter().map(|(name, value)| pb::Extended { name, value: value.into() });
         Ok(Response::new(pb::ListExtendedReply { attributes: attributes.collect(), rev }))
@@ -233,6 +234,9 @@ impl pb::files_server::Files for Service {
         let at = attributes::parse_address(request.at.as_ref())?;
         let usage = |view: &ReadView| {
             let entry = walk::look_up(view, &at)?;
+            if entry.is_directory() {
+                rights::check_list(view, &entry, &at)?;
+            }
             let sums =
                 if entry.is_directory() { read::directory_sums(view, entry.id)? } else { entry.own_sums() };
             let is_complete =
@@ -295,14 +299,15 @@ impl Service {
         let command = if let Some(source_condition) = source_condition {
             self.leader.raise_and_check_level(MOVE_IF_LEVEL).await?;
             // End the leases, so that no write is acknowledged between the check of the condition and the move.
-            if let Some(file) =
-                self.file_with_undecided_condition(request.request, &source, source_condition).await?
-            {
+            let file = self.file_with_undecided_condition(request.request, &source, source_condition).await?;
+            let command =
+                Command::MoveIf { source, source_condition, target, replace, condition, length, changes };
+            if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
                 let reign = self.leader.require_leadership()?;
                 _no_leases = Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?);
                 self.parts.lengths.record_latest_writes(&reign, file).await?;
             }
-            Command::MoveIf { source, source_condition, target, replace, condition, length, changes }
+            command
         } else {
             Command::Move { source, target, replace, condition, length, changes }
         };
@@ -336,7 +341,12 @@ impl Service {
             }
             other => return Err(convert::unexpected_answer_error(&other).into()),
         };
-        let file = Some(attributes::describe_entry(&self.node.view(), &entry).map_err(Error::from)?);
-        Ok(Response::new(pb::FileReply { file, rev, chunks: Vec::new() }))
+        let view = self.caller_view();
+        let mut file = attributes::describe_entry(&view, &entry).map_err(Error::from)?;
+        // The answer may have another of the file's names, in a directory that is closed to the caller.
+        if entry.more.further_names > 0 && reach::check_main_name(&view, &entry).is_err() {
+            (file.name, file.parent) = (String::new(), 0);
+        }
+        Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks: Vec::new() }))
     }
 }

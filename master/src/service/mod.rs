@@ -19,6 +19,7 @@ mod moving;
 mod peer;
 mod refusal;
 mod registry;
+mod rights;
 mod servers;
 mod status;
 mod survey;
@@ -52,6 +53,7 @@ use tonic::{Request, Response, Status};
 
 use claims::ClaimHolders;
 use refusal::Refusal;
+use rights::SearchedDirectories;
 
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
@@ -96,6 +98,7 @@ pub(crate) struct Service {
     /// The last moment at which this master's state was known to be the newest.
     fresh_at: Arc<Mutex<Option<Moment>>>,
     claim_holders: Arc<ClaimHolders>,
+    searched: Arc<SearchedDirectories>,
 }
 
 impl Service {
@@ -117,6 +120,7 @@ impl Service {
             hashing: Arc::new(Semaphore::new(1)),
             fresh_at: Arc::default(),
             claim_holders: Arc::default(),
+            searched: Arc::default(),
         }
     }
 
@@ -222,7 +226,7 @@ impl Service {
                     self.recall_claim(directory, client).await?;
                 }
                 Err(rejected) => {
-                    return Err(Refusal::at_rev(explain_if_frozen(&self.node.view(), rejected), rev));
+                    return Err(Refusal::at_rev(explain_if_frozen(&self.caller_view(), rejected), rev));
                 }
                 Ok(applied) => return Ok(CommittedCommand { rev: rev.raw(), applied }),
             }
@@ -234,11 +238,15 @@ impl Service {
         first_unacked: u64,
         command: Command,
     ) -> Result<(LogIndex, Result<Applied, Rejected>)> {
+        if let Some(client) = request.map(|request| request.client).or(command.session_to_renew_or_close()) {
+            self.check_session_is_callers(client).await?;
+        }
         let now = self.node.date().await;
         self.node.propose(Proposal { request, first_unacked, now, command }).await
     }
 
-    /// Reads from a state that is as fresh as the client wants. Returns the result and the state's log index.
+    /// Reads from a state that is as fresh as the client wants, with the caller's rights. Returns the result and the
+    /// state's log index.
     async fn read_state<T>(
         &self,
         freshness: Option<pb::Freshness>,
@@ -246,7 +254,7 @@ impl Service {
     ) -> Result<(T, u64), Refusal> {
         let _permit = self.acquire_call_permit()?;
         self.wait_until_fresh(freshness.unwrap_or_default()).await?;
-        let view = self.node.view();
+        let view = self.caller_view();
         let found = lookup(&view);
         view.check()?;
         let found = found.map_err(|rejected| Refusal::at_rev(rejected, view.applied()))?;

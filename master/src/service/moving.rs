@@ -42,6 +42,7 @@ impl Service {
         } else {
             self.file_with_undecided_condition(request, &named, condition).await?
         };
+        let file = self.file_if_command_is_allowed(file, request, &command).await?;
         let _block = match file {
             Some(file) => Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?),
             None => None,
@@ -141,7 +142,7 @@ impl Service {
         let proposal = Proposal::internal(self.node.date().await, begin);
         // Ignore other refusals: the caller repeats the client's request, and gets the same refusal.
         if let Err(rejected @ Rejected::Frozen { .. }) = self.node.propose(proposal).await?.1 {
-            return Err(explain_if_frozen(&self.node.view(), rejected));
+            return Err(explain_if_frozen(&self.caller_view(), rejected));
         }
         let mut applied = self.node.watch_applied_index();
         let under_way = || -> Result<Option<EntryId>> {
@@ -157,7 +158,7 @@ impl Service {
         match tokio::time::timeout(BUILD_PATIENCE, built).await {
             Ok(built) => built,
             Err(_) => match under_way()? {
-                Some(entry) => Err(explain_if_frozen(&self.node.view(), Rejected::Frozen { entry })),
+                Some(entry) => Err(explain_if_frozen(&self.caller_view(), Rejected::Frozen { entry })),
                 None => Ok(()),
             },
         }

@@ -3,12 +3,15 @@
 use crate::state::attributes::{Changes, Condition};
 use crate::state::build;
 use crate::state::change::Change;
+use crate::state::claim;
 use crate::state::extended;
 use crate::state::format::Entry;
 use crate::state::goal;
 use crate::state::namespace::{self, MovedEntry};
+use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected};
+use crate::state::rights::{self, DataUse};
 use crate::state::tree;
 use crate::state::walk::{self, Address};
 use crate::state::writes;
@@ -21,6 +24,7 @@ pub(crate) fn change_attributes(
     changes: &Changes,
 ) -> Result<Applied, Rejected> {
     let named = walk::look_up(change.view(), at)?;
+    let changes = &*rights::allowed_changes(change.view(), &named, changes, at)?;
     condition.check(&named)?;
     let mut entry = read_changeable_entry(change, &named)?;
     apply_changes(change, &mut entry, changes)?;
@@ -43,6 +47,10 @@ pub(crate) fn read_changeable_entry(change: &Change<'_>, named: &Entry) -> Resul
 /// chunks of the file.
 fn apply_changes(change: &mut Change<'_>, entry: &mut Entry, changes: &Changes) -> Result<(), Rejected> {
     namespace::check_replication(changes)?;
+    if entry.is_directory() && changes.mode.or(changes.owner).or(changes.group).is_some() {
+        claim::check_not_claimed_by_actor(change, entry.id)?;
+        reach::raise_epoch_if_directory(change, entry);
+    }
     entry.apply_changes(changes, change.date())?;
     extended::put_attributes(change, entry, &changes.extended)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());
@@ -70,7 +78,9 @@ pub(crate) fn finish_move(
 ) -> Result<Applied, Rejected> {
     let MovedEntry { slot, mut entry, replaced } = moved;
     let before = entry.clone();
+    let changes = &*rights::changes_of_move(change.view(), &entry, changes, &slot.name)?;
     if let Some(length) = length {
+        rights::check_data(change.view(), &entry, DataUse::Write)?;
         writes::set_length_and_unwatch(change, &mut entry, length)?;
     }
     if *changes != Changes::default() {

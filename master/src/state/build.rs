@@ -12,6 +12,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, RequestId};
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
+use crate::state::actor::Ownership;
 use crate::state::attributes::Attributes;
 use crate::state::change::Change;
 use crate::state::command::Command;
@@ -20,6 +21,7 @@ use crate::state::format::{self, Chunk, Entry, Place, SnapshotBuild, TrashRecord
 use crate::state::namespace::NameSlot;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected};
+use crate::state::rights;
 use crate::state::snapshot::is_read_only;
 use crate::state::table::{Overlay, Table, View};
 use crate::state::tree;
@@ -95,14 +97,18 @@ pub(crate) fn begin_snapshot(
     if slot.ancestors.iter().any(|above| above.id == original.id) {
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }
+    rights::check_copy(change.view(), &original, source)?;
+    rights::check_add(change.view(), slot.directory()?, target)?;
     let now = change.date();
     let root = change.allocate_entry_id(&original.kind)?;
     // The copy is never collected while it is being built. With an empty path, trash listings don't show it.
     let date = UnixMs::from_raw(u64::MAX);
     let trashed = TrashRecord { entry: root, path: String::new(), deleted_at: now, collect_at: date };
     let mut copy = empty_copy_of(change, root, now, &original);
+    rights::adopt_copy(change.view(), slot.directory()?, &mut copy);
     extended::copy_attributes(change, &original, &mut copy)?;
     change.put_in_trash(&mut copy, &trashed);
+    let owner = Ownership { actor: change.view().actor().cloned(), ..Ownership::default() };
     change.put_snapshot_build(&SnapshotBuild {
         root,
         source: original.id,
@@ -114,6 +120,7 @@ pub(crate) fn begin_snapshot(
         copy: root,
         after: String::new(),
         rows: 0,
+        owner,
     });
     Ok(Applied::Done {})
 }
@@ -121,7 +128,9 @@ pub(crate) fn begin_snapshot(
 /// Makes a copy without names and chunks. Its length is set when the last chunk is copied.
 fn empty_copy_of(change: &Change<'_>, id: EntryId, created_at: UnixMs, original: &Entry) -> Entry {
     let more = Attributes { length: None, ..original.more.for_copy(change.change_counter()) };
-    Entry { id, created_at, chunk_count: 0, more, ..original.clone() }
+    let mut copy = Entry { id, created_at, chunk_count: 0, more, ..original.clone() };
+    rights::restrict_copy(change.view(), &mut copy);
+    copy
 }
 
 /// Whether a request has no answer yet, and its client may still repeat it.
@@ -175,10 +184,11 @@ pub(crate) fn continue_snapshot(
     Ok(Applied::Built { rows: taken, more: true, still_writable: None })
 }
 
-/// Checks that the target name is free, and that the quotas allow the copy.
+/// Checks that the target name is free, and that the rights and quotas allow the copy.
 fn check_target(change: &Change<'_>, build: &SnapshotBuild) -> Result<(), Rejected> {
     let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
     let entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
+    rights::check_add(change.view(), slot.directory()?, &build.target)?;
     tree::check_quotas_for_move(change, &[], &slot.ancestors, &entry)
 }
 
@@ -201,9 +211,12 @@ fn running_build(view: &dyn View, root: EntryId) -> Result<SnapshotBuild, Reject
 fn is_source_unmoved(view: &dyn View, build: &SnapshotBuild) -> Result<bool, Rejected> {
     match read::stat(view, &build.source_path) {
         Ok(entry) => Ok(entry.id == build.source),
-        Err(Rejected::NotFound { .. } | Rejected::NotADirectory { .. } | Rejected::TooManyLinks { .. }) => {
-            Ok(false)
-        }
+        Err(
+            Rejected::NotFound { .. }
+            | Rejected::NotADirectory { .. }
+            | Rejected::TooManyLinks { .. }
+            | Rejected::Denied { .. },
+        ) => Ok(false),
         Err(rejected) => Err(rejected),
     }
 }

@@ -8,6 +8,7 @@ use gfs_proto::id::{
 };
 use gfs_proto::time::UnixMs;
 
+use crate::state::actor::Actor;
 use crate::state::claim;
 use crate::state::codec::encode;
 use crate::state::command::{ATTRIBUTES_LEVEL, DATES_LEVEL};
@@ -51,6 +52,9 @@ impl<'a> Change<'a> {
     }
     pub(crate) fn with_client(self, client: Option<ClientId>) -> Self {
         Self { client, ..self }
+    }
+    pub(crate) fn with_actor(self, actor: Option<&'a Actor>) -> Self {
+        Self { overlay: self.overlay.acting_for(actor), ..self }
     }
     /// Sets the masters' common time at which the command was proposed. It is ignored below level 5, because
     /// older releases take the times of files from the state's clock.
@@ -217,6 +221,9 @@ impl<'a> Change<'a> {
             Some(filling) => self.overlay.put(Table::System, system::UNCOUNTED.to_vec(), encode(&filling)),
             None => self.remove_system_row(system::UNCOUNTED.to_vec()),
         }
+    }
+    pub(crate) fn raise_directory_epoch(&mut self) {
+        self.overlay.put(Table::System, system::DIRECTORY_EPOCH.to_vec(), encode(&self.change_counter));
     }
     pub(crate) fn put_name(&mut self, parent: EntryId, name: &str, entry: EntryId) {
         self.overlay.put(Table::Name, format::name_key(parent, name), encode(&entry));

@@ -9,6 +9,7 @@ use crate::state::format::{Chunk, PendingGrant};
 use crate::state::lease;
 use crate::state::read;
 use crate::state::reply::{Applied, GrantRule, Limit, Rejected};
+use crate::state::rights::{self, DataUse};
 use crate::state::tree;
 use crate::state::writes;
 
@@ -20,7 +21,7 @@ pub(crate) fn add_chunk(
     members: &[ServerId],
     primary: ServerId,
 ) -> Result<Applied, Rejected> {
-    let mut entry = read::file_by_id(change.view(), file)?;
+    let mut entry = rights::file_for(change.view(), file, DataUse::Write)?;
     // A file in the trash takes no new data, because an acknowledged append would be lost (trap T17). A file
     // that a session still holds can be written.
     if !read::has_path_or_is_held(change.view(), file)? {

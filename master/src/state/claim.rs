@@ -6,12 +6,17 @@ use gfs_proto::id::{ClientId, EntryId};
 use crate::state::change::Change;
 use crate::state::command::CLAIMS_LEVEL;
 use crate::state::format;
+use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
+use crate::state::rights;
 use crate::state::table::{Table, View};
 
 /// Maximum number of ids that one command reserves.
 pub const IDS_MAX: u32 = 1 << 16;
+/// Number of ranges of reserved ids that a user's session remembers. Clients use the newest range, and make its files
+/// known within a second.
+const RANGES_MAX: usize = 64;
 
 /// The session that has claimed a directory. The session may have ended since.
 pub fn claiming_session(view: &dyn View, directory: EntryId) -> Result<Option<ClientId>, Rejected> {
@@ -27,6 +32,27 @@ pub(crate) fn check_not_claimed(change: &Change<'_>, directory: EntryId) -> Resu
         }
         Some(_) | None => Ok(()),
     }
+}
+
+/// Refuses to change the mode or owner of a directory that another user's session has claimed: the files that it has
+/// made there could be refused later.
+pub(crate) fn check_not_claimed_by_actor(change: &Change<'_>, directory: EntryId) -> Result<(), Rejected> {
+    match check_not_claimed(change, directory) {
+        Err(Rejected::Claimed { client, .. })
+            if read::session(change.view(), client)?.owner.actor.is_none() =>
+        {
+            Ok(())
+        }
+        checked => checked,
+    }
+}
+
+/// Whether the command may give this id to a new file. A user gets only the ids of its own session: any other may be
+/// meant for a file of another user, or have belonged to one.
+pub(crate) fn may_use_id(change: &Change<'_>, id: EntryId) -> Result<bool, Rejected> {
+    let Some(client) = change.client().filter(|_| change.view().actor().is_some()) else { return Ok(true) };
+    let ranges = read::session(change.view(), client)?.owner.reserved_ids;
+    Ok(ranges.iter().any(|(first, end)| (*first..*end).contains(&id)))
 }
 
 fn check_not_claimed_by_other(
@@ -52,15 +78,24 @@ pub(crate) fn claim_directory(
     ids: u32,
 ) -> Result<Applied, Rejected> {
     Limit::Ids {}.check(ids as usize, IDS_MAX as usize)?;
-    read::session(change.view(), client)?;
-    let entry = read::entry(change.view(), directory)?;
+    let session = read::session(change.view(), client)?;
+    let entry = reach::entry_by_id(change.view(), directory)?;
     if !entry.is_directory() || !read::has_path(change.view(), directory)? {
         return Err(Rejected::NoSuchEntry { entry: directory });
     }
+    rights::check_add(change.view(), &entry, directory)?;
     check_not_claimed_by_other(change, directory, client)?;
     change.put_or_remove_claim(directory, Some(client));
     let first = change.reserve_entry_ids(ids)?;
-    Ok(Applied::Claimed { first, is_empty: read::is_empty(change.view(), directory) })
+    if session.owner.actor.is_some() && ids > 0 {
+        let mut new = session.clone();
+        let ranges = &mut new.owner.reserved_ids;
+        ranges.push((first, EntryId::from_raw(first.raw() + u64::from(ids))));
+        ranges.drain(..ranges.len().saturating_sub(RANGES_MAX));
+        change.put_session(&session, &new);
+    }
+    let may_list = rights::check_list(change.view(), &entry, directory).is_ok();
+    Ok(Applied::Claimed { first, is_empty: may_list && read::is_empty(change.view(), directory) })
 }
 
 /// Ends a session's claims. Claims of other sessions stay.

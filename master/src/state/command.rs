@@ -11,6 +11,7 @@ use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 
 use crate::state::access::AccessChange;
+use crate::state::actor::Actor;
 use crate::state::attributes::{Changes, Condition};
 use crate::state::codec::{self, DecodeError, record, tagged};
 use crate::state::format::{EntryKind, Point, ServerDirectories};
@@ -544,6 +545,11 @@ tagged! {
         82 ChangeAccess {
             change: AccessChange,
         }
+        /// Like [`Command::OpenSession`], for a user whose rights follow from owners and modes. Needs level 7.
+        85 OpenUserSession {
+            nonce: [u8; 16],
+            actor: Actor,
+        }
     }
 }
 
@@ -603,6 +609,7 @@ impl Command {
             | Self::SetExtended { value: Some(_), .. } => true,
             Self::Bootstrap { .. }
             | Self::OpenSession { .. }
+            | Self::OpenUserSession { .. }
             | Self::RenewSession { .. }
             | Self::ExpireSessions { .. }
             | Self::CloseSession { .. }
@@ -648,6 +655,15 @@ impl Command {
             | Self::ChangeAccess { .. }
             | Self::Unclaim { .. }
             | Self::ReplaceLost { .. } => false,
+        }
+    }
+
+    /// The session that the command names without a request id.
+    pub(crate) fn session_to_renew_or_close(&self) -> Option<ClientId> {
+        if let Self::RenewSession { client } | Self::CloseSession { client } = self {
+            Some(*client)
+        } else {
+            None
         }
     }
 

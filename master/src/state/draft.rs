@@ -11,6 +11,7 @@ use crate::state::lease;
 use crate::state::namespace::{self, NameSlot, NewEntry};
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
+use crate::state::rights::{self, DataUse};
 use crate::state::table::View;
 use crate::state::tree;
 use crate::state::walk::{self, Address};
@@ -79,6 +80,10 @@ pub(crate) fn publish_file(change: &mut Change<'_>, file: &NewFile<'_>) -> Resul
         None if file.condition.is_empty() => {}
         None => return Err(Rejected::NotFound { path: path() }),
     }
+    match &slot.entry {
+        Some(old) => rights::check_remove(change.view(), slot.directory()?, old, file.at)?,
+        None => rights::check_add(change.view(), slot.directory()?, file.at)?,
+    }
     build::check_not_frozen(change.view(), slot.parent)?;
     let replaced = slot.entry.as_ref().map(|old| old.id);
     if let Some(old) = slot.entry.clone() {
@@ -110,7 +115,7 @@ pub(crate) fn publish_into_empty_file(
     if length == 0 || length > limit {
         return Err(Rejected::BadLength { asked: length, limit });
     }
-    let old = read::file_by_id(change.view(), file)?;
+    let old = rights::file_for(change.view(), file, DataUse::Write)?;
     if !read::has_path_or_is_held(change.view(), file)? {
         return Err(Rejected::NoSuchEntry { entry: file });
     }
@@ -134,8 +139,8 @@ pub fn replication_at(view: &dyn View, at: &Address, replication: u32) -> Result
     if replication > 0 {
         return Ok(replication.min(REPLICATION_MAX));
     }
-    if let Ok(file) = read::file_by_id(view, at.base)
-        && at.path.is_root()
+    if at.path.is_root()
+        && let Ok(file) = rights::file_for(view, at.base, DataUse::Write)
     {
         return Ok(file.replication);
     }

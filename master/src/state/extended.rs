@@ -8,6 +8,7 @@ use crate::state::codec::decode;
 use crate::state::format::{self, Entry};
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
+use crate::state::rights;
 use crate::state::table::{Table, View};
 use crate::state::walk::{self, Address};
 
@@ -33,6 +34,7 @@ pub(crate) fn set_or_remove_attribute(
 ) -> Result<Applied, Rejected> {
     check_name(new.name)?;
     let named = walk::look_up(change.view(), at)?;
+    rights::check_set_extended(change.view(), &named, new.name, at)?;
     let mut entry = adjust::read_changeable_entry(change, &named)?;
     apply_attribute_update(change, &mut entry, new)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());
@@ -100,6 +102,21 @@ pub fn list(view: &dyn View, entry: EntryId) -> Result<Vec<(String, Vec<u8>)>, R
         Ok((name.to_owned(), decode(value).map_err(|_| Rejected::Damaged {})?))
     };
     rows.iter().map(one).collect()
+}
+
+/// The attributes of an entry that the view's actor may read: the one with this name, or all if the name is empty.
+pub fn read_visible(view: &dyn View, at: &Address, name: &str) -> Result<Vec<(String, Vec<u8>)>, Rejected> {
+    let entry = walk::look_up(view, at)?;
+    let mut found = if name.is_empty() {
+        list(view, entry.id)?
+    } else {
+        find(view, entry.id, name)?.map(|value| (name.to_owned(), value)).into_iter().collect()
+    };
+    found.retain(|(name, _)| rights::is_attribute_visible(view, name));
+    if !name.is_empty() || !found.is_empty() {
+        rights::check_read_extended(view, &entry, at)?;
+    }
+    Ok(found)
 }
 
 pub fn find(view: &dyn View, entry: EntryId, name: &str) -> Result<Option<Vec<u8>>, Rejected> {

@@ -1,13 +1,17 @@
 //! Searches a tree in the order of paths: each directory comes before its entries, and names are sorted. A
-//! page visits a limited number of entries and says where the next page begins.
+//! page visits a limited number of entries and says where the next page begins. Directories that the view's actor may
+//! not list are found, but not entered.
 
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 use gfs_proto::pattern::{PathPattern, Pattern};
 
+use crate::state::actor::{READ, SEARCH};
 use crate::state::format::Entry;
+use crate::state::reach;
 use crate::state::read::{self, NameFilter};
 use crate::state::reply::Rejected;
+use crate::state::rights;
 use crate::state::table::{Row, Table, View};
 use crate::state::walk::{self, Address};
 
@@ -48,6 +52,9 @@ impl Search<'_> {
         limit: usize,
     ) -> Result<SearchPage, Rejected> {
         let start = walk::look_up(view, &self.at)?;
+        if start.is_directory() && self.path.is_none() {
+            rights::check_list(view, &start, &self.at)?;
+        }
         let mut visited = 0;
         let mut found = SearchPage::default();
         let mut stack = match after {
@@ -57,7 +64,7 @@ impl Search<'_> {
                 let is_wanted =
                     self.path.as_ref().is_none_or(|path| path.names().is_empty()) && self.is_wanted(&start);
                 found.items.extend(is_wanted.then(|| ("/".to_owned(), start.clone())));
-                self.open_directory(&start, String::new(), 0, "").into_iter().collect()
+                self.open_directory(view, &start, String::new(), 0, "").into_iter().collect()
             }
         };
         while let Some(level) = stack.last_mut() {
@@ -72,7 +79,7 @@ impl Search<'_> {
             if self.matches_at_depth(depth, &entry) {
                 found.items.push((path.clone(), entry.clone()));
             }
-            stack.extend(self.open_directory(&entry, path.clone(), depth, ""));
+            stack.extend(self.open_directory(view, &entry, path.clone(), depth, ""));
             if found.items.len() >= limit.max(1) || visited >= VISITED_MAX {
                 found.next = Some(path).filter(|_| !stack.is_empty());
                 break;
@@ -91,7 +98,14 @@ impl Search<'_> {
     }
 
     /// Prepares a visit to the entries of a directory; `None` if none of them can match.
-    fn open_directory(&self, entry: &Entry, path: String, depth: u32, after: &str) -> Option<OpenDirectory> {
+    fn open_directory(
+        &self,
+        view: &dyn View,
+        entry: &Entry,
+        path: String,
+        depth: u32,
+        after: &str,
+    ) -> Option<OpenDirectory> {
         if !entry.is_directory() || depth >= self.depth_max {
             return None;
         }
@@ -99,6 +113,12 @@ impl Search<'_> {
             Some(path) => Some(path.names().get(depth as usize)?.clone()),
             None => None,
         };
+        // A name that the caller knows needs no listing.
+        let wanted =
+            || if pattern.as_ref().and_then(Pattern::literal).is_some() { SEARCH } else { READ | SEARCH };
+        if view.actor().is_some_and(|actor| !actor.may(entry, wanted())) {
+            return None;
+        }
         // At the maximum depth, the search enters no directories, so it can skip all names that don't match.
         let is_last = depth + 1 == self.depth_max;
         let pattern = pattern.or_else(|| self.name.clone().filter(|_| is_last));
@@ -119,15 +139,22 @@ impl Search<'_> {
         let mut at = start.clone();
         let mut path = String::new();
         for (depth, name) in (0..).zip(after.names()) {
-            let Some(level) = self.open_directory(&at, path.clone(), depth, name) else { return Ok(stack) };
+            let Some(level) = self.open_directory(view, &at, path.clone(), depth, name) else {
+                return Ok(stack);
+            };
             let directory = level.directory;
+            // The caller chooses `after`, so it may lead where the search never went.
+            let is_skipped = level.pattern.as_ref().is_some_and(|pattern| !pattern.matches(name));
             stack.push(level);
+            if view.actor().is_some() && (is_skipped || reach::is_reserved(directory, name)) {
+                return Ok(stack);
+            }
             let Some(id) = read::child_id(view, directory, name)? else { return Ok(stack) };
             at = read::entry(view, id).map_err(|_| Rejected::Damaged {})?;
             path = format!("{path}/{name}");
         }
         let depth = u32::try_from(after.names().count()).unwrap_or(u32::MAX);
-        stack.extend(self.open_directory(&at, path, depth, ""));
+        stack.extend(self.open_directory(view, &at, path, depth, ""));
         Ok(stack)
     }
 }
@@ -152,7 +179,9 @@ impl OpenDirectory {
         loop {
             for row in self.rows.by_ref() {
                 let name = crate::state::format::parse_name_key(&row.0).unwrap_or_default();
-                if self.pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
+                if self.pattern.as_ref().is_none_or(|pattern| pattern.matches(name))
+                    && !read::is_hidden_name(view, self.directory, &row)
+                {
                     return Some(row);
                 }
             }

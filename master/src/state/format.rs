@@ -37,6 +37,7 @@
 //!             32 sha256(32)                         name of the user with this token
 //!             33 uuid(16)                           list of SHA-256: the keys of a chunkserver
 //!             34 sha256(32)                         InvitationRow
+//!             35                                    change counter of the last directory whose mode, owner or place changed
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute
@@ -61,6 +62,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 
+use crate::state::actor::Ownership;
 pub use crate::state::attributes::{Attributes, Sums};
 use crate::state::codec::{record, sparse, tagged};
 use crate::state::reply::Reply;
@@ -286,6 +288,8 @@ record! {
         after: String,
         /// Names and chunks copied so far.
         rows: u64,
+        /// The user who has asked for the snapshot. The session may end before the build.
+        owner: Ownership,
     }
 }
 
@@ -389,6 +393,7 @@ record! {
         expires_at: UnixMs,
         /// Replies to requests below this sequence number are dropped.
         first_unacked: u64,
+        owner: Ownership,
     }
 }
 
@@ -435,6 +440,7 @@ pub(crate) mod system {
     pub(crate) const REVOKED: [u8; 2] = [0x0d, 0x01];
     pub(crate) const MONITORS: [u8; 2] = [0x0d, 0x02];
     pub(crate) const REVOKED_EARLIER: [u8; 2] = [0x0d, 0x03];
+    pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
 
     // The first byte of each kind of longer keys. The next byte value ends its range.
     pub(crate) const SERVERS: u8 = 0x10;

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use gfs_proto::id::{ClientId, EntryId};
 
+use crate::state::actor::Actor;
 use crate::state::change::Change;
-use crate::state::format::{self, Entry, Place, TrashRecord};
+use crate::state::format::{self, Entry, Place, Session, TrashRecord};
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
+use crate::state::rights::{self, DataUse};
 use crate::state::table::{Table, View};
 use crate::state::tree;
 
@@ -23,7 +25,7 @@ pub(crate) fn hold_file(
     client: ClientId,
 ) -> Result<Applied, Rejected> {
     read::session(change.view(), client)?;
-    let mut entry = read::file_by_id(change.view(), file)?;
+    let mut entry = rights::file_for(change.view(), file, DataUse::Hold)?;
     // A file that is due for collection may have lost chunks already.
     if !may_be_held(change, &entry)? {
         return Err(Rejected::NoSuchEntry { entry: file });
@@ -56,6 +58,8 @@ pub(crate) fn release_file(
         Ok(entry) if entry.more.held => change.remove_file_holder(file, client),
         // The file is already collected, or was never held.
         Ok(_) | Err(Rejected::NoSuchEntry { .. }) => {}
+        // A user learns nothing about an id that it has guessed.
+        Err(Rejected::NotAFile { .. }) if change.view().actor().is_some() => {}
         Err(rejected) => return Err(rejected),
     }
     Ok(Applied::Done {})
@@ -82,10 +86,19 @@ fn holding_sessions(view: &dyn View, file: EntryId) -> Result<Vec<ClientId>, Rej
 
 /// Whether an open session holds a file.
 pub fn is_held(view: &dyn View, file: EntryId) -> Result<bool, Rejected> {
+    has_holder(view, file, |_| true)
+}
+
+/// Whether an open session of this user holds a file.
+pub(crate) fn is_held_by(view: &dyn View, file: EntryId, actor: &Actor) -> Result<bool, Rejected> {
+    has_holder(view, file, |session| session.owner.actor.as_ref() == Some(actor))
+}
+
+fn has_holder(view: &dyn View, file: EntryId, counts: impl Fn(&Session) -> bool) -> Result<bool, Rejected> {
     for client in holding_sessions(view, file)? {
         match read::session(view, client) {
-            Ok(_) => return Ok(true),
-            Err(Rejected::SessionExpired { .. }) => {}
+            Ok(session) if counts(&session) => return Ok(true),
+            Ok(_) | Err(Rejected::SessionExpired { .. }) => {}
             Err(damaged) => return Err(damaged),
         }
     }

@@ -10,6 +10,7 @@ use crate::state::format::{Entry, Place};
 use crate::state::namespace::NameSlot;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
+use crate::state::rights;
 use crate::state::tree;
 use crate::state::walk::{self, Address};
 
@@ -30,6 +31,8 @@ pub(crate) fn add_hard_link(
     }
     Limit::Names {}.check(entry.more.further_names as usize + 2, read::NAMES_PER_FILE_MAX + 1)?;
     let slot = NameSlot::find_free(change, target)?;
+    rights::check_hard_link(change.view(), &entry, at)?;
+    rights::check_add(change.view(), slot.directory()?, target)?;
     build::check_not_frozen(change.view(), slot.parent)?;
     claim::check_not_claimed(change, slot.parent)?;
     build::check_not_frozen(change.view(), entry.id)?;

@@ -5,6 +5,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod access;
+pub mod actor;
 mod adjust;
 pub mod attributes;
 pub mod build;
@@ -27,8 +28,10 @@ mod links;
 mod lost;
 mod member;
 mod namespace;
+pub mod reach;
 pub mod read;
 pub mod reply;
+pub mod rights;
 pub mod session;
 mod skip;
 pub mod snapshot;
@@ -45,9 +48,11 @@ mod tests;
 use gfs_proto::id::{ChunkHandle, LogIndex};
 use gfs_proto::time::UnixMs;
 
+use actor::Actor;
 use change::Change;
 use lease::BaseMembers;
 use namespace::MissingParents;
+use session::Admission;
 
 pub use attributes::{Attributes, Changes, Condition, Sums};
 pub use codec::DecodeError;
@@ -102,15 +107,20 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
     let now = advance_clock(&mut overlay, proposal)?;
     // Look for a stored answer before any other check: the first execution of the request may have changed
     // what the other checks depend on (traps T30).
-    if let Some(request) = proposal.request
-        && let Some(first) = session::admit_or_find_stored_reply(&mut overlay, now, request, proposal)?
-    {
-        let Reply { decided_at, result: reply } = first;
-        return Ok(Outcome { writes: overlay.into_writes(), decided_at, reply, touched: Vec::new() });
-    }
+    let actor = match proposal.request {
+        Some(request) => match session::admit_or_find_stored_reply(&mut overlay, now, request, proposal)? {
+            Admission::Answered(Reply { decided_at, result: reply }) => {
+                return Ok(Outcome { writes: overlay.into_writes(), decided_at, reply, touched: Vec::new() });
+            }
+            Admission::New(actor) => actor,
+        },
+        None => actor_of_internal_command(&overlay, &proposal.command)?,
+    };
     let client = proposal.request.map(|request| request.client);
-    let mut change = Change::new(&overlay, index, now)?.with_client(client).with_date(proposal.now);
-    let reply = execute_command(&mut change, proposal);
+    let change = Change::new(&overlay, index, now)?.with_client(client).with_date(proposal.now);
+    let mut change = change.with_actor(actor.as_ref());
+    let reply = rights::check_command(change.view(), &proposal.command)
+        .and_then(|()| execute_command(&mut change, proposal));
     let mut touched = Vec::new();
     match &reply {
         Ok(_) => {
@@ -128,6 +138,17 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
         session::store_reply(&mut overlay, request, proposal.command.tag(), reply);
     }
     Ok(Outcome { writes: overlay.into_writes(), decided_at: index, reply, touched })
+}
+
+/// The leader builds large snapshots without a session, but with the rights of the user who has asked for them.
+fn actor_of_internal_command(view: &dyn View, command: &Command) -> Result<Option<Actor>, Rejected> {
+    if let Command::BeginSnapshot { request, .. } = command {
+        return Ok(read::session(view, request.client)?.owner.actor);
+    }
+    if let Command::BuildSnapshot { .. } = command {
+        return Ok(read::running_snapshot(view)?.and_then(|build| build.owner.actor));
+    }
+    Ok(None)
 }
 
 /// Advances the state's clock, which never goes back (traps T31), and returns the new time.
@@ -160,7 +181,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             let first = Master { master, uuid, address: address.clone(), shadow: false };
             member::bootstrap(change, &settings, &first)
         }
-        Command::OpenSession { nonce } => session::open(change, *nonce),
+        Command::OpenSession { nonce } => session::open(change, *nonce, None),
         Command::RenewSession { client } => session::renew(change, *client, proposal.first_unacked),
         Command::ExpireSessions { limit } => session::expire(change, *limit),
         Command::CloseSession { client } => session::close(change, *client),
@@ -257,6 +278,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         Command::Make { at, kind, parents, changes } => {
             namespace::make_entry(change, at, kind.clone(), changes, MissingParents::make_if(*parents))
         }
+        Command::OpenUserSession { nonce, actor } => session::open(change, *nonce, Some(actor)),
         Command::Link { at, target } => links::add_hard_link(change, at, target),
         &Command::Remove { ref at, recursive, ref only, forever, condition } => {
             namespace::remove(change, at, &namespace::RemoveOptions { recursive, only, forever, condition })

@@ -18,8 +18,10 @@ use crate::state::command::KindFilter;
 use crate::state::extended;
 use crate::state::format::{Entry, EntryKind, Place};
 use crate::state::links;
+use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
+use crate::state::rights;
 use crate::state::table::View;
 use crate::state::trash;
 use crate::state::tree;
@@ -53,6 +55,7 @@ impl NameSlot {
         if !parent.is_directory() {
             return Err(Rejected::NotADirectory { path: directory.path });
         }
+        reach::check_name(view, parent, name).map_err(|denial| denial.refuse(at))?;
         let parent = parent.id;
         if ancestors.first().is_some_and(|first| first.id != EntryId::ROOT) {
             ancestors = walk::directories_from_root(view, parent)?;
@@ -67,6 +70,7 @@ impl NameSlot {
     /// Finds the slot of an entry that is addressed by its id alone.
     fn of_entry_id(view: &dyn View, id: EntryId) -> Result<Self, Rejected> {
         let entry = read::entry(view, id)?;
+        reach::check_main_name(view, &entry)?;
         match &entry.place {
             Place::Root {} => Err(Rejected::Root {}),
             Place::Trash { .. } => Err(Rejected::NoSuchEntry { entry: id }),
@@ -81,6 +85,11 @@ impl NameSlot {
                 })
             }
         }
+    }
+
+    /// The directory that contains the name.
+    pub(crate) fn directory(&self) -> Result<&Entry, Rejected> {
+        self.ancestors.last().ok_or(Rejected::Damaged {})
     }
 
     /// Finds the slot of an address whose name must be free.
@@ -205,7 +214,7 @@ fn make_directories(change: &mut Change<'_>, at: &Address, changes: &Changes) ->
 
 /// Checks and counts the reserved id of a new file. The id must never have been used.
 fn check_and_count_reserved_id(change: &mut Change<'_>, id: EntryId) -> Result<EntryId, Rejected> {
-    let is_reserved = id < read::counters(change.view())?.next_entry;
+    let is_reserved = id < read::counters(change.view())?.next_entry && claim::may_use_id(change, id)?;
     if !is_reserved || read::entry(change.view(), id).is_ok() {
         return Err(Rejected::Changed { entry: id });
     }
@@ -237,7 +246,10 @@ pub(crate) fn insert_entry(
     new: NewEntry<'_>,
 ) -> Result<Entry, Rejected> {
     let NewEntry { name, kind, changes, reserved_id, length } = new;
-    let parent = ancestors.last().ok_or(Rejected::Damaged {})?.id;
+    let directory = ancestors.last().ok_or(Rejected::Damaged {})?;
+    rights::check_add(change.view(), directory, name)?;
+    let changes = &*rights::initial_changes(change.view(), directory, &kind, changes, name)?;
+    let parent = directory.id;
     build::check_not_frozen(change.view(), parent)?;
     claim::check_not_claimed(change, parent)?;
     let is_file = kind == EntryKind::File {};
@@ -296,6 +308,7 @@ pub(crate) fn remove(
 ) -> Result<Applied, Rejected> {
     let slot = NameSlot::find(change, at)?;
     let entry = slot.entry.clone().ok_or_else(|| Rejected::NotFound { path: at.path.clone() })?;
+    rights::check_remove(change.view(), slot.directory()?, &entry, at)?;
     options.condition.check(&entry)?;
     match options.only {
         KindFilter::Directory {} if !entry.is_directory() => {
@@ -308,6 +321,9 @@ pub(crate) fn remove(
     }
     if !options.recursive && entry.is_directory() && !read::is_empty(change.view(), entry.id) {
         return Err(Rejected::NotEmpty { path: at.path.clone() });
+    }
+    if change.view().actor().is_some() && entry.is_directory() && !read::is_empty(change.view(), entry.id) {
+        rights::check_whole_tree(change.view(), &entry, at)?;
     }
     build::check_not_frozen(change.view(), slot.parent)?;
     let id = entry.id;
@@ -326,6 +342,7 @@ pub(crate) fn unlink_and_trash_if_last(
     if entry.is_directory() {
         claim::check_not_claimed(change, entry.id)?;
     }
+    reach::raise_epoch_if_directory(change, &entry);
     tree::update_ancestors_after_removal(change, &slot.ancestors, &entry)?;
     if entry.more.further_names == 0 {
         return trash::move_to_trash(change, entry, slot, forever).map(Some);
@@ -374,6 +391,7 @@ pub(crate) fn move_entry(
     if to.ancestors.iter().any(|above| above.id == entry.id) {
         return Err(Rejected::IntoItself { source: source.path.clone(), target: target.path.clone() });
     }
+    check_rights_to_move(change.view(), &from, &to, source, target)?;
     match &to.entry {
         Some(old) => condition.check(old)?,
         None if condition.is_empty() => {}
@@ -395,9 +413,27 @@ pub(crate) fn move_entry(
     if change.level_allows_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
+    reach::raise_epoch_if_directory(change, &entry);
     links::move_name(change, &mut entry, &from, &to);
     tree::update_ancestors_after_move(change, &from.ancestors, &to.ancestors, &entry)?;
     Ok(MovedEntry { slot: to, entry, replaced })
+}
+
+/// Checks the rights for a move, also for one that changes nothing: the leader ends leases before it.
+fn check_rights_to_move(
+    view: &dyn View,
+    from: &NameSlot,
+    to: &NameSlot,
+    source: &Address,
+    target: &Address,
+) -> Result<(), Rejected> {
+    let entry = from.entry.as_ref().ok_or(Rejected::Damaged {})?;
+    rights::check_remove(view, from.directory()?, entry, source)?;
+    match &to.entry {
+        Some(old) => rights::check_remove(view, to.directory()?, old, target)?,
+        None => rights::check_add(view, to.directory()?, target)?,
+    }
+    if from.parent == to.parent { Ok(()) } else { rights::check_new_parent(view, entry, source) }
 }
 
 /// Frees the target name of a move. Files can't replace directories, and directories can only replace empty

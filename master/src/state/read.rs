@@ -13,7 +13,9 @@ use crate::state::format::{
     UncountedEntries, system,
 };
 use crate::state::hold;
+use crate::state::reach;
 use crate::state::reply::Rejected;
+use crate::state::rights;
 use crate::state::table::{Row, Table, View};
 use crate::state::walk::{self, Address};
 
@@ -256,12 +258,22 @@ pub fn list_entries(
     if !directory.is_directory() {
         return Err(Rejected::NotADirectory { path: at.path.clone() });
     }
+    rights::check_list(view, &directory, at)?;
     let (from, until) = names.key_range(directory.id);
-    read_page(
-        |limit| view.scan(Table::Name, &from, &until, limit),
-        limit,
-        |row| entry_of_name_row(view, directory.id, row),
-    )
+    let rows = |limit| {
+        // The root has one name that actors don't see.
+        let hidden = usize::from(directory.id == EntryId::ROOT && view.actor().is_some());
+        let mut rows = view.scan(Table::Name, &from, &until, limit + hidden);
+        rows.retain(|row| hidden == 0 || !is_hidden_name(view, directory.id, row));
+        rows
+    };
+    read_page(rows, limit, |row| entry_of_name_row(view, directory.id, row))
+}
+
+/// Whether listings and searches leave out a row of the table of names.
+pub(crate) fn is_hidden_name(view: &dyn View, directory: EntryId, (key, _): &Row) -> bool {
+    view.actor().is_some()
+        && format::parse_name_key(key).is_some_and(|name| reach::is_reserved(directory, name))
 }
 
 /// The entry of a row in the table of names.
@@ -555,7 +567,9 @@ pub fn restorable_entries(
         let Ok(path) = FilePath::parse(&trashed.path) else { continue };
         if path.is_within(below) {
             let entry = entry(view, trashed.entry).map_err(|_| Rejected::Damaged {})?;
-            page.items.push((trashed, entry));
+            if view.actor().is_none_or(|actor| reach::may_use_deleted(actor, &trashed, &entry)) {
+                page.items.push((trashed, entry));
+            }
         }
     }
     page.next = last.filter(|_| is_full);

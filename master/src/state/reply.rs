@@ -331,6 +331,12 @@ tagged! {
         40 Access {
             why: AccessRefusal,
         }
+        /// Owners and modes don't let the session's user do this.
+        42 Denied {
+            /// The path, name or id of the entry.
+            what: String,
+            why: Denial,
+        }
     }
 }
 
@@ -375,6 +381,54 @@ tagged! {
         1 Entries {}
         /// Total length of files, in bytes.
         2 Bytes {}
+    }
+}
+
+tagged! {
+    /// The rules by which a user is refused (docs/permissions.md). `Display` describes each.
+    #[derive(Copy)]
+    pub enum Denial {
+        1 Search {}
+        2 List {}
+        3 ChangeNames {}
+        4 Read {}
+        5 Write {}
+        6 Sticky {}
+        7 Owner {}
+        8 GiveAway {}
+        9 Tree {}
+        10 HardLink {}
+        11 SetId {}
+        12 ForeignLink {}
+        13 Reserved {}
+    }
+}
+
+impl Denial {
+    pub(crate) fn refuse(self, what: impl fmt::Display) -> Rejected {
+        Rejected::Denied { what: what.to_string(), why: self }
+    }
+}
+
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Search {} => "this needs the right x on each directory above it",
+            Self::List {} => "listing a directory needs the rights r and x",
+            Self::ChangeNames {} => "this needs the rights w and x on its directory",
+            Self::Read {} => "this needs the right r",
+            Self::Write {} => "this needs the right w",
+            Self::Sticky {} => "its directory is sticky, so only the owner of either may do this",
+            Self::Owner {} => "only its owner may do this",
+            Self::GiveAway {} => "only an administrator may give it to another user, or to a group of others",
+            Self::Tree {} => "only its owner may remove or copy a whole tree",
+            Self::HardLink {} => "a hard link to another user's file needs the rights r and w",
+            Self::SetId {} => {
+                "only the owner may write a file with a set-uid or set-gid bit: remove the bit first"
+            }
+            Self::ForeignLink {} => "it leads through another user's symbolic link in a sticky directory",
+            Self::Reserved {} => "only an administrator may do this",
+        })
     }
 }
 
@@ -496,6 +550,7 @@ impl fmt::Display for Rejected {
             Self::Draining { server } => write!(f, "{server} is being drained"),
             Self::Claimed { directory, client } => write!(f, "{directory} is claimed by {client}"),
             Self::Changed { .. }
+            | Self::Denied { .. }
             | Self::OverQuota { .. }
             | Self::NotFound { .. }
             | Self::AlreadyExists { .. }
@@ -583,6 +638,7 @@ impl From<Rejected> for Error {
             Rejected::TooEarly {} => Self::NotUpgraded { what: rejected.to_string() },
             Rejected::Access { why } => Self::from(&why),
             Rejected::Changed { entry } => Self::Changed { what: entry.to_string() },
+            Rejected::Denied { what, why } => Self::Denied { what: format!("{what}: {why}") },
             Rejected::OverQuota { directory, what, limit } => {
                 let what = match what {
                     Quota::Entries {} => "files and directories",

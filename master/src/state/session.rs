@@ -5,12 +5,13 @@ use std::time::Duration;
 use gfs_proto::id::{ClientId, RequestId};
 use gfs_proto::time::UnixMs;
 
+use crate::state::actor::{Actor, Ownership};
 use crate::state::change::{self, Change};
 use crate::state::codec::encode;
 use crate::state::command::Proposal;
 use crate::state::format::{self, Session, StoredReply, system};
 use crate::state::read;
-use crate::state::reply::{Applied, Limit, Rejected, Reply};
+use crate::state::reply::{Applied, Denial, Limit, Rejected, Reply};
 use crate::state::skip;
 use crate::state::table::{Overlay, Table, View};
 
@@ -25,6 +26,13 @@ const EXPIRE_MAX: u32 = 64;
 /// A command removes no further session once it has removed this many stored answers.
 const EXPIRE_REPLIES: usize = 4096;
 
+pub(crate) enum Admission {
+    /// The request was executed before.
+    Answered(Reply),
+    /// The request has to be executed, with the rights of the session's user.
+    New(Option<Actor>),
+}
+
 /// Checks a request against its session. Returns the stored answer if the request was executed before. Otherwise renews
 /// the session and drops the acknowledged answers.
 pub(crate) fn admit_or_find_stored_reply(
@@ -32,7 +40,7 @@ pub(crate) fn admit_or_find_stored_reply(
     now: UnixMs,
     request: RequestId,
     proposal: &Proposal,
-) -> Result<Option<Reply>, Rejected> {
+) -> Result<Admission, Rejected> {
     let old = read::session(overlay, request.client)?;
     if request.sequence < old.first_unacked {
         return Err(Rejected::AlreadyAcknowledged { request });
@@ -41,7 +49,7 @@ pub(crate) fn admit_or_find_stored_reply(
         if stored.command != proposal.command.tag() {
             return Err(Rejected::RequestReused { request });
         }
-        return Ok(Some(stored.reply));
+        return Ok(Admission::Answered(stored.reply));
     }
     // A request can't acknowledge its own answer, or the answer to a later request.
     let first_unacked = proposal.first_unacked.clamp(old.first_unacked, request.sequence);
@@ -56,7 +64,7 @@ pub(crate) fn admit_or_find_stored_reply(
     if new != old {
         change::put_session(overlay, Some(&old), &new);
     }
-    Ok(None)
+    Ok(Admission::New(new.owner.actor))
 }
 
 /// Stores the answer to a request, in case the client repeats the request.
@@ -99,9 +107,16 @@ fn renewed_expiry(view: &dyn View, session: &Session, now: UnixMs) -> Result<Uni
 }
 
 /// Opens a session, or finds the one that was opened with the same nonce.
-pub(crate) fn open(change: &mut Change<'_>, nonce: [u8; 16]) -> Result<Applied, Rejected> {
+pub(crate) fn open(
+    change: &mut Change<'_>,
+    nonce: [u8; 16],
+    actor: Option<&Actor>,
+) -> Result<Applied, Rejected> {
     if let Some(client) = read::row(change.view(), Table::System, &system::nonce_key(nonce))? {
         let session = read::session(change.view(), client).map_err(|_| Rejected::Damaged {})?;
+        if session.owner.actor.as_ref() != actor {
+            return Err(Denial::Owner {}.refuse("the session with this nonce"));
+        }
         return Ok(Applied::SessionOpened { client, expires_at: session.expires_at });
     }
     let sessions = read::counters(change.view())?.sessions;
@@ -109,7 +124,8 @@ pub(crate) fn open(change: &mut Change<'_>, nonce: [u8; 16]) -> Result<Applied, 
     let client = ClientId::from_raw(skip::id_from_log_index(change)?);
     let session_ms = read::settings(change.view())?.session_ms;
     let expires_at = change.now().plus(Duration::from_millis(session_ms));
-    change.put_new_session(&Session { client, nonce, expires_at, first_unacked: 1 })?;
+    let owner = Ownership { actor: actor.cloned(), ..Ownership::default() };
+    change.put_new_session(&Session { client, nonce, expires_at, first_unacked: 1, owner })?;
     Ok(Applied::SessionOpened { client, expires_at })
 }
 

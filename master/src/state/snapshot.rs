@@ -20,6 +20,7 @@ use crate::state::lease;
 use crate::state::namespace::NameSlot;
 use crate::state::read;
 use crate::state::reply::{Applied, GrantRule, Limit, Rejected};
+use crate::state::rights;
 use crate::state::table::{Table, View};
 use crate::state::tree;
 use crate::state::walk::Address;
@@ -96,6 +97,8 @@ pub(crate) fn make_snapshot(
     if slot.ancestors.iter().any(|above| above.id == root.id) {
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }
+    rights::check_copy(change.view(), &root, source)?;
+    rights::check_add(change.view(), slot.directory()?, target)?;
     build::check_not_frozen(change.view(), slot.parent)?;
     claim::check_not_claimed(change, slot.parent)?;
     let content = list_snapshot_content(change.view(), root)?;
@@ -120,6 +123,10 @@ pub(crate) fn make_snapshot(
         let id = change.allocate_entry_id(&old.kind)?;
         let more = old.more.for_copy(change.change_counter());
         let mut entry = Entry { id, created_at: now, more, ..old.clone() };
+        rights::restrict_copy(change.view(), &mut entry);
+        if made.is_empty() {
+            rights::adopt_copy(change.view(), slot.directory()?, &mut entry);
+        }
         extended::copy_attributes(change, old, &mut entry)?;
         change.put_in_directory(&mut entry, parent, &name);
         copies.insert(old.id, entry.id);

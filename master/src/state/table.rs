@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map;
 
+use crate::state::actor::Actor;
+use crate::state::reach::SearchCache;
+
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
@@ -50,6 +53,16 @@ pub trait View {
 
     /// At most `limit` rows with `from <= key < until`, in order of their keys.
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row>;
+
+    /// The user for whom lookups and commands run on this view; `None` for full rights. [`get`](Self::get) and
+    /// [`scan`](Self::scan) ignore it: `walk.rs`, `reach.rs` and `rights.rs` make the checks.
+    fn actor(&self) -> Option<&Actor> {
+        None
+    }
+
+    fn search_cache(&self) -> Option<&dyn SearchCache> {
+        None
+    }
 }
 
 /// The new value of a key, or `None` for a removal.
@@ -75,11 +88,16 @@ impl Writes {
 pub struct Overlay<'a> {
     base: &'a dyn View,
     writes: Writes,
+    actor: Option<&'a Actor>,
 }
 
 impl<'a> Overlay<'a> {
     pub fn new(base: &'a dyn View) -> Self {
-        Self { base, writes: Writes::default() }
+        Self { base, writes: Writes::default(), actor: base.actor() }
+    }
+    #[must_use]
+    pub fn acting_for(self, actor: Option<&'a Actor>) -> Self {
+        Self { actor, ..self }
     }
     pub fn put(&mut self, table: Table, key: Vec<u8>, value: Vec<u8>) {
         self.writes.0.insert((table, key), Some(value));
@@ -134,6 +152,10 @@ impl View for Overlay<'_> {
             };
         }
         merged.into_iter().take(limit).collect()
+    }
+
+    fn actor(&self) -> Option<&Actor> {
+        self.actor
     }
 }
 

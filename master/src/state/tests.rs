@@ -12,6 +12,7 @@ mod decision;
 mod drafts;
 mod golden;
 mod grants;
+mod kernel;
 mod lengths;
 mod level;
 mod links;
@@ -23,6 +24,7 @@ mod plans;
 mod random;
 mod released;
 mod restorable;
+mod rights;
 mod robust;
 mod script;
 mod search;
@@ -31,6 +33,7 @@ mod skip;
 mod snapshot;
 mod trash;
 mod tree;
+mod users;
 
 use expect_test::{Expect, expect};
 

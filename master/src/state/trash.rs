@@ -18,8 +18,10 @@ use crate::state::format::{self, Entry, Place, Sums, TrashRecord};
 use crate::state::hold;
 use crate::state::links;
 use crate::state::namespace::NameSlot;
+use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected};
+use crate::state::rights;
 use crate::state::snapshot;
 use crate::state::table::{Row, Table};
 use crate::state::tree;
@@ -66,7 +68,9 @@ fn find_deleted(change: &Change<'_>, id: EntryId) -> Result<(Entry, TrashRecord)
     let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
     // Only an entry that a client has deleted has a path. Other entries belong to a tree that is being
     // collected, or to an unfinished snapshot.
-    if trashed.path.is_empty() {
+    let is_foreign =
+        change.view().actor().is_some_and(|actor| !reach::may_use_deleted(actor, &trashed, &entry));
+    if trashed.path.is_empty() || is_foreign {
         return Err(Rejected::NotInTrash { entry: id });
     }
     Ok((entry, trashed))
@@ -79,6 +83,7 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
         return Err(Rejected::NotInTrash { entry: id });
     }
     let slot = NameSlot::find_free(change, &Address::from(target))?;
+    rights::check_add(change.view(), slot.directory()?, target)?;
     build::check_not_frozen(change.view(), slot.parent)?;
     claim::check_not_claimed(change, slot.parent)?;
     tree::check_quotas_for_move(change, &[], &slot.ancestors, &entry)?;

@@ -12,6 +12,7 @@ use crate::state::command::TruncatedCopy;
 use crate::state::format::{Entry, Place, TrashRecord};
 use crate::state::read;
 use crate::state::reply::{Applied, GrantRule, Limit, Rejected};
+use crate::state::rights::{self, DataUse};
 use crate::state::snapshot;
 use crate::state::tree;
 
@@ -28,7 +29,7 @@ pub(crate) fn truncate(
     length: u64,
     cut: Option<&TruncatedCopy>,
 ) -> Result<Applied, Rejected> {
-    let old = read::file_by_id(change.view(), file)?;
+    let old = rights::file_for(change.view(), file, DataUse::Write)?;
     if !read::has_path_or_is_held(change.view(), file)? {
         return Err(Rejected::NoSuchEntry { entry: file });
     }

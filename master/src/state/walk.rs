@@ -1,4 +1,5 @@
-//! Finds the entry at a path, and follows symbolic links as POSIX does.
+//! Finds the entry at a path, and follows symbolic links as POSIX does. If the view has an actor, checks that it
+//! may search each directory on the way.
 
 use std::fmt;
 
@@ -7,8 +8,9 @@ use gfs_proto::path::FilePath;
 
 use crate::state::codec::record;
 use crate::state::format::{Entry, EntryKind, Place};
+use crate::state::reach;
 use crate::state::read;
-use crate::state::reply::Rejected;
+use crate::state::reply::{Denial, Rejected};
 use crate::state::table::View;
 
 /// Maximum number of symbolic links followed for one path, as on Linux. A path with more links counts as a loop.
@@ -62,6 +64,7 @@ enum WalkError {
     /// An entry in the middle of the path is not a directory. Holds the number of path components up to that entry.
     NotADirectory(usize),
     Links,
+    Denied(Denial),
     /// The state can't be read.
     Damaged,
 }
@@ -72,6 +75,7 @@ impl WalkError {
             Self::NotFound(count) => Rejected::NotFound { path: path_prefix(path, *count) },
             Self::NotADirectory(count) => Rejected::NotADirectory { path: path_prefix(path, *count) },
             Self::Links => Rejected::TooManyLinks { path: path.clone() },
+            Self::Denied(denial) => denial.refuse(path),
             Self::Damaged => Rejected::Damaged {},
         }
     }
@@ -102,7 +106,7 @@ struct PathWalk<'a> {
 
 impl<'a> PathWalk<'a> {
     fn starting_at(view: &'a dyn View, start: EntryId) -> Result<Self, Rejected> {
-        let first = match read::entry(view, start) {
+        let first = match reach::entry_by_id(view, start) {
             Err(Rejected::NoSuchEntry { .. }) if start == EntryId::ROOT => Err(Rejected::NotBootstrapped {}),
             found => found,
         };
@@ -125,6 +129,9 @@ impl<'a> PathWalk<'a> {
             if !here.is_directory() {
                 return Err(WalkError::NotADirectory(at));
             }
+            if !name.is_empty() {
+                reach::check_name(self.view, here, name).map_err(WalkError::Denied)?;
+            }
             match name {
                 // Only the targets of symbolic links contain such names.
                 "" | "." => continue,
@@ -140,9 +147,10 @@ impl<'a> PathWalk<'a> {
             if let EntryKind::Symlink { target } = &entry.kind
                 && (follow_last || names.peek().is_some())
             {
+                reach::check_link(self.view, here, &entry).map_err(WalkError::Denied)?;
                 self.follow_link(target).map_err(|error| match error {
                     WalkError::NotFound(_) | WalkError::NotADirectory(_) => WalkError::NotFound(at + 1),
-                    WalkError::Links | WalkError::Damaged => error,
+                    WalkError::Links | WalkError::Denied(_) | WalkError::Damaged => error,
                 })?;
             } else {
                 self.ancestors.push(entry);

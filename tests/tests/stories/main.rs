@@ -23,6 +23,7 @@ mod mixed;
 mod monitoring;
 mod mount;
 mod mount_life;
+mod permissions;
 mod reboots;
 mod records;
 mod refusals;

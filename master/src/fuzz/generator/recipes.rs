@@ -6,6 +6,7 @@ use gfs_proto::time::UnixMs;
 
 use super::Scope;
 use super::pick::Pick;
+use crate::state::actor::{Actor, ActorKind};
 use crate::state::command::{ATTRIBUTES_LEVEL, LEVEL};
 use crate::state::{Command, Entry, KindFilter, ServerDirectories, TruncatedCopy, WriteReport, read};
 
@@ -56,6 +57,7 @@ const MODELED: &[Recipe] = &[
 
 const OTHERS: &[Recipe] = &[
     (1, bootstrap),
+    (2, open_user_session),
     (2, |pick| Command::RaiseLevel { level: pick.count(LEVEL + 1) }),
     (1, |pick| Command::Fill { limit: pick.limit() }),
     (1, |pick| Command::RegisterServer { uuid: pick.uuid(), address: pick.text(), rack: pick.text() }),
@@ -372,4 +374,17 @@ fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::access::AccessChange 
         12 => AccessChange::NoteKey { uuid: pick.uuid(), key: hash, proof: KeyProof::Invitation {} },
         _ => AccessChange::Revoke { uuid: pick.uuid() },
     }
+}
+
+fn open_user_session(pick: &mut Pick<'_, '_>) -> Command {
+    let token = pick.dice.below(4);
+    // User 0 owns the entries that have no owner.
+    let (kind, uid) = match token {
+        0 => (ActorKind::User {}, 0),
+        1 => (ActorKind::User {}, 1000),
+        2 => (ActorKind::Host {}, 0),
+        _ => (ActorKind::HostWithRoot {}, 0),
+    };
+    let actor = Actor { token, kind, uid, gid: uid, groups: vec![1] };
+    Command::OpenUserSession { nonce: [pick.dice.byte() & 7; 16], actor }
 }

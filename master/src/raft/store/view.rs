@@ -10,6 +10,8 @@ use super::{KEY_APPLIED, LiveDatabase, RAFT};
 use crate::raft::codec::{self, LogIdRow};
 use crate::raft::poison::Poison;
 use crate::raft::types::LogId;
+use crate::state::actor::Actor;
+use crate::state::reach::SearchCache;
 use crate::state::{Row, Table, View};
 
 struct DbSnapshot<'a>(Snapshot<'a>);
@@ -27,6 +29,7 @@ self_cell::self_cell!(
 pub struct ReadView {
     pinned: OwnedSnapshot,
     poison: Arc<Poison>,
+    actor: Option<(Actor, Arc<dyn SearchCache + Send + Sync>)>,
 }
 
 impl std::fmt::Debug for ReadView {
@@ -37,7 +40,12 @@ impl std::fmt::Debug for ReadView {
 
 impl ReadView {
     pub(super) fn new(live: Arc<LiveDatabase>, poison: Arc<Poison>) -> Self {
-        Self { pinned: OwnedSnapshot::new(live, |live| DbSnapshot(live.db.snapshot())), poison }
+        Self { pinned: OwnedSnapshot::new(live, |live| DbSnapshot(live.db.snapshot())), poison, actor: None }
+    }
+
+    /// Makes lookups in this view check the rights of a user.
+    pub(crate) fn acting_for(self, actor: Actor, cache: Arc<dyn SearchCache + Send + Sync>) -> Self {
+        Self { actor: Some((actor, cache)), ..self }
     }
 
     /// Index of the last entry that this view contains; 0 for an empty state.
@@ -90,6 +98,14 @@ impl View for ReadView {
             let rows = pinned.0.iterator_cf_opt(family, options_with_upper_bound(until), mode);
             collect_rows(rows, limit, &self.poison)
         })
+    }
+
+    fn actor(&self) -> Option<&Actor> {
+        self.actor.as_ref().map(|(actor, _)| actor)
+    }
+
+    fn search_cache(&self) -> Option<&dyn SearchCache> {
+        self.actor.as_ref().map(|(_, cache)| &**cache as &dyn SearchCache)
     }
 }
 

@@ -20,6 +20,7 @@ impl fmt::Display for Command {
         match self {
             Self::Bootstrap { cluster, .. } => write!(f, "bootstrap {cluster}"),
             Self::OpenSession { .. } => f.write_str("open session"),
+            Self::OpenUserSession { actor, .. } => write!(f, "open session for token {}", actor.token),
             Self::RenewSession { client } => write!(f, "renew session {client}"),
             Self::CloseSession { client } => write!(f, "close session {client}"),
             Self::ExpireSessions { limit } => write!(f, "expire up to {limit} sessions"),

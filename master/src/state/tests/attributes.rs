@@ -119,7 +119,8 @@ pub(super) fn commands() -> Vec<Command> {
             members: vec![ServerId::from_raw(1), ServerId::from_raw(2)],
         },
     ];
-    [all, claims()].concat()
+    let open = Command::OpenUserSession { nonce: [1; 16], actor: super::users::user(300, &[1]) };
+    [all, claims(), vec![open]].concat()
 }
 fn claims() -> Vec<Command> {
     let members = vec![ServerId::from_raw(1), ServerId::from_raw(2)];
@@ -209,6 +210,7 @@ fn rejected() -> Vec<Rejected> {
         Rejected::Draining { server: ServerId::from_raw(4) },
         Rejected::Claimed { directory: FILE, client: CLIENT },
         Rejected::Access { why: crate::state::access::AccessRefusal::NoKeys {} },
+        Rejected::Denied { what: "/a".to_owned(), why: crate::state::reply::Denial::Read {} },
     ]
 }
 

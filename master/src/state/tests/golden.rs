@@ -11,6 +11,7 @@ use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 
 use super::script::path;
+use crate::state::actor::Ownership;
 use crate::state::codec::{Encodable, decode, encode};
 use crate::state::format::{self, StoredReply, system};
 use crate::state::reply::{GrantRule, Limit};
@@ -149,6 +150,7 @@ fn build() -> SnapshotBuild {
         copy,
         after: "n".to_owned(),
         rows: 300,
+        owner: Ownership::default(),
     }
 }
 
@@ -466,7 +468,13 @@ fn system_rows_and_sessions_keep_their_golden_bytes() {
     let server = Server { server: ServerId::from_raw(1), uuid: uuid(9), address, rack, plans };
     let master =
         Master { master: MasterId::from_raw(1), uuid: uuid(8), address: "m:1".to_owned(), shadow: true };
-    let session = Session { client: CLIENT, nonce: [1; 16], expires_at: TIME, first_unacked: 300 };
+    let session = Session {
+        client: CLIENT,
+        nonce: [1; 16],
+        expires_at: TIME,
+        first_unacked: 300,
+        owner: Ownership::default(),
+    };
     let reply = Reply { decided_at: LogIndex::from_raw(7), result: Ok(Applied::Done {}) };
     let refused = Reply { decided_at: LogIndex::from_raw(7), result: Err(Rejected::Root {}) };
     let encoded = [

@@ -206,6 +206,7 @@ impl Model {
             | Command::ReadmitServer { .. }
             | Command::RegisterServer { .. }
             | Command::NoteDirectories { .. }
+            | Command::OpenUserSession { .. }
             | Command::Make { .. }
             | Command::Link { .. }
             | Command::Remove { .. }

@@ -1,0 +1,138 @@
+//! Connects the caller of a handler with the checks of the state (docs/permissions.md). Lookups get the caller from
+//! their view, commands from their session.
+
+use std::collections::HashMap;
+
+use gfs_proto::access::{Caller, UserKind, current_call};
+use gfs_proto::id::{ClientId, EntryId, LogIndex};
+use gfs_proto::time::UnixMs;
+use gfs_proto::{Error, Result, pb};
+use parking_lot::RwLock;
+
+use super::refusal::Refusal;
+use super::{CommittedCommand, Service, parse_request_id};
+use crate::leader::Truncation;
+use crate::raft::ReadView;
+use crate::state::actor::{Actor, ActorKind};
+use crate::state::reach::SearchCache;
+use crate::state::rights::{self, DataUse};
+use crate::state::{Command, Proposal, Rejected, apply, read};
+
+/// Maximum number of pairs of a token and a directory to remember: about 3 MiB.
+const SEARCHED_MAX: usize = 100_000;
+
+/// For a token and a directory, the epoch at which the token could search the directory.
+#[derive(Debug, Default)]
+pub(super) struct SearchedDirectories(RwLock<HashMap<(u64, EntryId), u64>>);
+
+impl SearchCache for SearchedDirectories {
+    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool {
+        self.0.read().get(&(token, directory)) == Some(&epoch)
+    }
+    fn insert(&self, token: u64, directory: EntryId, epoch: u64) {
+        let mut searched = self.0.write();
+        if searched.len() >= SEARCHED_MAX {
+            searched.clear();
+        }
+        searched.insert((token, directory), epoch);
+    }
+}
+
+/// The caller, if owners and modes decide what it may do. The table of RPCs has refused those who may do nothing.
+fn calling_actor() -> Option<Actor> {
+    let Caller::User(user) = current_call().caller else { return None };
+    let kind = match user.kind {
+        UserKind::Admin | UserKind::Gateway => return None,
+        UserKind::User | UserKind::Monitor => ActorKind::User {},
+        UserKind::Host if user.root => ActorKind::HostWithRoot {},
+        UserKind::Host => ActorKind::Host {},
+    };
+    Some(Actor { token: user.id, kind, uid: user.uid, gid: user.gid, groups: user.groups.clone() })
+}
+
+/// The command that opens a session for the caller. A cluster that has users knows both commands.
+pub(super) fn open_session_command(nonce: [u8; 16]) -> Command {
+    match calling_actor() {
+        Some(actor) => Command::OpenUserSession { nonce, actor },
+        None => Command::OpenSession { nonce },
+    }
+}
+
+impl Service {
+    /// This master's state, in which lookups check the caller's rights.
+    pub(super) fn caller_view(&self) -> ReadView {
+        match calling_actor() {
+            Some(actor) => self.node.view().acting_for(actor, self.searched.clone()),
+            None => self.node.view(),
+        }
+    }
+
+    /// Refuses a session of another token as if it had ended. A session that does not exist is refused here too, not
+    /// in the log: another token's session may get its id before the command is applied.
+    pub(super) async fn check_session_is_callers(&self, client: ClientId) -> Result<()> {
+        let Some(caller) = calling_actor() else { return Ok(()) };
+        let is_callers = || {
+            let actor = read::session(&self.node.view(), client).ok().and_then(|session| session.owner.actor);
+            actor.is_some_and(|actor| actor.token == caller.token)
+        };
+        if is_callers() {
+            return Ok(());
+        }
+        // A new leader may not have applied the command that opened the session.
+        self.catch_up_with_leader().await?;
+        if is_callers() { Ok(()) } else { Err(Error::SessionExpired { client }) }
+    }
+
+    /// The file whose leases the leader would end before a command, or `None` if the caller's command will be refused
+    /// or was answered before. The log decides in any case; this only keeps users from disturbing the writers of others.
+    pub(super) async fn file_if_command_is_allowed(
+        &self,
+        file: Option<EntryId>,
+        request: Option<pb::RequestId>,
+        command: &Command,
+    ) -> Result<Option<EntryId>> {
+        if file.is_none() || calling_actor().is_none() {
+            return Ok(file);
+        }
+        let first_unacked = request.map_or(0, |request| request.first_unacked);
+        let request = parse_request_id(request)?;
+        self.check_session_is_callers(request.client).await?;
+        let now = UnixMs::default();
+        let proposal = Proposal { request: Some(request), first_unacked, now, command: command.clone() };
+        let would_succeed = || {
+            let view = self.node.view();
+            let index = LogIndex::from_raw(view.applied().raw().saturating_add(1));
+            let outcome = apply(&view, index, &proposal);
+            // These two refusals come after the checks of the rights, and the command is tried again.
+            let may_wait = matches!(outcome.reply, Err(Rejected::Claimed { .. } | Rejected::Frozen { .. }));
+            outcome.decided_at == index && (outcome.reply.is_ok() || may_wait)
+        };
+        if would_succeed() {
+            return Ok(file);
+        }
+        self.catch_up_with_leader().await?;
+        Ok(file.filter(|_| would_succeed()))
+    }
+
+    /// Checks a truncation before the leader freezes and copies chunks. Call it after catching up with the log. Returns
+    /// the first answer to a repeated request whose caller has lost its right since.
+    pub(super) async fn check_truncation(
+        &self,
+        truncation: Truncation,
+    ) -> Result<Option<CommittedCommand>, Refusal> {
+        if calling_actor().is_none() {
+            return Ok(None);
+        }
+        let Truncation { request, file, length } = truncation;
+        self.check_session_is_callers(request.id.client).await?;
+        {
+            let view = self.caller_view();
+            let Err(rejected) = rights::check_file(&view, file, DataUse::Write) else { return Ok(None) };
+            if !matches!(read::stored_reply(&view, request.id.client, request.id.sequence), Ok(Some(_))) {
+                return Err(Refusal::at_rev(rejected, view.applied()));
+            }
+        }
+        let repeated = Command::Truncate { file, length, cut: None };
+        self.propose(Some(request.id), request.first_unacked, repeated).await.map(Some)
+    }
+}

@@ -1,0 +1,159 @@
+//! Which entries an actor can reach. A path is checked name by name, on the way down. An entry that is named by its
+//! id is checked on the way up, or a guessed id would get around private directories.
+
+use gfs_proto::id::EntryId;
+
+use crate::state::actor::{Actor, SEARCH, STICKY};
+use crate::state::change::Change;
+use crate::state::command::ACCESS_LEVEL;
+use crate::state::format::{self, Entry, Place, TrashRecord, system};
+use crate::state::hold;
+use crate::state::read;
+use crate::state::reply::{Denial, Rejected};
+use crate::state::table::{Table, View};
+
+/// The directory in the root that only administrators and gateways can use, whatever its mode.
+const RESERVED: &str = ".gfs";
+/// Number of names of a file that are tried when it is named by its id. Each costs a climb to the root.
+const NAMES_TRIED: usize = 8;
+/// Sticky, and writable by others.
+const SHARED_DIRECTORY: u32 = STICKY | 0o002;
+
+/// Remembers the directories that a token can search, from the root on. Only lookups use it, never a command.
+pub trait SearchCache {
+    /// Whether the token could search the directory when [`directory_epoch`] had this value.
+    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
+    fn insert(&self, token: u64, directory: EntryId, epoch: u64);
+}
+
+/// A number that rises when the mode, owner, group or place of any directory changes.
+fn directory_epoch(view: &dyn View) -> Result<u64, Rejected> {
+    Ok(read::row(view, Table::System, &system::DIRECTORY_EPOCH)?.unwrap_or_default())
+}
+
+/// Call this when the mode, owner, group or place of an entry changes. It makes each [`SearchCache`] outdated.
+pub(crate) fn raise_epoch_if_directory(change: &mut Change<'_>, entry: &Entry) {
+    if entry.is_directory() && change.level() >= ACCESS_LEVEL {
+        change.raise_directory_epoch();
+    }
+}
+
+/// Whether actors can neither see nor use this name in a directory.
+pub(crate) fn is_reserved(directory: EntryId, name: &str) -> bool {
+    directory == EntryId::ROOT && name == RESERVED
+}
+
+/// Whether the actor may look up a name in a directory that it has reached.
+pub(crate) fn check_name(view: &dyn View, directory: &Entry, name: &str) -> Result<(), Denial> {
+    match view.actor() {
+        Some(actor) if !actor.may(directory, SEARCH) => Err(Denial::Search {}),
+        Some(_) if is_reserved(directory.id, name) => Err(Denial::Reserved {}),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Refuses to follow a link that another user may have put in the way, in a directory such as `/tmp`.
+pub(crate) fn check_link(view: &dyn View, directory: &Entry, link: &Entry) -> Result<(), Denial> {
+    let is_foreign = |actor: &Actor| !actor.owns(link) && link.owner_or_root() != directory.owner_or_root();
+    let is_shared = directory.mode() & SHARED_DIRECTORY == SHARED_DIRECTORY;
+    if is_shared && view.actor().is_some_and(is_foreign) { Err(Denial::ForeignLink {}) } else { Ok(()) }
+}
+
+/// An entry by its id, if the actor can reach it. A file with several names gets one that the actor can reach.
+pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
+    let entry = read::entry(view, id)?;
+    let Some(actor) = view.actor() else { return Ok(entry) };
+    let mut best = match &entry.place {
+        Place::Root {} => Reach::Open,
+        Place::Trash { .. } => reach_of_deleted(view, actor, &entry)?,
+        Place::In { parent, name } => reach_of_name(view, actor, *parent, name)?,
+    };
+    if best == Reach::Open {
+        return Ok(entry);
+    }
+    for (parent, name) in read::names_of(view, &entry)?.into_iter().take(NAMES_TRIED).skip(1) {
+        best = best.min(reach_of_name(view, actor, parent, &name)?);
+        if best == Reach::Open {
+            return Ok(entry.with_name_if_hard_linked(parent, &name));
+        }
+    }
+    // A program goes on using an open file whose last name it has removed, even if it doesn't own the file.
+    if best == Reach::Deleted && entry.more.held && hold::is_held_by(view, id, actor)? {
+        return Ok(entry);
+    }
+    best.check(id).map(|()| entry)
+}
+
+/// Checks that the actor can reach the name that is stored in an entry's own row.
+pub(crate) fn check_main_name(view: &dyn View, entry: &Entry) -> Result<(), Rejected> {
+    match (view.actor(), &entry.place) {
+        (Some(actor), Place::In { parent, name }) => {
+            reach_of_name(view, actor, *parent, name)?.check(entry.id)
+        }
+        (Some(_) | None, _) => Ok(()),
+    }
+}
+
+/// Whether the actor may list, read, restore and expire a deleted entry.
+pub(crate) fn may_use_deleted(actor: &Actor, trashed: &TrashRecord, entry: &Entry) -> bool {
+    // Without a path, the entry is a part of a tree that is being collected, or of an unfinished snapshot.
+    let top = trashed.path.split('/').nth(1);
+    actor.owns(entry) && top.is_some_and(|top| !is_reserved(EntryId::ROOT, top))
+}
+
+/// What lies between the root and an entry, the best case first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Open,
+    /// A directory that the actor can't search.
+    Closed,
+    /// The entry is in the trash of another user.
+    Deleted,
+}
+
+impl Reach {
+    fn check(self, entry: EntryId) -> Result<(), Rejected> {
+        match self {
+            Self::Open => Ok(()),
+            Self::Closed => Err(Denial::Search {}.refuse(entry)),
+            Self::Deleted => Err(Rejected::NoSuchEntry { entry }),
+        }
+    }
+}
+
+fn reach_of_deleted(view: &dyn View, actor: &Actor, entry: &Entry) -> Result<Reach, Rejected> {
+    let Place::Trash { collect_at } = entry.place else { return Ok(Reach::Closed) };
+    let trashed = read::row(view, Table::Trash, &format::trash_key(collect_at, entry.id))?;
+    let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
+    Ok(if may_use_deleted(actor, &trashed, entry) { Reach::Open } else { Reach::Deleted })
+}
+
+fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str) -> Result<Reach, Rejected> {
+    if is_reserved(directory, name) {
+        return Ok(Reach::Closed);
+    }
+    let cache = view.search_cache();
+    let epoch = if cache.is_some() { directory_epoch(view)? } else { 0 };
+    if cache.is_some_and(|cache| cache.contains(actor.token, directory, epoch)) {
+        return Ok(Reach::Open);
+    }
+    let mut at = directory;
+    for _ in 0..read::CLIMB_MAX {
+        let above = read::entry(view, at).map_err(|_| Rejected::Damaged {})?;
+        if !actor.may(&above, SEARCH) {
+            return Ok(Reach::Closed);
+        }
+        match &above.place {
+            Place::In { parent, name } if is_reserved(*parent, name) => return Ok(Reach::Closed),
+            Place::In { parent, .. } => at = *parent,
+            Place::Trash { .. } => return reach_of_deleted(view, actor, &above),
+            Place::Root {} => {
+                if let Some(cache) = cache {
+                    cache.insert(actor.token, directory, epoch);
+                }
+                return Ok(Reach::Open);
+            }
+        }
+    }
+    Ok(Reach::Closed)
+}
