@@ -23,7 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         services.flat_map(|service| service.method.iter().map(|method| (service.name(), method.name())));
     let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("methods.rs");
     std::fs::write(path, method_enum(&methods.collect::<Vec<_>>()))?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    tonic_prost_build::configure().bytes(".").skip_debug([".gfs.v1.Pass"]).compile_fds(descriptors)?;
     Ok(())
 }
 

@@ -17,15 +17,24 @@ impl Processors {
 
     /// Processor time of all these processes since they started.
     pub(crate) fn used(&self) -> Duration {
-        self.processes.iter().filter_map(|process| used(*process)).sum()
+        self.processes.iter().filter_map(|process| used(*process, OWN_FIELD)).sum()
     }
 }
 
-/// User and system time of a process, from fields 14 and 15 of its `stat`.
-fn used(process: u32) -> Option<Duration> {
+/// The processor time of the children of this process that it has waited for.
+pub(crate) fn used_by_ended_children() -> Duration {
+    used(std::process::id(), CHILDREN_FIELD).unwrap_or_default()
+}
+
+/// The fields of `stat` with the user time of a process, and of its ended children. The system time follows each.
+const OWN_FIELD: usize = 14;
+const CHILDREN_FIELD: usize = 16;
+
+/// User and system time, from this field of a process's `stat` and the next one.
+fn used(process: u32, field: usize) -> Option<Duration> {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     // The name in parentheses can contain spaces; field 3 follows it.
-    let mut fields = text.rsplit_once(") ")?.1.split(' ').skip(11);
+    let mut fields = text.rsplit_once(") ")?.1.split(' ').skip(field - 3);
     let ticks = fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?;
     Some(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
 }

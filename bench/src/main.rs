@@ -8,6 +8,7 @@
 
 mod append;
 mod bare;
+mod closed;
 mod limit;
 mod machine;
 mod measure;
@@ -98,6 +99,8 @@ enum Workload {
     Objects,
     /// Compares the calls of the SDK with those of older releases: streams, small files, records.
     Sdk,
+    /// Compares an open cluster with closed ones, with TLS and with plain data.
+    Closed,
 }
 
 /// The settings of all workloads.
@@ -202,6 +205,9 @@ async fn main() -> Result<()> {
     }
     if started_here && wanted(Workload::Names) {
         names::run(arguments.files, bench.duration, arguments.rounds.max(1), &mut table).await?;
+    }
+    if started_here && wanted(Workload::Closed) {
+        closed::run(&bench, arguments.chunk_mib << 20, arguments.rounds.max(1), &mut table).await?;
     }
     let text = if arguments.json { table.json(&machine)? } else { table.text(&machine) };
     writeln!(std::io::stdout(), "{text}")?;

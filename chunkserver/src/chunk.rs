@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::Shared;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, Uuid};
 use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result};
 use parking_lot::{Mutex, MutexGuard};
@@ -33,6 +33,16 @@ pub(crate) struct Chunk {
     last_summary: Mutex<Option<ReplicaSummary>>,
     /// Set when the disk with this replica has failed while a thread held the lock and waited for the disk.
     is_abandoned: AtomicBool,
+    /// The members of the newest grant since the server's start. Apart from `state`, because the task that reads
+    /// a connection must not wait for a disk. Locked for single operations only.
+    members: Mutex<Option<Members>>,
+}
+
+#[derive(Debug)]
+struct Members {
+    version: ChunkVersion,
+    /// Empty if a master of an older release made the grant.
+    uuids: Vec<Uuid>,
 }
 
 #[derive(Debug, Default)]
@@ -58,7 +68,31 @@ impl Chunk {
     pub(crate) fn new(handle: ChunkHandle, replica: Option<Replica>) -> Arc<Self> {
         let last = Mutex::new(replica.as_ref().map(Replica::summary));
         let state = Mutex::new(State { replica, ..State::default() });
-        Arc::new(Self { handle, state, last_summary: last, is_abandoned: AtomicBool::new(false) })
+        let (is_abandoned, members) = (AtomicBool::new(false), Mutex::default());
+        Arc::new(Self { handle, state, last_summary: last, is_abandoned, members })
+    }
+
+    /// Notes the members of a grant, unless those of a newer one are known.
+    pub(crate) fn record_members(&self, version: ChunkVersion, uuids: Vec<Uuid>) {
+        let mut members = self.members.lock();
+        if members.as_ref().is_none_or(|known| known.version <= version) {
+            *members = Some(Members { version, uuids });
+        }
+    }
+
+    /// Checks that a chunkserver is a member of the grant of this version.
+    /// Fails with [`Error::NotPrimary`] if this server has restarted since the grant, and so can't tell.
+    pub(crate) fn check_member(&self, server: Uuid, version: ChunkVersion) -> Result<()> {
+        let handle = self.handle;
+        let here = self.last_summary().ok_or(Error::NoSuchChunk { handle })?.version;
+        if here != version {
+            return Err(Error::VersionMismatch { handle, asked: version, here });
+        }
+        match self.members.lock().as_ref().filter(|known| known.version == version) {
+            Some(known) if known.uuids.is_empty() || known.uuids.contains(&server) => Ok(()),
+            Some(_) => Err(Error::Denied { what: format!("{handle}: the caller is no member of its grant") }),
+            None => Err(Error::NotPrimary { handle, version }),
+        }
     }
 
     /// Runs `call` with the state locked. `call` may wait for the disk, so other tasks are moved off this thread first.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId, Uuid};
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
@@ -26,6 +26,9 @@ impl Chunkserver {
         let us = self.check_order_and_note_term(request.head.clone())?;
         let handle = ChunkHandle::from_raw(request.handle);
         let grant = parse_grant(&request)?;
+        let uuids: Option<Vec<Uuid>> =
+            request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
+        let uuids = uuids.ok_or_else(|| Error::bad_argument("the uuid of a member must have 16 bytes"))?;
         let version = grant.version;
         let (partial, restored) = self.with_chunk_or_create(handle, |state| {
             let here = state.replica.as_ref().map(|replica| replica.summary().version);
@@ -49,6 +52,9 @@ impl Chunkserver {
             self.record_change(handle, Change::Changed);
             Ok((stored.partial || stored.corrupt, stored.restored && !stored.corrupt))
         })?;
+        if let Some(chunk) = self.find_chunk(handle) {
+            chunk.record_members(version, uuids);
+        }
         self.failures.lock().retain(|chunk, failure| *chunk != handle || failure.version >= version);
         fault::at("replica::version_stored");
         tracing::debug!(%handle, %version, partial, "version stored");

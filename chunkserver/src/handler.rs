@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use gfs_proto::access::Gate;
 use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId};
-use gfs_proto::{Result, pb};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId, Uuid};
+use gfs_proto::{Error, Result, pb};
 
 use crate::data::{ApplyRequest, DraftRequest, Handler, ReadPlan, ReadRequest, WriteRequest};
 use crate::server::Chunkserver;
@@ -16,6 +17,14 @@ pub(crate) struct ReplicaHandler(pub(crate) Arc<Chunkserver>);
 impl Handler for ReplicaHandler {
     fn identity(&self) -> Result<(ClusterId, ServerId)> {
         self.0.identity()
+    }
+
+    fn gate(&self) -> &Gate {
+        &self.0.gate
+    }
+
+    fn check_member(&self, server: Uuid, handle: ChunkHandle, version: ChunkVersion) -> Result<()> {
+        self.0.find_chunk(handle).ok_or(Error::NoSuchChunk { handle })?.check_member(server, version)
     }
 
     async fn mutate(&self, request: WriteRequest, payload: Result<Payload>) -> Result<pb::WriteReplyMeta> {

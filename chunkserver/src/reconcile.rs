@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
+use gfs_proto::access::{Caller, Mode, closed_error, current_call};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::link::{Peer, Range};
 use gfs_proto::net::blocking;
@@ -287,12 +288,25 @@ impl Chunkserver {
 
     // ---- at the members ----
 
+    fn check_caller_is_member(&self, chunk: &Chunk, version: ChunkVersion) -> Result<()> {
+        match current_call().caller {
+            _ if self.gate.mode() != Mode::Closed => Ok(()),
+            Caller::Server(server) => chunk.check_member(server.uuid, version),
+            // The cluster was closed after this call had been let in.
+            Caller::Stranger | Caller::Invited(_) | Caller::User(_) => {
+                Err(Error::unavailable(closed_error()))
+            }
+        }
+    }
+
     /// Grant step 3, at a member: describes the content that this server holds.
     pub(crate) fn describe_content(&self, request: &pb::CollectRequest) -> Result<pb::CollectReply> {
         self.check_recipient(&request.cluster, request.server)?;
         fault::at("reconcile::collect");
         let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
-        let (held, content) = self.describe_own_content(&chunk, ChunkVersion::from_raw(request.version))?;
+        let version = ChunkVersion::from_raw(request.version);
+        self.check_caller_is_member(&chunk, version)?;
+        let (held, content) = self.describe_own_content(&chunk, version)?;
         Ok(pb::CollectReply {
             content: Some((&content).into()),
             partial: held.partial || held.corrupt,
@@ -306,6 +320,7 @@ impl Chunkserver {
         self.check_recipient(&request.cluster, request.server)?;
         let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
         let version = ChunkVersion::from_raw(request.version);
+        self.check_caller_is_member(&chunk, version)?;
         let origin = match ChunkVersion::from_raw(request.origin) {
             ChunkVersion::NONE => Origin::Unknown,
             adopted => Origin::Adopted(adopted),

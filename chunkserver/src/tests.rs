@@ -290,6 +290,7 @@ impl Cluster {
                 writer: true,
                 fresh: base.is_empty(),
                 accepted: false,
+                member_uuids: Vec::new(),
                 chunk_bytes: CHUNK_BYTES,
             };
             self.control(*server).await.store_version(request).await?;

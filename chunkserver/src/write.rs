@@ -18,7 +18,7 @@ use crate::replica::{
     ApplyTurn, ChunkPosition, Decision, FailedMember, OrderedMutation, Outcome, Request, StoredRequest,
 };
 use crate::server::Chunkserver;
-use crate::store::{Durability, Mutation, RequestStatus, Ticket};
+use crate::store::{Durability, Mutation, FILE_POSITION_CLIENT, RequestStatus, Ticket};
 use crate::trace;
 
 /// How long a member may be silent during a mutation before it counts as failed. A member of an older release
@@ -213,6 +213,12 @@ impl Chunkserver {
             let server = member.server;
             let result = self.forward_mutation_with_retries(member, request, sent).await;
             has_answered(server);
+            if matches!(result, Err(Error::NotPrimary { .. })) {
+                // The member has restarted, and in a closed cluster it takes mutations only from servers of a grant
+                // that it knows. Its replica is good, so don't report it as failed.
+                chunk.with_state_inline(|state| resign(state, sent.version));
+                return;
+            }
             let failed = |error: Error| {
                 tracing::debug!(handle = %chunk.handle, %server, %error, "could not forward a mutation");
                 FailedMember { server, silent: matches!(error, Error::Unavailable { .. }) }
@@ -430,6 +436,14 @@ impl Chunkserver {
     }
 }
 
+/// Gives up the role of the primary. Waiting clients then ask the leader for a new grant.
+fn resign(state: &mut State, version: ChunkVersion) {
+    if let Some(replica) = state.replica.as_mut().filter(|replica| replica.summary().version == version) {
+        replica.resign();
+        state.wake_waiters_and_drop_tickets();
+    }
+}
+
 fn write_reply(offset: u32, committed: ChunkPosition) -> pb::WriteReplyMeta {
     pb::WriteReplyMeta { offset, committed_length: committed.length }
 }
@@ -439,7 +453,7 @@ fn to_replica_request(request: &WriteRequest) -> Result<Request> {
     if !is_sync && request.length == 0 {
         return Err(Error::bad_argument("the mutation has no data"));
     }
-    if !is_sync && request.request == RequestId::default() {
+    if !is_sync && (request.request == RequestId::default() || request.request.client == FILE_POSITION_CLIENT) {
         return Err(Error::bad_argument("the mutation has no request id"));
     }
     let WriteRequest { kind, offset, length, .. } = *request;

@@ -149,8 +149,8 @@ impl OpenFile {
             };
             // Until the primary answers, the outcome of earlier attempts is unknown.
             let lease = lease.map_err(|error| backoff.deadline_error(&error))?;
-            let asked =
-                self.core.links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience);
+            let links = self.core.links.showing(&lease.passes);
+            let asked = links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience);
             match asked.await {
                 Ok(outcome) => match outcome.offset {
                     Some(offset) => return Ok(AppendOutcome::WrittenAt(offset)),

@@ -8,6 +8,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::{Error, Result, pb};
 
 use crate::entry::{Chunk, Entry, EntryKind};
+use crate::passes::ChunkPasses;
 
 /// Mode that is shown for a file if the masters are of an older release, which stores no modes.
 pub(crate) const FILE_MODE: u32 = 0o644;
@@ -175,14 +176,16 @@ pub(crate) struct LookupReply {
     pub(crate) attributes: Attributes,
     /// The first chunks, if they were asked for.
     pub(crate) chunks: Vec<Chunk>,
+    pub(crate) passes: ChunkPasses,
     /// The log index of the answer.
     pub(crate) rev: u64,
 }
 
 impl LookupReply {
-    pub(crate) fn parse(reply: pb::FileReply, freshness: pb::Freshness) -> Result<Self> {
+    pub(crate) fn parse(mut reply: pb::FileReply, freshness: pb::Freshness) -> Result<Self> {
         Ok(Self {
             attributes: Attributes::parse_lookup(reply.file, freshness)?,
+            passes: ChunkPasses::take_from(&mut reply.chunks),
             chunks: reply.chunks.into_iter().map(Chunk::from).collect(),
             rev: reply.rev,
         })

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_proto::access::pass::Passes;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::link::Peer;
 use gfs_proto::time::Moment;
@@ -15,6 +16,8 @@ use crate::entry::Server;
 
 /// How long a location is kept.
 const LOCATION_LIFE: Duration = Duration::from_secs(60);
+/// How long the file of a listed chunk is remembered. It tells where to get new passes.
+const LISTED_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// After a server has not answered, it is tried last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
 /// Maximum number of cached locations, and of cached leases.
@@ -32,6 +35,7 @@ pub(crate) struct Location {
     pub(crate) replicas: Vec<Server>,
     /// Whether `replicas` lacks a confirmed member. That server is down, but may have good data.
     pub(crate) lacks_some: bool,
+    pub(crate) passes: Passes,
 }
 
 /// The lease of a chunk: names the primary, which orders the mutations.
@@ -46,6 +50,15 @@ pub(crate) struct Lease {
     pub(crate) ends: Moment,
     /// How many times an operator has accepted a replica as the chunk's content.
     pub(crate) decisions: u64,
+    pub(crate) passes: Passes,
+}
+
+/// A chunk that was shown to the caller as a [`crate::Chunk`], which has no room for passes.
+#[derive(Clone, Debug)]
+pub(crate) struct ListedChunk {
+    /// The chunk's file, if it is known.
+    pub(crate) file: Option<EntryId>,
+    pub(crate) passes: Passes,
 }
 
 type ChunkKey = (EntryId, ChunkIndex);
@@ -87,6 +100,7 @@ pub(crate) struct Cache {
 struct Entries {
     locations: ExpiringMap<ChunkKey, Arc<Location>>,
     leases: ExpiringMap<ChunkKey, Arc<Lease>>,
+    listed: ExpiringMap<ChunkHandle, ListedChunk>,
     avoided: ExpiringMap<ServerId, ()>,
 }
 
@@ -96,6 +110,7 @@ impl Cache {
             inner: Mutex::new(Entries {
                 locations: ExpiringMap::new(ENTRIES_MAX),
                 leases: ExpiringMap::new(ENTRIES_MAX),
+                listed: ExpiringMap::new(ENTRIES_MAX),
                 avoided: ExpiringMap::new(AVOIDED_MAX),
             }),
         }
@@ -131,7 +146,8 @@ impl Cache {
     /// Caches a lease until it ends. Also caches the location of the replicas, which the lease contains.
     pub(crate) fn put_lease_and_location(&self, file: EntryId, lease: &Arc<Lease>, now: Moment) {
         let Lease { index, handle, version, .. } = **lease;
-        let location = Location { handle, version, replicas: lease.replicas.clone(), lacks_some: false };
+        let (replicas, passes) = (lease.replicas.clone(), lease.passes.clone());
+        let location = Location { handle, version, replicas, lacks_some: false, passes };
         self.cache_location_if_confirmed(file, index, location, now);
         self.inner.lock().leases.insert((file, index), lease.clone(), lease.ends);
     }
@@ -140,10 +156,20 @@ impl Cache {
         let mut inner = self.inner.lock();
         let key = (file, wrong.index);
         // After copy on write, another chunk has this index. Its versions start from the beginning.
-        let is_wrong = |held: &Lease| held.handle == wrong.handle && held.version <= wrong.version;
+        let is_wrong = |held: &Lease| {
+            let is_same = held.version == wrong.version && held.passes == wrong.passes;
+            held.handle == wrong.handle && (held.version < wrong.version || is_same)
+        };
         if inner.leases.entries.get(&key).is_some_and(|(_, held)| is_wrong(held)) {
             inner.leases.entries.remove(&key);
         }
+    }
+
+    pub(crate) fn listed_chunk(&self, handle: ChunkHandle, now: Moment) -> Option<ListedChunk> {
+        self.inner.lock().listed.find(handle, now)
+    }
+    pub(crate) fn put_listed_chunk(&self, handle: ChunkHandle, chunk: ListedChunk, now: Moment) {
+        self.inner.lock().listed.insert(handle, chunk, now.plus(LISTED_LIFE));
     }
 
     /// Forgets everything about a file; called when it is opened (GFS §2.7.1).
@@ -203,6 +229,7 @@ mod tests {
             version: ChunkVersion::from_raw(version),
             replicas: vec![server(1)],
             lacks_some: false,
+            passes: Passes::default(),
         }
     }
     fn lease(version: u64) -> Arc<Lease> {
@@ -214,6 +241,7 @@ mod tests {
             replicas: vec![server(1)],
             ends: at(60),
             decisions: 0,
+            passes: Passes::default(),
         })
     }
 

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, EntryId};
 use gfs_proto::leader::Master;
-use gfs_proto::link::Peer;
+use gfs_proto::link::{Links, Peer};
 use gfs_proto::size::DRAFT_BYTES_MAX;
 use gfs_proto::{Error, Result, pb};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -61,6 +61,7 @@ struct StoredDraft {
     handle: ChunkHandle,
     servers: Vec<u64>,
     length: u64,
+    receipt: Bytes,
 }
 
 impl Core {
@@ -107,7 +108,19 @@ impl Core {
 
     /// Stores the content for a file at `at` on chunkservers, as a draft.
     async fn store_draft(&self, at: pb::Address, replication: u32, content: &Bytes) -> Result<StoredDraft> {
-        let draft = self.take_or_request_draft(at, replication).await?;
+        let draft = self.take_or_request_draft(&at, replication).await?;
+        match self.fill_draft(draft, content).await {
+            Err(Error::PassRefused { .. }) => {
+                // The spare drafts have passes of the same age.
+                self.spare_drafts.drop_all();
+                self.fill_draft(self.take_or_request_draft(&at, replication).await?, content).await
+            }
+            stored => stored,
+        }
+    }
+
+    async fn fill_draft(&self, draft: pb::Draft, content: &Bytes) -> Result<StoredDraft> {
+        let links = self.links.showing(&draft.passes.into());
         let handle = ChunkHandle::from_raw(draft.handle);
         let servers: Vec<Server> = draft.servers.into_iter().map(Server::from).collect();
         let ids = servers.iter().map(|server| server.id.raw()).collect();
@@ -119,11 +132,11 @@ impl Core {
         let payload = Payload::new(0, content.clone());
         let is_avoided = |server: &Peer| self.cache.is_avoided(server.server, self.now());
         let stored = if content.len() <= SPREAD_BYTES_MAX && !servers.iter().any(is_avoided) {
-            let sent = servers.iter().map(|server| self.send_draft(server, &[], handle, &payload));
+            let sent = servers.iter().map(|server| self.send_draft(&links, server, &[], handle, &payload));
             join_all(sent).await.into_iter().collect()
         } else {
             // This client may not reach all servers, but the first one may reach the others.
-            self.send_draft(first, others, handle, &payload).await
+            self.send_draft(&links, first, others, handle, &payload).await
         };
         if let Err(Error::MemberFailed { server, .. }) = stored {
             // Another server could not reach this one, or its disk has failed.
@@ -131,18 +144,20 @@ impl Core {
             self.spare_drafts.drop_all();
         }
         // Guard draft_published_early: the draft is published only after all servers have it on their disks.
-        stored.map(|()| StoredDraft { handle, servers: ids, length: content.len() as u64 })
+        let (length, receipt) = (content.len() as u64, draft.receipt);
+        stored.map(|()| StoredDraft { handle, servers: ids, length, receipt })
     }
     /// Sends a draft to a server, which passes it on to the others.
     async fn send_draft(
         &self,
+        links: &Links,
         server: &Peer,
         others: &[Peer],
         handle: ChunkHandle,
         payload: &Payload,
     ) -> Result<()> {
         let patience = STORE_PATIENCE.min(self.patience() / 2);
-        let stored = self.links.store_draft(server, others, handle, payload, patience).await;
+        let stored = links.store_draft(server, others, handle, payload, patience).await;
         if matches!(stored, Err(Error::Unavailable { .. })) {
             self.cache.avoid(server.server, self.now());
             self.spare_drafts.drop_all();
@@ -151,7 +166,7 @@ impl Core {
     }
 
     /// A draft that no file has used, for a file at this address.
-    async fn take_or_request_draft(&self, at: pb::Address, replication: u32) -> Result<pb::Draft> {
+    async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
         // With an explicit replication, a draft suits a file in any directory. Otherwise the directory decides.
         let place = if replication > 0 {
             Placement::Replicas(replication)
@@ -163,7 +178,7 @@ impl Core {
             Ok(draft) => return Ok(draft),
             Err(count) => count,
         };
-        let request = pb::BeginRequest { at: Some(at), replication, count };
+        let request = pb::BeginRequest { at: Some(at.clone()), replication, count };
         let ask = |master: Master| {
             let mut drafts = master.drafts();
             let request = request.clone();
@@ -192,6 +207,7 @@ impl Core {
             handle: draft.handle.raw(),
             servers: draft.servers,
             entry: options.reserved.map_or(0, EntryId::raw),
+            receipt: draft.receipt,
         };
         let call = |master: Master, id| {
             let mut drafts = master.drafts();
@@ -247,8 +263,9 @@ impl OpenFile {
     #[expect(clippy::wildcard_enum_match_arm, reason = "most errors stay as they are")]
     async fn publish_into(&self, draft: StoredDraft) -> Result<pb::FileReply, PublishError> {
         let file = self.id().raw();
-        let StoredDraft { handle, servers, length } = draft;
-        let request = pb::PublishIntoRequest { request: None, file, length, handle: handle.raw(), servers };
+        let StoredDraft { handle, servers, length, receipt } = draft;
+        let request =
+            pb::PublishIntoRequest { request: None, file, length, handle: handle.raw(), servers, receipt };
         let call = |master: Master, id| {
             let mut drafts = master.drafts();
             let request = pb::PublishIntoRequest { request: Some(id), ..request.clone() };

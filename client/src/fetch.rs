@@ -233,7 +233,7 @@ async fn chunk_location(
         .chunks
         .iter()
         .find(|chunk| chunk.index == index)
-        .map(|chunk| Arc::new(Location::from(chunk)))
+        .map(|chunk| Arc::new(Location::new(chunk, &located.passes)))
         .ok_or_else(|| Error::NotFound { what: format!("chunk {index} of file {}", file.id) })
 }
 
@@ -254,11 +254,12 @@ async fn read_from_replica(
         length: piece.length,
     };
     let max_age = core.options.max_staleness;
-    let mut reply = core.links.read(&peer, &range, ReadOptions { verify: false, max_age }, patience).await;
+    let links = core.links.showing(&location.passes);
+    let mut reply = links.read(&peer, &range, ReadOptions { verify: false, max_age }, patience).await;
     if matches!(reply, Err(Error::Corrupt { .. })) {
         // Damage in transit, damage on the disk, or a concurrent write can cause the mismatch. The server's
         // own check shows which one it was (trap T49).
-        reply = core.links.read(&peer, &range, ReadOptions { verify: true, max_age }, patience).await;
+        reply = links.read(&peer, &range, ReadOptions { verify: true, max_age }, patience).await;
     }
     let reply = reply?;
     let there = reply.committed_length.saturating_sub(piece.within).min(piece.length);
@@ -288,8 +289,13 @@ mod tests {
     const DAMAGE: Error = Error::Corrupt { handle: HANDLE, block: 0 };
 
     fn round(errors: &[Error], lacks_some: bool) -> ReplicaRound {
-        let location =
-            Location { handle: HANDLE, version: ChunkVersion::from_raw(1), replicas: Vec::new(), lacks_some };
+        let location = Location {
+            handle: HANDLE,
+            version: ChunkVersion::from_raw(1),
+            replicas: Vec::new(),
+            lacks_some,
+            passes: Default::default(),
+        };
         let mut round = ReplicaRound::new(&location, !errors.is_empty());
         for error in errors {
             round.add_failure(error.clone(), false);

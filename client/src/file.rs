@@ -15,6 +15,7 @@ use crate::core::Core;
 use crate::entry::{Chunk, Entry};
 use crate::lease::LocatedChunks;
 use crate::opened::{FileEnd, FileState};
+use crate::passes::ChunkPasses;
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;
@@ -78,8 +79,9 @@ impl OpenFile {
         let mut all: Vec<Chunk> = Vec::new();
         loop {
             let next = ChunkIndex::from_raw(u32::try_from(all.len()).unwrap_or(u32::MAX));
-            let LocatedChunks { chunks, chunk_count } =
+            let LocatedChunks { chunks, chunk_count, passes } =
                 self.core.locate_chunks(&self.state, next, self.core.patience()).await?;
+            self.core.remember_listed_chunks(self.id(), passes);
             let is_end = chunks.is_empty();
             all.extend(chunks);
             if is_end || all.len() >= chunk_count as usize {
@@ -150,7 +152,8 @@ impl Core {
     }
     /// Opens the file with these attributes without asking a master.
     pub(crate) fn file_from_attributes(self: &Arc<Self>, attributes: &Attributes) -> Result<OpenFile> {
-        let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), rev: 0 };
+        let passes = ChunkPasses::default();
+        let looked = LookupReply { attributes: attributes.clone(), chunks: Vec::new(), passes, rev: 0 };
         OpenFile::from_lookup(self, &looked, &attributes.name)
     }
 
@@ -159,7 +162,8 @@ impl Core {
         let attributes = &looked.attributes;
         file.update_chunk_count(attributes.chunk_count, looked.rev);
         for chunk in &looked.chunks {
-            self.cache.cache_location_if_confirmed(file.id, chunk.index, Location::from(chunk), self.now());
+            let location = Location::new(chunk, &looked.passes);
+            self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
         }
         let length = attributes.length.unwrap_or(0);
         let last = self.chunk_bytes.locate(ByteOffset::from_raw(length.saturating_sub(1)));

@@ -130,7 +130,7 @@ pub fn replies(data: &[u8]) {
             0 => {
                 let reply = pb::LocateReply::decode(dice.bytes(200)).unwrap_or_default();
                 for chunk in reply.chunks.into_iter().map(Chunk::from) {
-                    located(&cache, file, chunk.index, &Location::from(&chunk), now);
+                    located(&cache, file, chunk.index, &Location::new(&chunk, &Default::default()), now);
                 }
             }
             1 => located(&cache, file, index, &location(&mut dice), now),
@@ -181,6 +181,7 @@ fn location(dice: &mut Dice<'_>) -> Location {
         version: ChunkVersion::from_raw(dice.below(4)),
         replicas: (0..dice.below(4)).map(|_| server(dice)).collect(),
         lacks_some: false,
+        passes: Default::default(),
     }
 }
 
@@ -205,6 +206,7 @@ fn leased(dice: &mut Dice<'_>, cache: &Cache, file: EntryId, index: ChunkIndex, 
         replicas: (0..dice.below(4)).map(|_| server(dice).into()).collect(),
         remaining_ms: dice.number(),
         decisions: 0,
+        passes: Vec::new(),
     };
     let message = pb::Lease::decode(Bytes::from(message.encode_to_vec())).unwrap_or_default();
     let life = Duration::from_millis(message.remaining_ms);

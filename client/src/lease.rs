@@ -14,6 +14,7 @@ use crate::cache::{Lease, Location};
 use crate::core::Core;
 use crate::entry::{Chunk, Entry, Server};
 use crate::opened::FileState;
+use crate::passes::ChunkPasses;
 use crate::session::acquire_within;
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
@@ -24,6 +25,7 @@ const LOCATE_COUNT: u32 = 16;
 pub(crate) struct LocatedChunks {
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) chunk_count: u32,
+    pub(crate) passes: ChunkPasses,
 }
 
 impl Core {
@@ -42,15 +44,17 @@ impl Core {
             freshness: Some(freshness),
         };
         let ask = |mut master: Master| async move { master.locate(request).await };
-        let reply = self.ask_master_with_freshness(freshness, patience, ask).await?;
+        let mut reply = self.ask_master_with_freshness(freshness, patience, ask).await?;
         self.observe_rev(reply.rev);
         file.update_chunk_count(reply.chunk_count, reply.rev);
         self.cache.avoid_slow(&reply.slow, self.now());
+        let passes = ChunkPasses::take_from(&mut reply.chunks);
         let chunks: Vec<Chunk> = reply.chunks.into_iter().map(Chunk::from).collect();
         for chunk in &chunks {
-            self.cache.cache_location_if_confirmed(file.id, chunk.index, Location::from(chunk), self.now());
+            let location = Location::new(chunk, &passes);
+            self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
         }
-        Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count })
+        Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count, passes })
     }
 
     /// The lease of a chunk: from the cache, else from the master. If the file ends before this chunk, adds
@@ -288,14 +292,16 @@ impl Lease {
         let handle = ChunkHandle::from_raw(lease.handle);
         let version = ChunkVersion::from_raw(lease.version);
         let ends = asked_at.plus(Duration::from_millis(lease.remaining_ms));
-        Ok(Some(Self { index, handle, version, primary, replicas, ends, decisions: lease.decisions }))
+        let (decisions, passes) = (lease.decisions, lease.passes.into());
+        Ok(Some(Self { index, handle, version, primary, replicas, ends, decisions, passes }))
     }
 }
 
-impl From<&Chunk> for Location {
-    fn from(chunk: &Chunk) -> Self {
+impl Location {
+    pub(crate) fn new(chunk: &Chunk, passes: &ChunkPasses) -> Self {
         let lacks_some = chunk.replicas.len() < chunk.members as usize;
-        Self { handle: chunk.handle, version: chunk.version, replicas: chunk.replicas.clone(), lacks_some }
+        let Chunk { handle, version, .. } = *chunk;
+        Self { handle, version, replicas: chunk.replicas.clone(), lacks_some, passes: passes.of(handle) }
     }
 }
 
@@ -428,6 +434,7 @@ mod tests {
             (Error::MemberFailed { handle, server: member }, RetryStep::NewLease(Some(member))),
             (Error::DiskFull { server: member }, RetryStep::NewLease(Some(member))),
             (Error::NotPrimary { handle, version }, RetryStep::NewLease(None)),
+            (Error::PassRefused { handle }, RetryStep::NewLease(None)),
             (
                 Error::VersionMismatch { handle, asked: version, here: version.next() },
                 RetryStep::NewLease(None),

@@ -73,6 +73,7 @@ mod claim;
 mod connect;
 mod extended;
 mod login;
+mod passes;
 mod plan;
 mod transfer;
 mod unpadded;

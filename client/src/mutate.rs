@@ -293,13 +293,12 @@ impl PendingMutation {
             // Chunks forget the request ids of an expired session, so a repeat could be executed twice.
             core.sessions.check_open(request.client)?;
         }
+        let links = core.links.showing(&lease.passes);
         if self.acknowledged {
             // An acknowledged mutation is repeated only after a new grant. The new replicas probably have the
             // mutation, so ask the primary before sending it.
-            let outcome = core
-                .links
-                .ask_outcome(&lease.primary, lease.handle, lease.version, request, patience)
-                .await?;
+            let outcome =
+                links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience).await?;
             if let Some(offset) = outcome.offset {
                 return Ok(pb::WriteReplyMeta { offset, committed_length: 0 });
             }
@@ -321,7 +320,6 @@ impl PendingMutation {
         let first_unacked = self.request.first_unacked();
         let durability = self.durability;
         let mutation = Mutation { handle, version, request, first_unacked, durability };
-        let links = &core.links;
         let primary = &lease.primary;
         // A request with much data takes longer, even if the server is healthy.
         let is_much = !is_small && matches!(source, Source::Inline(_));
@@ -364,11 +362,11 @@ pub(crate) async fn push_along_chain(
     let data = DataId::from_bytes(core.environment.random.bits128());
     fault::try_reach("client::before_push").await?;
     let chain = core.push_order(lease);
-    match core.links.push(&chain, lease.handle, data, payload, patience).await {
+    match core.links.showing(&lease.passes).push(&chain, lease.handle, data, payload, patience).await {
         Ok(()) => Ok(data),
         Err(error) => {
-            // A busy server only has a full buffer. Any other error means that the chain is broken.
-            if !matches!(error, Error::Busy { .. }) {
+            // A full buffer or an old pass says nothing about the chain. Any other error means that it is broken.
+            if !matches!(error, Error::Busy { .. } | Error::PassRefused { .. }) {
                 file.mark_chain_broken(lease, core.now());
             }
             Err(core.blame_first_in_chain(lease, &chain, error))

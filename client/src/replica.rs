@@ -98,7 +98,24 @@ impl Core {
         let length = length.min(self.chunk_bytes.raw().saturating_sub(offset));
         let range = Range { handle: chunk.handle, version: chunk.version, offset, length };
         let options = ReadOptions { verify: true, ..ReadOptions::default() };
-        let reply = self.links.read(&server.to_peer(), &range, options, self.patience()).await?;
+        let peer = server.to_peer();
+        let listed = self.cache.listed_chunk(chunk.handle, self.now());
+        let file = listed.as_ref().and_then(|listed| listed.file);
+        let mut passes = listed.map(|listed| listed.passes).unwrap_or_default();
+        let mut backoff = self.backoff();
+        let reply = loop {
+            match self.links.showing(&passes).read(&peer, &range, options, self.patience()).await {
+                Err(refused @ Error::PassRefused { .. }) => {
+                    backoff.pause(&refused).await?;
+                    passes = self.renew_listed_passes(chunk, file).await?;
+                    if passes.for_server(server.id).is_none() {
+                        // The file has another chunk now, or the chunk has other servers.
+                        return Err(Error::NoSuchChunk { handle: chunk.handle });
+                    }
+                }
+                reply => break reply?,
+            }
+        };
         Ok(ReplicaBytes {
             bytes: reply.bytes,
             committed_length: reply.committed_length,
@@ -139,6 +156,7 @@ impl OpenFile {
 
     async fn locate_chunk(&self, index: ChunkIndex) -> Result<Chunk> {
         let located = self.core.locate_chunks(&self.state, index, self.core.patience()).await?;
+        self.core.remember_listed_chunks(self.id(), located.passes);
         let chunk = located.chunks.into_iter().find(|chunk| chunk.index == index);
         chunk.ok_or_else(|| Error::NotFound { what: format!("chunk {index} of {}", self.path()) })
     }

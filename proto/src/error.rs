@@ -165,6 +165,10 @@ pub enum Error {
         /// The version in the request.
         version: ChunkVersion,
     },
+    /// The chunkserver does not accept the pass for this chunk, or none was shown. Nothing was done: look the
+    /// chunk up again for a new pass.
+    #[error("{handle}: the chunkserver wants a new pass")]
+    PassRefused { handle: ChunkHandle },
     /// This replica may not serve reads now, because its validation has lapsed, or it is partial or damaged.
     /// Try another replica.
     #[error("{handle}: this replica is {}", if *damaged { "damaged" } else { "not validated for reading" })]
@@ -301,6 +305,7 @@ impl Error {
             | Self::VersionMismatch { .. }
             | Self::StaleTerm { .. }
             | Self::NotPrimary { .. }
+            | Self::PassRefused { .. }
             | Self::MemberFailed { .. }
             | Self::CutOff { .. } => Retry::Refresh,
             Self::NotValidated { .. } | Self::Corrupt { .. } => Retry::OtherReplica,

@@ -77,32 +77,29 @@ pub enum Kind {
 }
 
 impl Kind {
+    pub const ALL: [Self; 18] = [
+        Self::Hello,
+        Self::Push,
+        Self::Write,
+        Self::Append,
+        Self::Apply,
+        Self::Read,
+        Self::Committed,
+        Self::Fetch,
+        Self::Outcome,
+        Self::Draft,
+        Self::Done,
+        Self::Wrote,
+        Self::Applied,
+        Self::Data,
+        Self::CommittedIs,
+        Self::OutcomeIs,
+        Self::Working,
+        Self::Failed,
+    ];
+
     fn parse(raw: u8) -> Option<Self> {
-        use Kind::{
-            Append, Applied, Apply, Committed, CommittedIs, Data, Done, Draft, Failed, Fetch, Hello, Outcome,
-            OutcomeIs, Push, Read, Working, Write, Wrote,
-        };
-        let all = [
-            Hello,
-            Push,
-            Write,
-            Append,
-            Apply,
-            Read,
-            Committed,
-            Fetch,
-            Outcome,
-            Draft,
-            Done,
-            Wrote,
-            Applied,
-            Data,
-            CommittedIs,
-            OutcomeIs,
-            Working,
-            Failed,
-        ];
-        all.into_iter().find(|kind| *kind as u8 == raw)
+        Self::ALL.into_iter().find(|kind| *kind as u8 == raw)
     }
 }
 
@@ -261,7 +258,7 @@ impl Payload {
     }
 }
 
-/// Writes a frame and its payload. A frame over the limits fails with `InvalidInput`.
+/// Writes a frame and its payload, and flushes them. A frame over the limits fails with `InvalidInput`.
 pub async fn write_frame(
     stream: &mut (impl AsyncWrite + Unpin),
     frame: &Frame,
@@ -269,7 +266,8 @@ pub async fn write_frame(
 ) -> io::Result<()> {
     debug_assert_eq!(frame.head.payload_length() as usize, payload.len());
     stream.write_all(&frame.encode()?).await?;
-    stream.write_all(payload).await
+    stream.write_all(payload).await?;
+    stream.flush().await
 }
 
 /// Reads a frame up to its payload; `None` if the connection was closed before the frame. The caller reads

@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf};
 use tonic::{Code, Status};
 
+use crate::access::pass::{Challenge, PassChecker, PassIssuer, Passes, Right, Terms};
+use crate::access::server_pass_key;
 use crate::error::Error;
 use crate::frame::{self, Frame, HEAD_BYTES, Head, Kind, META_BYTES_MAX};
 use crate::id::{ChunkHandle, ChunkVersion, ClusterId, ServerId, Uuid};
@@ -32,6 +34,7 @@ const FRAME_BYTES_HELD: usize = PAYLOAD_BYTES_MAX as usize + 5 * STREAM_BYTES_MA
 pub const TARGETS: &[Target] = &[
     Target::new("frame", frame).holding(FRAME_BYTES_HELD),
     Target::new("link", link).holding(FRAME_BYTES_HELD),
+    Target::new("passes", passes),
     Target::new("path", path),
     Target::new("error", error),
 ];
@@ -80,6 +83,7 @@ pub fn link(data: &[u8]) {
             from: 7,
             signs_of_life: greets,
             drafts: greets,
+            ..Default::default()
         };
         let hello = Frame::new(Head::new(Kind::Hello, 0), &meta).encode().unwrap_or_default();
         stream.splice(..0, hello.iter().copied());
@@ -102,6 +106,49 @@ pub fn link(data: &[u8]) {
         }
         assert!(ended.is_ok(), "a call never ended");
     });
+}
+
+/// Fuzz target for passes: a frame is admitted only with the unchanged bytes of a pass for its chunk, however many
+/// frames the connection has checked before.
+pub fn passes(data: &[u8]) {
+    let mut dice = Dice::new(data);
+    let (root, server, challenge) = ([1; 32], ServerId::from_raw(1), Challenge([2; 16]));
+    let key = server_pass_key(&root, server);
+    let terms = Terms {
+        epoch: dice.below(3),
+        handle: ChunkHandle::from_raw(dice.below(2)),
+        version: ChunkVersion::from_raw(dice.below(2)),
+        right: Right::ALL[dice.index(Right::ALL.len())],
+    };
+    let replica = pb::Replica { server: server.raw(), ..Default::default() };
+    let passes = Passes::from(PassIssuer::new(&root).issue(terms, &[replica], pb::Transport::Tls));
+    let Some(pass) = passes.for_server(server) else { return };
+    let shown_in = |frame: &Frame| frame.meta::<pb::PassMeta>().ok();
+    let genuine =
+        shown_in(&Frame { meta: pass.add_to(&[], challenge), ..Frame::new(Head::new(Kind::Read, 0), &()) });
+    let mut checker = PassChecker::new(challenge);
+    while !dice.is_empty() {
+        let mut head = Head::new(Kind::ALL[dice.index(Kind::ALL.len())], 0)
+            .of_chunk(ChunkHandle::from_raw(dice.below(2)), ChunkVersion::from_raw(dice.below(2)));
+        head.length = dice.small_number();
+        let mut meta = pass.add_to(if dice.coin() { dice.bytes(80) } else { &[] }, challenge).to_vec();
+        if dice.coin() {
+            let at = dice.index(meta.len());
+            meta[at] ^= dice.byte();
+            meta.extend_from_slice(dice.bytes(80));
+        }
+        let frame = Frame { head, meta: meta.into(), crcs: Vec::new() };
+        let oldest_epoch = dice.below(3);
+        let is_admitted = checker.admits(&frame, &key, oldest_epoch);
+        assert_eq!(is_admitted, PassChecker::new(challenge).admits(&frame, &key, oldest_epoch));
+        if is_admitted {
+            assert!(
+                shown_in(&frame) == genuine
+                    && frame.head.handle == terms.handle
+                    && terms.epoch >= oldest_epoch
+            );
+        }
+    }
 }
 
 /// Fuzz target for paths, names, ids and sizes: an accepted value satisfies every rule and is printed as it

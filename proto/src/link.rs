@@ -6,6 +6,7 @@
 mod calls;
 mod connection;
 mod forward;
+mod greeting;
 mod moving;
 
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::access::pass::{Pass, Passes};
 use crate::error::{Error, Result};
 use crate::frame::{Frame, Kind};
 use crate::id::{ClusterId, ServerId};
@@ -75,17 +77,23 @@ impl std::fmt::Display for Peer {
 /// All links of one process. Cheap to clone; the connections close with the last clone.
 #[derive(Clone)]
 pub struct Links {
-    environment: Environment,
     shared: Arc<Shared>,
+    /// The passes that calls show: see [`Links::showing`].
+    passes: Passes,
 }
 
-#[derive(Default)]
 struct Shared {
+    environment: Environment,
     /// Our own identity. Behind a lock, because it is learnt after the start.
     identity: Mutex<Option<Identity>>,
     /// Every call finds or adds its peer here. The lock is never held across an await.
-    peers: Mutex<BTreeMap<Peer, Arc<PeerLinks>>>,
+    peers: Mutex<BTreeMap<Route, Peers>>,
 }
+
+type Peers = BTreeMap<Peer, Arc<PeerLinks>>;
+
+/// The transport that a pass names. Without a pass, the [`crate::net::Net`] decides.
+type Route = Option<pb::Transport>;
 
 #[derive(Clone, Copy)]
 struct Identity {
@@ -114,14 +122,25 @@ struct LinkPool {
 
 impl std::fmt::Debug for Links {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Links({} peers)", self.shared.peers.lock().len())
+        write!(f, "Links({} peers)", self.shared.peers.lock().values().map(Peers::len).sum::<usize>())
     }
 }
 
 impl Links {
     /// Links without an identity; connections are opened by the first call.
     pub fn new(environment: &Environment) -> Self {
-        Self { environment: environment.clone(), shared: Arc::default() }
+        let environment = environment.clone();
+        let shared = Shared { environment, identity: Mutex::default(), peers: Mutex::default() };
+        Self { shared: Arc::new(shared), passes: Passes::default() }
+    }
+
+    /// The same links, for calls about one chunk: each call shows the pass for its server, if there is one.
+    pub fn showing(&self, passes: &Passes) -> Self {
+        Self { shared: self.shared.clone(), passes: passes.clone() }
+    }
+
+    fn route_to(&self, peer: &Peer) -> Route {
+        self.passes.for_server(peer.server).map(Pass::transport)
     }
 
     /// Sets our identity, which new connections send in their greeting: the cluster, and our server id
@@ -193,7 +212,7 @@ impl Links {
         frame: &Frame,
         mut body: impl FnMut() -> Body,
     ) -> Result<(Call, Duration)> {
-        let started = self.environment.clock.moment();
+        let started = self.shared.environment.clock.moment();
         let patience = timeout_of(frame);
         let mut is_linked = false;
         let sent = async {
@@ -201,7 +220,7 @@ impl Links {
                 is_linked = false;
                 let link = self.pick_or_open_link(peer, frame).await?;
                 is_linked = true;
-                match link.send(frame, body()).await {
+                match link.send(frame, self.passes.for_server(peer.server), body()).await {
                     Ok(call) => return Ok(call),
                     Err(SendError::Closed) => {}
                     Err(SendError::Refused(error)) => return Err(error),
@@ -213,7 +232,7 @@ impl Links {
             true => Error::Busy { what: format!("the link to {peer}") },
             false => Error::unavailable(format!("can't connect to {peer}")),
         })??;
-        Ok((call, patience.saturating_sub(self.environment.clock.moment().since(started))))
+        Ok((call, patience.saturating_sub(self.shared.environment.clock.moment().since(started))))
     }
 
     /// An open connection for this frame.
@@ -229,7 +248,8 @@ impl Links {
     }
 
     fn peer_links(&self, peer: &Peer) -> Arc<PeerLinks> {
-        let mut peers = self.shared.peers.lock();
+        let mut routes = self.shared.peers.lock();
+        let peers = routes.entry(self.route_to(peer)).or_default();
         if let Some(links) = peers.get(peer) {
             return links.clone();
         }
@@ -245,7 +265,7 @@ impl Links {
 
     /// The least busy connection. Opens a new connection if all are busy and the limit is not reached.
     async fn pick_or_connect(&self, peer: &Peer, pool: &LinkPool, links_max: usize) -> Result<Arc<Link>> {
-        let started = self.environment.clock.moment();
+        let started = self.shared.environment.clock.moment();
         let enough = |link: &Link, count| count >= links_max || link.calls_in_flight() < BULK_CALLS_EACH;
         if let (Some(least), count) = pool.prune_and_find_least_busy() {
             if enough(&least, count) {
@@ -271,13 +291,14 @@ impl Links {
             return Err(error.clone());
         }
         let result = self.connect(peer, pool).await;
-        *last_failure = result.as_ref().err().map(|error| (self.environment.clock.moment(), error.clone()));
+        *last_failure =
+            result.as_ref().err().map(|error| (self.shared.environment.clock.moment(), error.clone()));
         result
     }
 
     async fn connect(&self, peer: &Peer, pool: &LinkPool) -> Result<Arc<Link>> {
         let identity = *self.shared.identity.lock();
-        let greeting = Link::connect(&self.environment, peer, identity);
+        let greeting = Link::connect(&self.shared.environment, peer, identity, self.route_to(peer));
         let link = tokio::time::timeout(GREETING_TIMEOUT, greeting)
             .await
             .map_err(|_| Error::unavailable(format!("{peer} does not answer the greeting")))??;

@@ -47,6 +47,10 @@ pub const WINDOW_BYTES: u32 = 4 << 20;
 const HEADER_BYTES_MAX: u32 = 128 << 10;
 /// Buffer for sending a file where `sendfile` is not available.
 const COPY_BYTES: usize = 256 * 1024;
+/// How many of these buffers are kept. Each read over TLS needs one, and a new one must be cleared first.
+const COPY_BUFFERS_MAX: usize = 16;
+
+static COPY_BUFFERS: parking_lot::Mutex<Vec<Vec<u8>>> = parking_lot::Mutex::new(Vec::new());
 
 /// Opens and accepts connections.
 pub trait Net: Send + Sync {
@@ -302,7 +306,8 @@ async fn send_file_copying(
     offset: u64,
     length: u64,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; COPY_BYTES];
+    let kept = COPY_BUFFERS.lock().pop();
+    let mut buffer = kept.unwrap_or_else(|| vec![0; COPY_BYTES]);
     let mut at = offset;
     let end = offset + length;
     while at < end {
@@ -313,6 +318,10 @@ async fn send_file_copying(
         }
         stream.write_all(&buffer[..count]).await?;
         at += count as u64;
+    }
+    let mut kept = COPY_BUFFERS.lock();
+    if kept.len() < COPY_BUFFERS_MAX {
+        kept.push(buffer);
     }
     Ok(())
 }

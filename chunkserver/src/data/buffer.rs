@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::frame::Payload;
-use gfs_proto::id::DataId;
+use gfs_proto::id::{ChunkHandle, DataId};
 use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
@@ -27,11 +27,14 @@ pub struct PushBuffer {
     inner: Mutex<Inner>,
 }
 
+/// Data belongs to the chunk for which it was pushed: a pass for another chunk must not reach it.
+type Key = (ChunkHandle, DataId);
+
 #[derive(Default)]
 struct Inner {
-    entries: HashMap<DataId, Entry>,
+    entries: HashMap<Key, Entry>,
     /// The data ids in the order of their last use, oldest first.
-    order: BTreeMap<u64, DataId>,
+    order: BTreeMap<u64, Key>,
     next_use: u64,
     /// Bytes of stored data and of reservations.
     bytes: usize,
@@ -89,23 +92,23 @@ impl PushBuffer {
 
     /// The data with this id; marks it as used now.
     /// Fails with [`Error::DataUnknown`] if the buffer never had the data, or has dropped it.
-    pub fn find(&self, data: DataId) -> Result<Payload> {
+    pub fn find(&self, handle: ChunkHandle, data: DataId) -> Result<Payload> {
         let now = self.clock.moment();
         let mut inner = self.inner.lock();
         let order = inner.next_use;
-        let entry = inner.entries.get_mut(&data).ok_or(Error::DataUnknown { data })?;
+        let entry = inner.entries.get_mut(&(handle, data)).ok_or(Error::DataUnknown { data })?;
         let before = std::mem::replace(&mut entry.order, order);
         entry.used = now;
         let payload = entry.payload.clone();
         inner.next_use += 1;
         inner.order.remove(&before);
-        inner.order.insert(order, data);
+        inner.order.insert(order, (handle, data));
         Ok(payload)
     }
 
     /// Drops data whose mutation has been applied.
-    pub fn remove(&self, data: DataId) {
-        self.inner.lock().remove(data);
+    pub fn remove(&self, handle: ChunkHandle, data: DataId) {
+        self.inner.lock().remove((handle, data));
     }
 
     /// Drops aged data; called periodically, so that an idle server holds nothing.
@@ -137,8 +140,8 @@ impl Inner {
         }
     }
 
-    fn remove(&mut self, data: DataId) {
-        if let Some(entry) = self.entries.remove(&data) {
+    fn remove(&mut self, key: Key) {
+        if let Some(entry) = self.entries.remove(&key) {
             self.order.remove(&entry.order);
             self.bytes -= entry.payload.bytes.len();
         }
@@ -147,18 +150,18 @@ impl Inner {
 
 impl Reservation {
     /// Stores the received data in the reserved room, replacing data with the same id.
-    pub fn fill(mut self, data: DataId, payload: Payload) {
+    pub fn fill(mut self, handle: ChunkHandle, data: DataId, payload: Payload) {
         debug_assert!(payload.bytes.len() <= self.bytes);
         let now = self.buffer.clock.moment();
         let mut inner = self.buffer.inner.lock();
-        inner.remove(data);
+        inner.remove((handle, data));
         let order = inner.next_use;
         inner.next_use += 1;
-        inner.order.insert(order, data);
+        inner.order.insert(order, (handle, data));
         // The entry takes over its part of the reserved room. Release the rest.
         inner.bytes -= self.bytes - payload.bytes.len();
         self.bytes = 0;
-        inner.entries.insert(data, Entry { payload, used: now, order });
+        inner.entries.insert((handle, data), Entry { payload, used: now, order });
         debug_assert_eq!(inner.entries.len(), inner.order.len());
         debug_assert!(inner.bytes <= self.buffer.bytes_max);
     }
@@ -181,6 +184,8 @@ mod tests {
     use gfs_proto::time::ManualClock;
     use proptest::prelude::*;
 
+    const CHUNK: ChunkHandle = ChunkHandle::from_raw(5);
+
     fn id(number: u8) -> DataId {
         DataId::from_bytes([number; 16])
     }
@@ -188,7 +193,7 @@ mod tests {
         Payload::new(0, Bytes::from(vec![1; length]))
     }
     fn push(buffer: &Arc<PushBuffer>, number: u8, length: usize) -> Result<()> {
-        buffer.reserve(length)?.fill(id(number), payload(length));
+        buffer.reserve(length)?.fill(CHUNK, id(number), payload(length));
         Ok(())
     }
 
@@ -199,7 +204,7 @@ mod tests {
         push(&buffer, 1, 60).unwrap();
         assert!(matches!(push(&buffer, 2, 60), Err(Error::Busy { .. })));
         assert!(matches!(push(&buffer, 2, 101), Err(Error::TooLarge { .. })));
-        buffer.remove(id(1));
+        buffer.remove(CHUNK, id(1));
         push(&buffer, 2, 60).unwrap();
 
         clock.advance(PRESSED_AGE_MAX - Duration::from_secs(1));
@@ -207,12 +212,23 @@ mod tests {
         clock.advance(Duration::from_secs(2));
         // The buffer is full. Data 2 is evicted, because it is older than `PRESSED_AGE_MAX`. Data 3 is newer.
         push(&buffer, 4, 50).unwrap();
-        assert_eq!(buffer.find(id(2)), Err(Error::DataUnknown { data: id(2) }));
-        assert_eq!(buffer.find(id(3)).unwrap(), payload(40));
+        assert_eq!(buffer.find(CHUNK, id(2)), Err(Error::DataUnknown { data: id(2) }));
+        assert_eq!(buffer.find(CHUNK, id(3)).unwrap(), payload(40));
 
         clock.advance(AGE_MAX);
         buffer.drop_expired();
         assert_eq!(buffer.used_bytes(), 0);
+    }
+
+    #[test]
+    fn data_is_out_of_reach_of_other_chunks() {
+        let (buffer, other) =
+            (PushBuffer::new(Arc::new(ManualClock::default()), 100), ChunkHandle::from_raw(6));
+        push(&buffer, 1, 10).unwrap();
+        assert_eq!(buffer.find(other, id(1)), Err(Error::DataUnknown { data: id(1) }));
+        buffer.reserve(20).unwrap().fill(other, id(1), payload(20));
+        buffer.remove(other, id(1));
+        assert_eq!(buffer.find(CHUNK, id(1)), Ok(payload(10)));
     }
 
     #[test]
@@ -222,10 +238,10 @@ mod tests {
         push(&buffer, 1, 50).unwrap();
         push(&buffer, 2, 50).unwrap();
         clock.advance(PRESSED_AGE_MAX);
-        buffer.find(id(1)).unwrap();
+        buffer.find(CHUNK, id(1)).unwrap();
         drop(buffer.reserve(40).unwrap());
         assert_eq!(buffer.used_bytes(), 50);
-        buffer.find(id(1)).unwrap();
+        buffer.find(CHUNK, id(1)).unwrap();
     }
 
     proptest! {
@@ -238,7 +254,7 @@ mod tests {
             for (step, number, length, seconds) in steps {
                 match step {
                     0 | 1 => drop(push(&buffer, number, length)),
-                    2 => buffer.remove(id(number)),
+                    2 => buffer.remove(CHUNK, id(number)),
                     _ => clock.advance(Duration::from_secs(seconds)),
                 }
                 let inner = buffer.inner.lock();

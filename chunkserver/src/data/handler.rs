@@ -1,7 +1,8 @@
 //! The interface between the data plane and the rules of the chunk protocol.
 
+use gfs_proto::access::Gate;
 use gfs_proto::frame::Payload;
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, RequestId, ServerId, Uuid};
 use gfs_proto::{Result, pb};
 
 use super::read::ReadPlan;
@@ -18,6 +19,11 @@ use super::request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
 pub trait Handler: Send + Sync + 'static {
     /// The cluster and this server's id. Fails with [`gfs_proto::Error::Unavailable`] before the first registration.
     fn identity(&self) -> Result<(ClusterId, ServerId)>;
+
+    fn gate(&self) -> &Gate;
+
+    /// Checks that a chunkserver is a member of a chunk's grant of this version. Never blocks.
+    fn check_member(&self, server: Uuid, handle: ChunkHandle, version: ChunkVersion) -> Result<()>;
 
     /// Handles a client's mutation at the primary: gives it a place in the order, sends it to the members,
     /// and returns when all have applied it.

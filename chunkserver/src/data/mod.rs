@@ -10,11 +10,13 @@
 //! - `push`: receives and forwards pushed data
 //! - `request`: the types of requests, and how frames are parsed into them
 //! - `handler`: the trait that carries out requests
+//! - `guard`: checks passes and certificates
 //! - `send`: writes the answers of a connection
 //! - `server`: reads the frames of a connection, and calls all of the above
 
 mod admission;
 mod buffer;
+mod guard;
 mod handler;
 mod push;
 pub mod read;

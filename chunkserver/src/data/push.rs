@@ -16,6 +16,8 @@ use super::buffer::Reservation;
 
 /// Data is received, checked and forwarded in pieces of this size (chosen by measurement).
 const PIECE_BYTES: u32 = 256 * 1024;
+/// Buffer for a payload that is thrown away. Small, because strangers can send such payloads.
+const DISCARD_BYTES: usize = 16 * 1024;
 /// If the first piece of a push takes longer than this, the push is forwarded only when it is complete.
 const PIECE_QUICK: Duration = Duration::from_millis(250);
 
@@ -181,7 +183,7 @@ impl ReceivedPush {
         };
         fault::try_reach("data::before_push_kept").await?;
         let Frame { head, crcs, .. } = push.frame;
-        reservation.fill(push.data, Payload { offset: head.offset, bytes, crcs });
+        reservation.fill(head.handle, push.data, Payload { offset: head.offset, bytes, crcs });
         rest
     }
 }
@@ -210,9 +212,9 @@ pub(super) async fn read_and_discard_payload(
     length: u32,
 ) -> io::Result<()> {
     let mut rest = length as usize;
-    let mut buffer = BytesMut::with_capacity(rest.min(PIECE_BYTES as usize));
+    let mut buffer = BytesMut::with_capacity(rest.min(DISCARD_BYTES));
     while rest > 0 {
-        let count = rest.min(PIECE_BYTES as usize);
+        let count = rest.min(DISCARD_BYTES);
         buffer.clear();
         frame::read_exact_appending(reader, &mut buffer, count).await?;
         rest -= count;

@@ -103,6 +103,13 @@ fn parse_durability(raw: i32) -> Result<pb::Durability> {
     pb::Durability::try_from(raw).map_err(|_| Error::bad_argument("unknown durability"))
 }
 
+pub(super) fn parse_greeting(frame: &Frame) -> Result<pb::HelloMeta> {
+    if frame.head.kind != Kind::Hello || frame.head.length != 0 {
+        return Err(Error::bad_argument("the first frame of a connection must be a greeting"));
+    }
+    frame.meta()
+}
+
 pub(super) fn parse_write(frame: &Frame) -> Result<WriteRequest> {
     let Head { kind, handle, version, offset, .. } = frame.head;
     let meta: pb::WriteMeta = frame.meta()?;

@@ -137,7 +137,7 @@ impl AnswerWriter {
             match part {
                 ReadPart::Bytes(bytes, _) => self.write_buffered(&bytes).await?,
                 ReadPart::File(range) => {
-                    self.flush().await?;
+                    self.write_gathered().await?;
                     let sent = self.send_file(frame.head.handle, &range).await;
                     if let Err(error) = &sent
                         && is_file_error(error)
@@ -160,7 +160,7 @@ impl AnswerWriter {
             self.gathered.extend_from_slice(bytes);
             return Ok(());
         }
-        self.flush().await?;
+        self.write_gathered().await?;
         for piece in bytes.chunks(PIECE_BYTES) {
             with_stall_timeout(self.writer.write_all(piece)).await?;
         }
@@ -168,6 +168,12 @@ impl AnswerWriter {
     }
 
     async fn flush(&mut self) -> io::Result<()> {
+        self.write_gathered().await?;
+        // TLS keeps the last bytes back if the socket is full.
+        with_stall_timeout(self.writer.flush()).await
+    }
+
+    async fn write_gathered(&mut self) -> io::Result<()> {
         if !self.gathered.is_empty() {
             with_stall_timeout(self.writer.write_all(&self.gathered)).await?;
             self.gathered.clear();

@@ -9,23 +9,28 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gfs_proto::access::Mode;
+use gfs_proto::access::pass::Challenge;
 use gfs_proto::frame::{self, Frame, Head, Kind, Payload};
-use gfs_proto::id::DataId;
+use gfs_proto::id::{ChunkHandle, DataId};
 use gfs_proto::link::{GREETING_TIMEOUT, IDLE_CLOSE, Links};
 use gfs_proto::net::{Connection, ReadHalf};
+use gfs_proto::random::Random;
 use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
 use gfs_proto::{Environment, Error, Result, fault, pb};
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::admission::{PushAdmission, PushPermit};
 use super::buffer::PushBuffer;
+use super::guard::{Guard, Newcomers, Standing};
 use super::handler::Handler;
 use super::push::{self, Push};
 use super::request::{
-    ReadRequest, carries_bytes, parse_apply, parse_draft, parse_outcome_request, parse_read, parse_write,
+    ReadRequest, carries_bytes, parse_apply, parse_draft, parse_greeting, parse_outcome_request, parse_read,
+    parse_write,
 };
 use super::send::{self, Answer};
 use super::signs::{REQUESTS_MAX, RequestTracker, StallTimeoutReader};
@@ -69,6 +74,8 @@ pub struct DataPlaneSettings {
 pub struct DataPlane<H> {
     handler: Arc<H>,
     links: Links,
+    random: Arc<dyn Random>,
+    newcomers: Newcomers,
     buffer: Arc<PushBuffer>,
     admission: PushAdmission,
     connections: Arc<Semaphore>,
@@ -86,7 +93,7 @@ impl<H> std::fmt::Debug for DataPlane<H> {
 
 /// State shared by the requests of one connection.
 struct PeerState {
-    /// Whether the peer is a chunkserver.
+    /// Whether the peer is a chunkserver. The [`Guard`] of a closed server serves none without a certificate.
     is_member: bool,
     signs: Arc<RequestTracker>,
     answers: mpsc::Sender<Answer>,
@@ -104,6 +111,8 @@ impl<H: Handler> DataPlane<H> {
         Arc::new(Self {
             handler,
             links,
+            random: environment.random.clone(),
+            newcomers: Newcomers::default(),
             buffer: PushBuffer::new(environment.clock.clone(), settings.buffer_bytes),
             admission: PushAdmission::new(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -126,7 +135,12 @@ impl<H: Handler> DataPlane<H> {
             tracing::warn!(?peer, "too many data connections: closing a new one");
             return;
         };
-        let greeting = tokio::time::timeout(GREETING_TIMEOUT, self.answer_greeting(&mut connection)).await;
+        let (stop, standing) = (stop.child_token(), Standing::default());
+        let newcomer = (self.handler.gate().mode() == Mode::Closed).then(|| self.newcomers.add(&stop));
+        let challenge = Challenge(self.random.bits128());
+        let mut guard = Guard::new(&*self.handler, &connection, challenge, &standing, newcomer);
+        let greeting = tokio::time::timeout(GREETING_TIMEOUT, answer_greeting(&mut connection, &mut guard));
+        let Some(greeting) = stop.run_until_cancelled(greeting).await else { return };
         let hello = match greeting.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(Some(hello)) => hello,
             Ok(None) => return,
@@ -148,7 +162,8 @@ impl<H: Handler> DataPlane<H> {
         let sending = AbortOnDropHandle::new(sending);
         let shared = Arc::new(PeerState { is_member, signs, answers, answer_bytes });
         let end = tokio::select! {
-            end = self.receive_requests(reader, &shared) => end,
+            end = self.receive_requests(reader, &shared, guard) => end,
+            () = standing.wait_until_overdue(self.handler.gate()) => Err(io::ErrorKind::PermissionDenied.into()),
             end = sending => end.unwrap_or_else(|error| Err(io::Error::other(error))),
             () = stop.cancelled() => Ok(()),
         };
@@ -162,48 +177,12 @@ impl<H: Handler> DataPlane<H> {
         }
     }
 
-    /// Reads and answers the peer's greeting; `None` if it was refused.
-    async fn answer_greeting(&self, connection: &mut Connection) -> io::Result<Option<pb::HelloMeta>> {
-        let Some(frame) = frame::read_frame(connection).await? else {
-            return Ok(None);
-        };
-        let (answer, hello) = match self.check_greeting(&frame) {
-            Ok((answer, hello)) => (answer, Some(hello)),
-            Err(error) => {
-                tracing::debug!(peer = ?connection.peer(), %error, "data connection refused");
-                (Frame::failed(frame.head.request, &error), None)
-            }
-        };
-        frame::write_frame(connection, &answer, &[]).await?;
-        connection.flush().await?;
-        Ok(hello)
-    }
-
-    fn check_greeting(&self, frame: &Frame) -> Result<(Frame, pb::HelloMeta)> {
-        if frame.head.kind != Kind::Hello || frame.head.length != 0 {
-            return Err(Error::bad_argument("the first frame of a connection must be a greeting"));
-        }
-        let hello: pb::HelloMeta = frame.meta()?;
-        let (cluster, server) = self.handler.identity()?;
-        // A new client may not know its cluster yet; a chunkserver always does.
-        let knows = !hello.cluster.is_empty() || hello.from != 0;
-        if knows && hello.cluster != cluster.to_string() {
-            return Err(Error::wrong_cluster(cluster, &hello.cluster));
-        }
-        if hello.server != 0 && hello.server != server.raw() {
-            return Err(Error::WrongServer { ours: server.raw(), theirs: hello.server });
-        }
-        let answer = pb::HelloMeta {
-            cluster: cluster.to_string(),
-            server: hello.server,
-            from: server.raw(),
-            signs_of_life: true,
-            drafts: true,
-        };
-        Ok((Frame::new(Head::new(Kind::Hello, frame.head.request), &answer), hello))
-    }
-
-    async fn receive_requests(self: &Arc<Self>, reader: ReadHalf, peer: &Arc<PeerState>) -> io::Result<()> {
+    async fn receive_requests(
+        self: &Arc<Self>,
+        reader: ReadHalf,
+        peer: &Arc<PeerState>,
+        mut guard: Guard<'_, H>,
+    ) -> io::Result<()> {
         let mut reader = BufReader::with_capacity(READ_AHEAD_BYTES, reader);
         loop {
             peer.signs.receiving.store(false, Ordering::Relaxed);
@@ -213,6 +192,13 @@ impl<H: Handler> DataPlane<H> {
                 .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
             let Some(mut frame) = frame else { return Ok(()) };
             peer.signs.receiving.store(true, Ordering::Relaxed);
+            // Guard pass_after_memory: a refused frame gets no memory for its payload or its answer.
+            if let Err(refusal) = guard.check(&frame)? {
+                let length = frame.head.payload_length();
+                push::read_and_discard_payload(&mut StallTimeoutReader::new(&mut reader), length).await?;
+                peer.queue_answer(Answer::failed(frame.head.request, &refusal).with_permits([slot])).await;
+                continue;
+            }
             if peer.signs.peer_wants_signs && frame.head.kind != Kind::Push {
                 frame.head.deadline_ms = frame.head.deadline_ms.max(PATIENCE_MS);
             }
@@ -356,7 +342,7 @@ impl<H: Handler> DataPlane<H> {
     }
 
     async fn run_mutation(&self, frame: Frame, payload: Bytes, is_from_member: bool) -> Result<Answer> {
-        let Head { kind, request: id, offset, .. } = frame.head;
+        let Head { kind, request: id, handle, offset, .. } = frame.head;
         if kind == Kind::Draft {
             let request = parse_draft(&frame, is_from_member)?;
             self.handler.store_draft(request, Payload { offset, bytes: payload, crcs: frame.crcs }).await?;
@@ -368,36 +354,39 @@ impl<H: Handler> DataPlane<H> {
             // The length of a seal is its padding, which is not sent.
             let length = if carries_bytes(request.kind) { request.length } else { 0 };
             let payload = self.pushed_or_inline_payload(
+                handle,
                 data,
                 Payload { offset, bytes: payload, crcs: frame.crcs },
                 length,
             );
             let meta = pb::ApplyReplyMeta { serial: request.serial.raw() };
             self.handler.apply(request, payload).await?;
-            self.drop_pushed_data(data);
+            self.drop_pushed_data(handle, data);
             return Ok(Answer::new(Kind::Applied, id, &meta));
         }
         let request = parse_write(&frame)?;
         let data = request.data;
         let payload = self.pushed_or_inline_payload(
+            handle,
             data,
             Payload { offset, bytes: payload, crcs: frame.crcs },
             request.length,
         );
         let meta = self.handler.mutate(request, payload).await?;
-        self.drop_pushed_data(data);
+        self.drop_pushed_data(handle, data);
         Ok(Answer::new(Kind::Wrote, id, &meta))
     }
 
     /// The bytes of a mutation, received with it or pushed before.
     fn pushed_or_inline_payload(
         &self,
+        handle: ChunkHandle,
         data: Option<DataId>,
         inline: Payload,
         length: u32,
     ) -> Result<Payload> {
         let payload = match data {
-            Some(data) => self.buffer.find(data)?,
+            Some(data) => self.buffer.find(handle, data)?,
             None => inline,
         };
         if payload.length() == length {
@@ -407,9 +396,9 @@ impl<H: Handler> DataPlane<H> {
         }
     }
 
-    fn drop_pushed_data(&self, data: Option<DataId>) {
+    fn drop_pushed_data(&self, handle: ChunkHandle, data: Option<DataId>) {
         if let Some(data) = data {
-            self.buffer.remove(data);
+            self.buffer.remove(handle, data);
         }
     }
 
@@ -468,6 +457,25 @@ impl<H: Handler> DataPlane<H> {
         });
         Ok(())
     }
+}
+
+/// Reads and answers the peer's greeting; `None` if it was refused.
+async fn answer_greeting<H: Handler>(
+    connection: &mut Connection,
+    guard: &mut Guard<'_, H>,
+) -> io::Result<Option<pb::HelloMeta>> {
+    let Some(frame) = frame::read_frame(connection).await? else {
+        return Ok(None);
+    };
+    let (answer, hello) = match parse_greeting(&frame).and_then(|hello| Ok((guard.greet(&hello)?, hello))) {
+        Ok((answer, hello)) => (Frame::new(Head::new(Kind::Hello, frame.head.request), &answer), Some(hello)),
+        Err(error) => {
+            tracing::debug!(peer = ?connection.peer(), %error, "data connection refused");
+            (Frame::failed(frame.head.request, &error), None)
+        }
+    };
+    frame::write_frame(connection, &answer, &[]).await?;
+    Ok(hello)
 }
 
 impl PeerState {

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gfs_proto::access::Gate;
 use gfs_proto::frame::{self, Frame, Head, Kind, Payload};
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, DataId, RequestId, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, DataId, RequestId, ServerId, Uuid};
 use gfs_proto::link::{self, CALL_TIMEOUT, Links, Mutation, Peer, Range, ReadOptions};
 use gfs_proto::net::{Connection, Stream};
 use gfs_proto::random::{Random, SeededRandom};
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
+mod closed;
 mod garbage;
 
 use super::*;
@@ -26,11 +28,14 @@ use crate::store::files::{File, Files, Open, RealFiles};
 
 const CHUNK: ChunkHandle = ChunkHandle::from_raw(5);
 const VERSION: ChunkVersion = ChunkVersion::from_raw(2);
+/// The only other member of the chunk's grant.
+const MEMBER: Uuid = Uuid::from_bytes([2; 16]);
 const CONTENT_BYTES: usize = 3_000_001;
 
 /// A replica of one chunk that accepts everything and records the requests.
 struct Fake {
     server: u64,
+    gate: Arc<Gate>,
     content: Vec<u8>,
     file: Arc<dyn File>,
     /// Whether all of the content is in the file.
@@ -61,7 +66,20 @@ fn fake_that(server: u64, lends: bool) -> Arc<Fake> {
     let (reads, questions) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let (applied, mutated, hangs) = (Mutex::default(), Mutex::default(), AtomicBool::new(false));
     let _directory = directory;
-    Arc::new(Fake { server, content, file, lends, reads, questions, hangs, applied, mutated, _directory })
+    let gate = Gate::in_memory(&Environment::real());
+    Arc::new(Fake {
+        server,
+        gate,
+        content,
+        file,
+        lends,
+        reads,
+        questions,
+        hangs,
+        applied,
+        mutated,
+        _directory,
+    })
 }
 
 impl read::ChunkSource for Fake {
@@ -80,6 +98,12 @@ impl read::ChunkSource for Fake {
 impl Handler for Fake {
     fn identity(&self) -> Result<(ClusterId, ServerId)> {
         Ok((ClusterId::from_bytes([1; 16]), ServerId::from_raw(self.server)))
+    }
+    fn gate(&self) -> &Gate {
+        &self.gate
+    }
+    fn check_member(&self, server: Uuid, _: ChunkHandle, _: ChunkVersion) -> Result<()> {
+        if server == MEMBER { Ok(()) } else { Err(Error::Denied { what: "no member".into() }) }
     }
     async fn mutate(&self, request: WriteRequest, payload: Result<Payload>) -> Result<pb::WriteReplyMeta> {
         self.mutated.lock().push((request.clone(), payload.clone()));
@@ -196,7 +220,7 @@ async fn push_reaches_every_server_of_the_chain() {
     for server in &servers {
         for number in 1..=4 {
             let (data, payload) = some_data(number);
-            assert!(server.data.buffer().find(data).unwrap() == payload);
+            assert!(server.data.buffer().find(CHUNK, data).unwrap() == payload);
         }
     }
 }
@@ -231,7 +255,7 @@ async fn damaged_payload_is_not_forwarded() {
     assert_eq!(pushed, Err(Error::Corrupt { handle: CHUNK, block: 10 }));
     push(&links, &[&first.peer, &second.peer], 2).await.unwrap();
     for server in [&first, &second] {
-        assert_eq!(server.data.buffer().find(data), Err(Error::DataUnknown { data }));
+        assert_eq!(server.data.buffer().find(CHUNK, data), Err(Error::DataUnknown { data }));
     }
     // A write with damaged bytes is refused, like a push.
     let mutation = mutation(1);
@@ -252,8 +276,8 @@ async fn push_waits_for_room_and_is_sent_once() {
     assert!(waiting.is_err(), "{waiting:?}");
     let room = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        second.data.buffer().remove(some_data(3).0);
-        second.data.buffer().remove(some_data(4).0);
+        second.data.buffer().remove(CHUNK, some_data(3).0);
+        second.data.buffer().remove(CHUNK, some_data(4).0);
     };
     let chain = [&first.peer, &second.peer];
     let (pushed, ()) = tokio::join!(push(&links, &chain, 10), room);
@@ -409,7 +433,14 @@ async fn piped_to(
     let cluster = ClusterId::from_bytes([1; 16]).to_string();
     let hello = Frame::new(
         Head::new(Kind::Hello, 0),
-        &pb::HelloMeta { cluster, server: 1, from, signs_of_life, drafts: signs_of_life },
+        &pb::HelloMeta {
+            cluster,
+            server: 1,
+            from,
+            signs_of_life,
+            drafts: signs_of_life,
+            ..Default::default()
+        },
     );
     frame::write_frame(&mut ours, &hello, &[]).await.unwrap();
     assert_eq!(frame::read_frame(&mut ours).await.unwrap().unwrap().head.kind, Kind::Hello);

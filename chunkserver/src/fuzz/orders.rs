@@ -369,5 +369,6 @@ fn grant(
         fresh: dice.coin(),
         chunk_bytes: if dice.below(16) > 0 { CHUNK_BYTES_MIN } else { dice.small_number() },
         accepted: dice.below(8) == 0,
+        member_uuids: Vec::new(),
     }
 }

@@ -330,6 +330,11 @@ impl Replica {
         Ok(())
     }
 
+    /// Ends this server's role, as a restart would. The next grant may keep all members.
+    pub(crate) fn resign(&mut self) {
+        self.role = Role::None;
+    }
+
     /// A checksum did not match: the replica serves nothing until it has adopted anew.
     pub(crate) fn mark_corrupt(&mut self) {
         self.summary.corrupt = true;

@@ -62,6 +62,7 @@ pub use error::{Error, Result};
 pub use options::Options;
 pub use read::{FileRange, VerifiedRead};
 pub use relocate::Relocation;
+pub(crate) use requests::FILE_POSITION_CLIENT;
 pub use requests::{Outcome, RequestStatus, Requests};
 pub use scrub::ScrubReport;
 pub use stamp::Directory;

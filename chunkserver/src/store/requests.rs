@@ -7,7 +7,7 @@ use gfs_proto::id::{ChunkIndex, ClientId, EntryId, RequestId};
 
 /// A reserved client id, whose entry holds the file and index for which the chunk was copied. They are stored as a fake
 /// request, so that they reach every replica with the content and older releases keep them.
-const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
+pub(crate) const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
 
 /// Where the data of a request is in the chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -32,6 +32,7 @@ impl Cluster {
             writer: false,
             fresh: false,
             accepted,
+            member_uuids: Vec::new(),
             chunk_bytes: CHUNK_BYTES,
         };
         let stored = self.control(server).await.store_version(request).await?.into_inner();

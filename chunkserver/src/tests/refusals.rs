@@ -54,6 +54,7 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
         writer: true,
         fresh: false,
         accepted: false,
+        member_uuids: Vec::new(),
         chunk_bytes: CHUNK_BYTES,
     };
     assert!(control.store_version(joiner).await.unwrap().into_inner().partial);
@@ -194,6 +195,7 @@ async fn a_waiting_adoption_does_not_block_a_newer_one() {
         writer: true,
         fresh: false,
         accepted: false,
+        member_uuids: Vec::new(),
         chunk_bytes: CHUNK_BYTES,
     };
     let mut joins = cluster.control(3).await;

@@ -48,6 +48,7 @@ pub(crate) fn lead(server: &Chunkserver, handle: u64) {
         writer: true,
         fresh: true,
         accepted: false,
+        member_uuids: Vec::new(),
         chunk_bytes: CHUNK_BYTES,
     };
     server.store_version(request).unwrap();

@@ -31,6 +31,7 @@ async fn converse(fake: Fake, id: u64, mut connection: Connection) {
                 from: id,
                 signs_of_life,
                 drafts: true,
+                ..Default::default()
             };
             let answer = Frame::new(Head::new(Kind::Hello, 0), &hello);
             frame::write_frame(&mut connection, &answer, &[]).await.unwrap();

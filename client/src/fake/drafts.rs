@@ -29,7 +29,7 @@ impl Drafts for FakeMaster {
             let mut draft = || {
                 let handle = cluster.new_chunk();
                 let servers = cluster.chunks[&handle].members.iter().map(|server| replica(*server)).collect();
-                pb::Draft { handle, servers }
+                pb::Draft { handle, servers, ..Default::default() }
             };
             Ok(pb::BeginReply { drafts: (0..count.max(1)).map(|_| draft()).collect() })
         })

@@ -143,6 +143,7 @@ pub(super) fn location(cluster: &Cluster, index: usize, handle: u64) -> pb::Chun
         goal: 3,
         primary: 0,
         members: u32::try_from(chunk.members.len()).unwrap(),
+        passes: Vec::new(),
     }
 }
 
@@ -407,7 +408,7 @@ impl Master for FakeMaster {
         self.call("inspect_chunk", |cluster| {
             let found = cluster.chunks.get(&handle).ok_or_else(|| not_found("chunk"))?;
             let chunk = Some(pb::CheckedChunk { handle, version: found.version, ..Default::default() });
-            Ok(pb::InspectChunkReply { chunk, rev: cluster.next_rev() })
+            Ok(pb::InspectChunkReply { chunk, rev: cluster.next_rev(), passes: Vec::new() })
         })
         .await
     }

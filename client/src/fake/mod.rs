@@ -176,6 +176,7 @@ impl Cluster {
             replicas: chunk.members.iter().map(|server| replica(*server)).collect(),
             remaining_ms: 60_000,
             decisions: chunk.decisions,
+            passes: Vec::new(),
         }
     }
     /// The content of a file as a reader should see it.

@@ -297,6 +297,11 @@ impl GrantDriver {
     ) -> Result<(), Setback> {
         let members: Vec<pb::Replica> =
             pending.members.iter().map(|server| self.context.soft.describe_server(*server)).collect();
+        let mut member_uuids = Vec::new();
+        for server in &pending.members {
+            let row = read::server(&*self.context.log.view(), *server)?;
+            member_uuids.extend(row.map(|row| row.uuid.bytes().to_vec().into()));
+        }
         let chunk_bytes = read::settings(&*self.context.log.view())?.chunk_bytes.raw();
         // An operator may have decided to accept a partial replica. The decision holds only for one version,
         // on one server.
@@ -308,6 +313,7 @@ impl GrantDriver {
                 handle: chunk.handle.raw(),
                 version: pending.version.raw(),
                 members: members.clone(),
+                member_uuids: member_uuids.clone(),
                 base: pending.base.iter().map(|server| server.raw()).collect(),
                 primary: pending.primary.raw(),
                 writer: pending.writer,

@@ -60,7 +60,8 @@ impl Service {
         for (replica, reply) in checked.replicas.iter_mut().zip(replies) {
             replica.inspected = reply.ok();
         }
-        Ok(pb::InspectChunkReply { chunk: Some(checked), rev })
+        let passes = self.passes_to_inspect(&checked, chunk.version)?;
+        Ok(pb::InspectChunkReply { chunk: Some(checked), rev, passes })
     }
 
     /// Makes the replica of one member the content of the chunk (docs/decisions/0020).

@@ -232,7 +232,7 @@ impl pb::master_server::Master for Service {
         };
         let position = ChunkPosition { file, index };
         let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await?;
-        let lease = Some(self.lease_message(&leased));
+        let lease = Some(self.with_write_passes(self.lease_message(&leased))?);
         let rev = self.applied_rev();
         Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
     }
@@ -259,7 +259,7 @@ impl pb::master_server::Master for Service {
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
         }
         let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await?;
-        let lease = Some(self.lease_message(&leased));
+        let lease = Some(self.with_write_passes(self.lease_message(&leased))?);
         Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
     }
 
@@ -271,6 +271,7 @@ impl pb::master_server::Master for Service {
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
         let ((chunk_count, chunks), rev) = self.read_state(request.freshness, found).await?;
         let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
+        let chunks = self.with_read_passes(chunks)?;
         let slow =
             self.soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
         Ok(Response::new(pb::LocateReply { chunks, chunk_count, rev, slow }))
@@ -375,6 +376,7 @@ impl Service {
             replicas: leased.members.iter().map(|server| self.soft.describe_server(*server)).collect(),
             remaining_ms: to_millis(leased.remaining),
             decisions: read::decision_count(&self.node.view(), leased.handle).unwrap_or_default(),
+            passes: Vec::new(),
         }
     }
 
@@ -434,6 +436,7 @@ impl Service {
             goal: chunk.goal,
             primary: running.map(|lease| lease.primary.raw()).unwrap_or_default(),
             members: u32::try_from(chunk.members.len()).unwrap_or(u32::MAX),
+            passes: Vec::new(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The service `Drafts` creates or fills small files with one commit (docs/protocol.md, Small files).
 
-use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
+use gfs_proto::id::{EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
@@ -26,16 +26,16 @@ impl pb::drafts_server::Drafts for Service {
         let drafts = handles.into_iter().map(|handle| {
             let (members, _) = self.place_new_chunk(goal)?;
             let servers = members.into_iter().map(|server| self.soft.describe_server(server)).collect();
-            Ok(pb::Draft { handle: handle.raw(), servers })
+            Ok(pb::Draft { handle: handle.raw(), servers, ..Default::default() })
         });
-        Ok(Response::new(pb::BeginReply { drafts: drafts.collect::<Result<_>>()? }))
+        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts.collect::<Result<_>>()?)? }))
     }
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
         self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
         let at = attributes::parse_address(request.target.as_ref())?;
-        let handle = ChunkHandle::from_raw(request.handle);
+        let handle = self.handle_if_given_to_caller(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let length = request.length;
         let changes = attributes::parse_changes(request.changes);
@@ -67,7 +67,7 @@ impl pb::drafts_server::Drafts for Service {
     async fn publish_into(&self, request: Request<pb::PublishIntoRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
         self.leader.require_leadership()?;
-        let handle = ChunkHandle::from_raw(request.handle);
+        let handle = self.handle_if_given_to_caller(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let command = Command::PublishInto {
             file: EntryId::from_raw(request.file),

@@ -48,6 +48,7 @@ impl pb::files_server::Files for Service {
             file.name = String::new();
         }
         let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
+        let chunks = self.with_read_passes(chunks)?;
         Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks }))
     }
 

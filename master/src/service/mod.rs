@@ -16,6 +16,7 @@ mod incoming;
 mod masters;
 mod monitor;
 mod moving;
+mod passes;
 mod peer;
 mod refusal;
 mod registry;
@@ -95,6 +96,7 @@ pub(crate) struct Service {
     calls: Arc<Semaphore>,
     /// Lets only one call at a time read the whole state.
     hashing: Arc<Semaphore>,
+    last_issuer: Arc<passes::LastIssuer>,
     /// The last moment at which this master's state was known to be the newest.
     fresh_at: Arc<Mutex<Option<Moment>>>,
     claim_holders: Arc<ClaimHolders>,
@@ -118,6 +120,7 @@ impl Service {
             environment,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             hashing: Arc::new(Semaphore::new(1)),
+            last_issuer: Arc::default(),
             fresh_at: Arc::default(),
             claim_holders: Arc::default(),
             searched: Arc::default(),

@@ -132,7 +132,10 @@ impl pb::registry_server::Registry for Service {
         // session that is missing in this state has ended.
         let lookup = |view: &ReadView| {
             let mut expired = Vec::new();
-            for client in &request.clients {
+            // A writer can name any id. If that of a future session counted as expired, the chunkserver would
+            // refuse the session's writes.
+            let newest = read::first_id_after_skip(view)?.saturating_add(view.applied().raw());
+            for client in request.clients.iter().filter(|client| **client <= newest) {
                 match read::session(view, ClientId::from_raw(*client)) {
                     Err(Rejected::SessionExpired { .. }) => expired.push(*client),
                     other => other.map(drop)?,

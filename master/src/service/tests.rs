@@ -411,9 +411,10 @@ async fn clients_without_a_session_are_reported_as_expired() {
     let stage = Stage::new().await;
     let client = stage.session().await;
     let mut registry = RegistryClient::new(stage.channel());
-    let request = pb::ExpiredClientsRequest { clients: vec![1, client, 2], ..Default::default() };
+    let request =
+        pb::ExpiredClientsRequest { clients: vec![1, client, 2, client + 1000], ..Default::default() };
     let reply = registry.expired_clients(request).await.unwrap().into_inner();
-    assert_eq!(reply.expired, [1, 2]);
+    assert_eq!(reply.expired, [1, 2], "a later session may get the last id");
     let mut master = MasterClient::new(stage.channel());
     let renew = pb::RenewSessionRequest { client, first_unacked: 1 };
     let life_ms = master.renew_session(renew).await.unwrap().into_inner().expires_in_ms;

@@ -7,6 +7,7 @@ pub mod certificate;
 mod certify;
 mod gate;
 mod layer;
+pub mod pass;
 mod saved;
 mod secret;
 mod strangers;

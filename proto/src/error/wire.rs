@@ -80,6 +80,7 @@ impl Error {
     fn is_in_5ff9131(&self) -> bool {
         match self {
             Self::Newer { .. }
+            | Self::PassRefused { .. }
             | Self::NotUpgraded { .. }
             | Self::NotLoggedIn { .. }
             | Self::Denied { .. }

@@ -13,12 +13,13 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::access::pass::{Challenge, Pass};
 use crate::error::{Error, Result};
-use crate::frame::{self, Frame, Head, Kind};
-use crate::id::{ClusterId, ServerId};
+use crate::frame::{self, Frame, Kind};
 use crate::link::forward::PieceReceiver;
+use crate::link::greeting::connect_and_greet;
 use crate::link::moving::{CountingHalf, TransferCounter};
-use crate::link::{IDLE_CLOSE, Identity, Peer};
+use crate::link::{IDLE_CLOSE, Identity, Peer, Route};
 use crate::net::{Connection, ReadHalf};
 use crate::{Environment, pb};
 
@@ -36,6 +37,8 @@ pub(super) struct Link {
     queue: mpsc::Sender<OutgoingFrame>,
     slots: Arc<Semaphore>,
     next_request: AtomicU64,
+    /// `None` if the peer knows no passes.
+    challenge: Option<Challenge>,
     shared: Arc<Shared>,
 }
 
@@ -114,22 +117,9 @@ impl Link {
         environment: &Environment,
         peer: &Peer,
         identity: Option<Identity>,
+        route: Route,
     ) -> Result<Arc<Self>> {
-        let failed = |error: io::Error| Error::unavailable(format!("{peer}: {error}"));
-        let mut connection = environment.net.connect(&peer.address).await.map_err(failed)?;
-        let ours = identity.map(|identity| identity.cluster);
-        let hello = pb::HelloMeta {
-            cluster: ours.map(|cluster| cluster.to_string()).unwrap_or_default(),
-            server: peer.server.raw(),
-            from: identity.and_then(|identity| identity.from).map_or(0, ServerId::raw),
-            signs_of_life: true,
-            drafts: true,
-        };
-        let hello = Frame::new(Head::new(Kind::Hello, 0), &hello);
-        frame::write_frame(&mut connection, &hello, &[]).await.map_err(failed)?;
-        let answer = frame::read_frame(&mut connection).await.map_err(failed)?;
-        let answer = answer.ok_or_else(|| failed(io::ErrorKind::UnexpectedEof.into()))?.into_result()?;
-        let theirs = check_greeting(&answer, peer, ours)?;
+        let (connection, theirs) = connect_and_greet(&*environment.net, peer, identity, route).await?;
         if theirs.signs_of_life {
             connection.raise_tcp_timeout();
         }
@@ -156,8 +146,9 @@ impl Link {
             in_flight_bytes: AtomicU64::new(0),
             stop: CancellationToken::new(),
         });
+        let challenge = Challenge::from_greeting(theirs);
         tokio::spawn(shared.clone().run(connection, outgoing));
-        Arc::new(Self { queue, slots, next_request: AtomicU64::new(1), shared })
+        Arc::new(Self { queue, slots, next_request: AtomicU64::new(1), challenge, shared })
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -169,7 +160,12 @@ impl Link {
     }
 
     /// Queues a frame as soon as there is room.
-    pub(super) async fn send(&self, frame: &Frame, body: Body) -> Result<Call, SendError> {
+    pub(super) async fn send(
+        &self,
+        frame: &Frame,
+        pass: Option<&Pass>,
+        body: Body,
+    ) -> Result<Call, SendError> {
         if frame.head.kind == Kind::Draft && !self.shared.takes_drafts {
             let older = format!("{} runs an older release, which knows no drafts", self.shared.peer);
             return Err(SendError::Refused(Error::unavailable(older)));
@@ -179,6 +175,9 @@ impl Link {
         let request = self.next_request.fetch_add(1, Ordering::Relaxed);
         let mut frame = frame.clone();
         frame.head.request = request;
+        if let Some((pass, challenge)) = pass.zip(self.challenge) {
+            frame.meta = pass.add_to(&frame.meta, challenge);
+        }
         let head = frame.encode().map_err(|error| SendError::Refused(Error::bad_argument(error)))?;
         let (sender, answer) = oneshot::channel();
         {
@@ -211,22 +210,6 @@ impl Link {
         self.queue.try_send(outgoing).map_err(|_| SendError::Closed)?;
         Ok(call)
     }
-}
-
-fn check_greeting(answer: &Frame, peer: &Peer, ours: Option<ClusterId>) -> Result<pb::HelloMeta> {
-    if answer.head.kind != Kind::Hello {
-        return Err(Error::unavailable(format!("{peer} answered the greeting with an unexpected message")));
-    }
-    let theirs: pb::HelloMeta = answer.meta()?;
-    if let Some(ours) = ours
-        && ours.to_string() != theirs.cluster
-    {
-        return Err(Error::WrongCluster { ours: theirs.cluster, theirs: ours.to_string() });
-    }
-    if peer.server.raw() != 0 && theirs.from != peer.server.raw() {
-        return Err(Error::WrongServer { ours: theirs.from, theirs: peer.server.raw() });
-    }
-    Ok(theirs)
 }
 
 impl Call {
@@ -379,6 +362,8 @@ impl Shared {
                 next = if gathered.len() < GATHER_BYTES { queue.try_recv().ok() } else { None };
             }
             writer.write_all(&gathered).await?;
+            // TLS keeps the last bytes back if the socket is full.
+            writer.flush().await?;
             gathered.clear();
         }
     }

@@ -84,6 +84,7 @@ async fn greet_with(connection: &mut Connection, from: u64, signs_of_life: bool)
         from,
         signs_of_life,
         drafts: signs_of_life,
+        ..Default::default()
     };
     let answer = Frame::new(Head::new(Kind::Hello, hello.head.request), &meta);
     frame::write_frame(connection, &answer, &[]).await.unwrap();

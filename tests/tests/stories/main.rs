@@ -24,6 +24,7 @@ mod monitoring;
 mod mount;
 mod mount_life;
 mod permissions;
+mod passes;
 mod reboots;
 mod records;
 mod refusals;

@@ -1,0 +1,231 @@
+//! Decides which frames of a connection are served, and ends connections that prove nothing (docs/protocol.md, Passes).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use gfs_proto::access::pass::{Challenge, PassChecker, Sender, sender_of};
+use gfs_proto::access::{Caller, Credential, Gate, Mode, Role, closed_error};
+use gfs_proto::frame::{Frame, Head, Kind};
+use gfs_proto::id::Uuid;
+use gfs_proto::net::Connection;
+use gfs_proto::{Error, Result, pb};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::handler::Handler;
+
+/// Limit on the connections of a closed server that have not proved anything yet. A new one ends the oldest: a
+/// client shows its pass at once, so strangers can't keep it out by waiting.
+pub(super) const NEWCOMERS_MAX: usize = 512;
+/// How long a connection of a closed server may stay without a valid pass or certificate.
+pub(super) const UNPROVED_MAX: Duration = Duration::from_secs(6);
+/// How long a connection may stay after its last frame was refused. Its earlier requests have ended by then.
+pub(super) const REFUSED_MAX: Duration = Duration::from_secs(120);
+/// How often both times are checked.
+const WATCH_PERIOD: Duration = Duration::from_secs(2);
+
+/// The connections that have not proved anything yet, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Newcomers {
+    next: AtomicU64,
+    /// Locked for single operations only.
+    waiting: Mutex<BTreeMap<u64, CancellationToken>>,
+}
+
+/// A connection's place among the [`Newcomers`], until this is dropped.
+#[derive(Debug)]
+pub(super) struct Newcomer<'a> {
+    all: &'a Newcomers,
+    number: u64,
+}
+
+impl Newcomers {
+    /// Adds a connection, which `end` closes.
+    pub(super) fn add(&self, end: &CancellationToken) -> Newcomer<'_> {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let mut waiting = self.waiting.lock();
+        if waiting.len() >= NEWCOMERS_MAX
+            && let Some((_, oldest)) = waiting.pop_first()
+        {
+            oldest.cancel();
+        }
+        waiting.insert(number, end.clone());
+        Newcomer { all: self, number }
+    }
+}
+
+impl Drop for Newcomer<'_> {
+    fn drop(&mut self) {
+        self.all.waiting.lock().remove(&self.number);
+    }
+}
+
+/// What the frames of a connection have proved so far.
+#[derive(Debug, Default)]
+pub(super) struct Standing(AtomicU8);
+
+const UNPROVED: u8 = 0;
+const PROVED: u8 = 1;
+/// The connection has proved itself once, but its last frame was refused.
+const REFUSED: u8 = 2;
+
+impl Standing {
+    /// Returns when the connection has been without rights for too long.
+    pub(super) async fn wait_until_overdue(&self, gate: &Gate) {
+        let mut waited = Duration::ZERO;
+        loop {
+            tokio::time::sleep(WATCH_PERIOD).await;
+            let standing = self.0.load(Ordering::Relaxed);
+            let lacks_rights = standing != PROVED && gate.mode() == Mode::Closed;
+            waited = if lacks_rights { waited + WATCH_PERIOD } else { Duration::ZERO };
+            if waited >= if standing == UNPROVED { UNPROVED_MAX } else { REFUSED_MAX } {
+                return;
+            }
+        }
+    }
+}
+
+/// The checks of one connection.
+pub(super) struct Guard<'a, H> {
+    handler: &'a H,
+    standing: &'a Standing,
+    newcomer: Option<Newcomer<'a>>,
+    address: Option<SocketAddr>,
+    credential: Credential,
+    is_encrypted: bool,
+    challenge: Challenge,
+    passes: PassChecker,
+    /// Whether the peer calls itself a chunkserver. That proves nothing.
+    claims_to_be_server: bool,
+    /// Whether the peer wanted another server or cluster, and was not told so.
+    is_misdirected: bool,
+}
+
+impl<'a, H: Handler> Guard<'a, H> {
+    pub(super) fn new(
+        handler: &'a H,
+        connection: &Connection,
+        challenge: Challenge,
+        standing: &'a Standing,
+        newcomer: Option<Newcomer<'a>>,
+    ) -> Self {
+        Self {
+            handler,
+            standing,
+            newcomer,
+            address: connection.peer(),
+            credential: connection.credential().clone(),
+            is_encrypted: connection.is_encrypted(),
+            challenge,
+            passes: PassChecker::new(challenge),
+            claims_to_be_server: false,
+            is_misdirected: false,
+        }
+    }
+
+    /// The peer's uuid, if it has shown the certificate of a chunkserver whose key is not revoked.
+    fn certified_peer(&self) -> Option<Uuid> {
+        match self.handler.gate().identify(&self.credential) {
+            Ok(Caller::Server(server)) if server.role == Role::Chunkserver => Some(server.uuid),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// The answer to the peer's greeting.
+    pub(super) fn greet(&mut self, hello: &pb::HelloMeta) -> Result<pb::HelloMeta> {
+        self.claims_to_be_server = hello.from != 0;
+        let challenge = if hello.passes { self.challenge.0.to_vec().into() } else { Default::default() };
+        let introduction = self.introduce_server(hello);
+        if self.certified_peer().is_some() {
+            self.mark_proved();
+        } else if self.handler.gate().mode() == Mode::Closed {
+            // Guard greeting_tells: a stranger must not learn which server or cluster this is.
+            self.is_misdirected = introduction.is_err();
+            return match hello.passes && !self.claims_to_be_server {
+                true => Ok(pb::HelloMeta { challenge, ..Default::default() }),
+                false => Err(closed_error()),
+            };
+        }
+        Ok(pb::HelloMeta { challenge, ..introduction? })
+    }
+
+    fn introduce_server(&self, hello: &pb::HelloMeta) -> Result<pb::HelloMeta> {
+        let (cluster, server) = self.handler.identity()?;
+        // A new client may not know its cluster yet; a chunkserver always does.
+        let knows = !hello.cluster.is_empty() || hello.from != 0;
+        if knows && hello.cluster != cluster.to_string() {
+            return Err(Error::wrong_cluster(cluster, &hello.cluster));
+        }
+        if hello.server != 0 && hello.server != server.raw() {
+            return Err(Error::WrongServer { ours: server.raw(), theirs: hello.server });
+        }
+        Ok(pb::HelloMeta {
+            cluster: cluster.to_string(),
+            server: hello.server,
+            from: server.raw(),
+            signs_of_life: true,
+            drafts: true,
+            ..Default::default()
+        })
+    }
+
+    /// Checks a frame before its payload is read. The inner error answers the frame; the outer one ends the
+    /// connection.
+    pub(super) fn check(&mut self, frame: &Frame) -> io::Result<Result<()>> {
+        let mode = self.handler.gate().mode();
+        if mode != Mode::Closed {
+            if self.is_misdirected {
+                return Err(io::Error::other("the connection is meant for another server"));
+            }
+            if mode == Mode::Prepared {
+                self.note_credentials(frame);
+            }
+            return Ok(Ok(()));
+        }
+        let Head { handle, version, .. } = frame.head;
+        match (sender_of(frame.head.kind), self.certified_peer()) {
+            // Its key was revoked, or the cluster was closed, since the greeting.
+            (_, None) if self.claims_to_be_server => Err(io::ErrorKind::PermissionDenied.into()),
+            (Sender::Anybody | Sender::Nobody, _) => Err(io::ErrorKind::InvalidInput.into()),
+            (Sender::Member, Some(server)) => Ok(self.handler.check_member(server, handle, version)),
+            (Sender::HolderOrChunkserver(_), Some(_)) => Ok(Ok(())),
+            _ if self.has_valid_pass(frame) => {
+                self.mark_proved();
+                Ok(Ok(()))
+            }
+            _ => {
+                if self.standing.0.load(Ordering::Relaxed) == PROVED {
+                    self.standing.0.store(REFUSED, Ordering::Relaxed);
+                }
+                metrics::counter!("gfs_refused_passes_total").increment(1);
+                Ok(Err(Error::PassRefused { handle }))
+            }
+        }
+    }
+
+    fn has_valid_pass(&mut self, frame: &Frame) -> bool {
+        let gate = self.handler.gate();
+        let is_way_allowed = self.is_encrypted || gate.policy().plain_data;
+        let check = gate.pass_check().filter(|_| is_way_allowed && !self.is_misdirected);
+        check.is_some_and(|check| self.passes.admits(frame, &check.key, check.oldest_epoch))
+    }
+
+    /// While the cluster serves everybody: notes whom closing it would lock out. A client with an old pass would
+    /// get a new one, and the masters know which chunkservers lack certificates.
+    fn note_credentials(&mut self, frame: &Frame) {
+        if self.has_valid_pass(frame) {
+            self.mark_proved();
+        } else if !self.claims_to_be_server && !PassChecker::is_pass_shown(frame) {
+            let is_read = frame.head.kind == Kind::Read;
+            self.handler.gate().note_stranger(self.address, if is_read { "Data/Read" } else { "Data/Write" });
+        }
+    }
+
+    fn mark_proved(&mut self) {
+        self.newcomer = None;
+        self.standing.0.store(PROVED, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,59 @@
+//! The passes that come with the locations of chunks (docs/protocol.md, Passes).
+
+use std::collections::BTreeMap;
+
+use gfs_proto::access::pass::Passes;
+use gfs_proto::id::{ChunkHandle, EntryId};
+use gfs_proto::leader::Master;
+use gfs_proto::{Result, pb};
+
+use crate::cache::ListedChunk;
+use crate::core::Core;
+use crate::entry::Chunk;
+use crate::opened::FileState;
+
+/// The passes for the chunks of one answer of a master; none in an open cluster.
+#[derive(Debug, Default)]
+pub(crate) struct ChunkPasses(BTreeMap<ChunkHandle, Passes>);
+
+impl ChunkPasses {
+    /// Moves the passes out of these locations.
+    pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
+        let with_passes = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
+        let take = |chunk: &mut pb::ChunkLocation| {
+            (ChunkHandle::from_raw(chunk.handle), std::mem::take(&mut chunk.passes).into())
+        };
+        Self(with_passes.map(take).collect())
+    }
+    pub(crate) fn of(&self, handle: ChunkHandle) -> Passes {
+        self.0.get(&handle).cloned().unwrap_or_default()
+    }
+}
+
+impl Core {
+    /// Keeps the passes of chunks whose replicas the caller may want to read one by one.
+    pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: ChunkPasses) {
+        for (handle, passes) in passes.0 {
+            self.cache.put_listed_chunk(handle, ListedChunk { file: Some(file), passes }, self.now());
+        }
+    }
+
+    /// Asks the masters for new passes to read a listed chunk. If this client does not know the chunk's file,
+    /// only an administrator gets them.
+    pub(crate) async fn renew_listed_passes(&self, chunk: &Chunk, file: Option<EntryId>) -> Result<Passes> {
+        let passes = match file {
+            Some(file) => {
+                let located =
+                    self.locate_chunks(&FileState::new(file, 0), chunk.index, self.patience()).await?;
+                located.passes.of(chunk.handle)
+            }
+            None => {
+                let request = pb::InspectChunkRequest { handle: chunk.handle.raw() };
+                let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
+                self.ask_leader(self.patience(), ask).await?.passes.into()
+            }
+        };
+        self.cache.put_listed_chunk(chunk.handle, ListedChunk { file, passes: passes.clone() }, self.now());
+        Ok(passes)
+    }
+}

@@ -1,0 +1,130 @@
+//! Adds passes to the answers that name chunkservers to a client (docs/protocol.md, Passes).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gfs_proto::access::pass::{PassIssuer, Right, Terms};
+use gfs_proto::access::{Caller, current_call};
+use gfs_proto::id::{ChunkHandle, ChunkVersion};
+use gfs_proto::{Result, pb};
+use parking_lot::Mutex;
+
+use super::Service;
+
+/// A handle that is in no range of drafts, because ranges end before their last number.
+const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
+
+/// The issuer for the root key that was used last. Locked for single operations only.
+pub(super) type LastIssuer = Mutex<Option<Arc<PassIssuer>>>;
+
+/// Makes the passes of one call.
+struct CallersPasses {
+    issuer: Arc<PassIssuer>,
+    epoch: u64,
+    transport: pb::Transport,
+    /// The id of the caller's token; 0 for a master.
+    user: u64,
+}
+
+impl CallersPasses {
+    fn issue(
+        &self,
+        right: Right,
+        handle: u64,
+        version: ChunkVersion,
+        servers: &[pb::Replica],
+    ) -> Vec<pb::Pass> {
+        let terms = Terms { epoch: self.epoch, handle: ChunkHandle::from_raw(handle), version, right };
+        self.issuer.issue(terms, servers, self.transport)
+    }
+}
+
+impl Service {
+    /// `None` for a stranger: it needs no passes while it is served, and must have none when the cluster closes.
+    fn callers_passes(&self) -> Result<Option<CallersPasses>> {
+        let user = match current_call().caller {
+            Caller::Stranger | Caller::Invited(_) => return Ok(None),
+            Caller::User(user) => user.id,
+            Caller::Server(_) => 0,
+        };
+        let Some(settings) = self.access.settings()? else { return Ok(None) };
+        let root = &settings.pass_root.0;
+        let issuer = {
+            let mut last = self.last_issuer.lock();
+            last.take_if(|issuer| !issuer.has_root(root));
+            last.get_or_insert_with(|| Arc::new(PassIssuer::new(root))).clone()
+        };
+        let transport = match (settings.plain_data, settings.is_closed) {
+            (true, _) => pb::Transport::Plain,
+            (false, true) => pb::Transport::Tls,
+            (false, false) => pb::Transport::Either,
+        };
+        Ok(Some(CallersPasses { issuer, epoch: settings.pass_epoch, transport, user }))
+    }
+
+    /// For chunks that the caller may read.
+    pub(super) fn with_read_passes(
+        &self,
+        mut chunks: Vec<pb::ChunkLocation>,
+    ) -> Result<Vec<pb::ChunkLocation>> {
+        if !chunks.is_empty()
+            && let Some(passes) = self.callers_passes()?
+        {
+            for chunk in &mut chunks {
+                let version = ChunkVersion::from_raw(chunk.version);
+                chunk.passes = passes.issue(Right::Read, chunk.handle, version, &chunk.replicas);
+            }
+        }
+        Ok(chunks)
+    }
+
+    /// For an administrator, who may read any chunk.
+    pub(super) fn passes_to_inspect(
+        &self,
+        chunk: &pb::CheckedChunk,
+        version: ChunkVersion,
+    ) -> Result<Vec<pb::Pass>> {
+        let Some(passes) = self.callers_passes()? else { return Ok(Vec::new()) };
+        let servers: Vec<_> = chunk.replicas.iter().filter_map(|checked| checked.replica.clone()).collect();
+        Ok(passes.issue(Right::Read, chunk.handle, version, &servers))
+    }
+
+    /// For a chunk of a file that the caller may write. Clients also read at the servers of a lease.
+    pub(super) fn with_write_passes(&self, mut lease: pb::Lease) -> Result<pb::Lease> {
+        if let Some(passes) = self.callers_passes()? {
+            let right = Right::ReadAndWrite;
+            lease.passes =
+                passes.issue(right, lease.handle, ChunkVersion::from_raw(lease.version), &lease.replicas);
+        }
+        Ok(lease)
+    }
+
+    pub(super) fn with_draft_passes(&self, mut drafts: Vec<pb::Draft>) -> Result<Vec<pb::Draft>> {
+        if let Some(passes) = self.callers_passes()? {
+            for draft in &mut drafts {
+                draft.passes =
+                    passes.issue(Right::Draft, draft.handle, ChunkVersion::NONE.next(), &draft.servers);
+                let servers: Vec<u64> = draft.servers.iter().map(|replica| replica.server).collect();
+                draft.receipt =
+                    passes.issuer.receipt(passes.user, ChunkHandle::from_raw(draft.handle), &servers);
+            }
+        }
+        Ok(drafts)
+    }
+
+    /// The handle of a draft if it was given to the caller, else one that no draft has. The state then refuses the
+    /// command, unless it has an answer to the same request from before the root key changed.
+    // Guard draft_of_another: handles can be guessed, and whoever publishes a draft can read it.
+    pub(super) fn handle_if_given_to_caller(
+        &self,
+        handle: u64,
+        servers: &[u64],
+        receipt: &Bytes,
+    ) -> Result<ChunkHandle> {
+        let handle = ChunkHandle::from_raw(handle);
+        let is_given =
+            |passes: CallersPasses| passes.issuer.is_receipt(receipt, passes.user, handle, servers);
+        let is_allowed = servers.is_empty() || self.callers_passes()?.is_none_or(is_given);
+        Ok(if is_allowed { handle } else { NO_DRAFT })
+    }
+}

@@ -1,0 +1,120 @@
+//! Who may send which kind of frame to a chunkserver of a closed cluster, and the check of passes.
+
+use std::collections::HashSet;
+
+use ring::hmac;
+
+use super::{
+    Challenge, PROOF_BYTES, PeerDigest, Right, TERMS_BYTES, Terms, digest_of_peers, is_same_secret, prove,
+};
+use crate::frame::{Frame, Kind};
+use crate::pb;
+
+/// Limit on the passes that a connection remembers. Beyond it, all are checked again when they next come.
+pub(super) const REMEMBERED_MAX: usize = 256;
+
+/// Who may send a kind of frame to a chunkserver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Sender {
+    /// Anybody, as the first frame of a connection.
+    Anybody,
+    /// The holder of a pass with one of these rights.
+    Holder(&'static [Right]),
+    /// Like `Holder`; also any chunkserver, because it forwards such frames.
+    HolderOrChunkserver(&'static [Right]),
+    /// A chunkserver that is a member of the chunk's grant.
+    Member,
+    /// Nobody: it is an answer.
+    Nobody,
+}
+
+/// The table of all kinds of frames.
+pub const fn sender_of(kind: Kind) -> Sender {
+    const WRITERS: &[Right] = &[Right::Write, Right::ReadAndWrite];
+    match kind {
+        Kind::Hello => Sender::Anybody,
+        Kind::Read => Sender::Holder(&[Right::Read, Right::ReadAndWrite]),
+        Kind::Write | Kind::Append | Kind::Outcome => Sender::Holder(WRITERS),
+        Kind::Push => Sender::HolderOrChunkserver(WRITERS),
+        Kind::Draft => Sender::HolderOrChunkserver(&[Right::Draft]),
+        Kind::Apply | Kind::Fetch | Kind::Committed => Sender::Member,
+        Kind::Done
+        | Kind::Wrote
+        | Kind::Applied
+        | Kind::Data
+        | Kind::CommittedIs
+        | Kind::OutcomeIs
+        | Kind::Working
+        | Kind::Failed => Sender::Nobody,
+    }
+}
+
+/// Checks the passes that are shown on one connection.
+pub struct PassChecker {
+    challenge: Challenge,
+    /// The server's key, under which the passes in `genuine` were checked.
+    key: [u8; 32],
+    pub(super) genuine: HashSet<[u8; TERMS_BYTES + PROOF_BYTES]>,
+}
+
+impl std::fmt::Debug for PassChecker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "PassChecker({} passes)", self.genuine.len())
+    }
+}
+
+impl PassChecker {
+    pub fn new(challenge: Challenge) -> Self {
+        Self { challenge, key: [0; 32], genuine: HashSet::new() }
+    }
+
+    /// Whether the frame shows anything as a pass, valid or not.
+    pub fn is_pass_shown(frame: &Frame) -> bool {
+        frame.meta::<pb::PassMeta>().is_ok_and(|meta| !meta.pass.is_empty())
+    }
+
+    /// Whether the frame shows a pass that allows it, on the server with this key.
+    pub fn admits(&mut self, frame: &Frame, key: &[u8; 32], oldest_epoch: u64) -> bool {
+        let Ok(pb::PassMeta { pass }) = frame.meta() else { return false };
+        let Ok(shown) = pass.as_ref().try_into() else { return false };
+        let Some((terms, peers)) = Terms::decode(&pass[..TERMS_BYTES]) else { return false };
+        // The proof comes first, so that the time of a refusal tells a stranger nothing about the epoch.
+        self.verify_and_remember(shown, key) && terms.epoch >= oldest_epoch && allows(&terms, &peers, frame)
+    }
+
+    fn verify_and_remember(&mut self, shown: [u8; TERMS_BYTES + PROOF_BYTES], key: &[u8; 32]) -> bool {
+        if self.key != *key || self.genuine.len() >= REMEMBERED_MAX {
+            self.genuine.clear();
+            self.key = *key;
+        }
+        if self.genuine.contains(&shown) {
+            return true;
+        }
+        let (terms, proof) = shown.split_at(TERMS_BYTES);
+        let pass_key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), terms);
+        is_same_secret(&prove(pass_key.as_ref(), self.challenge), proof) && self.genuine.insert(shown)
+    }
+}
+
+fn allows(terms: &Terms, peers: &PeerDigest, frame: &Frame) -> bool {
+    let head = &frame.head;
+    let (Sender::Holder(rights) | Sender::HolderOrChunkserver(rights)) = sender_of(head.kind) else {
+        return false;
+    };
+    if head.handle != terms.handle || !rights.contains(&terms.right) {
+        return false;
+    }
+    let are_named = |others: &[pb::Replica]| others.is_empty() || digest_of_peers(others.iter()) == *peers;
+    if head.kind == Kind::Push {
+        // A push has no version: its data changes nothing until a write names it.
+        frame.meta::<pb::PushMeta>().is_ok_and(|meta| are_named(&meta.chain))
+    } else if head.kind == Kind::Draft {
+        head.version == terms.version
+            && frame.meta::<pb::DraftMeta>().is_ok_and(|meta| are_named(&meta.others))
+    } else if head.kind == Kind::Read {
+        // A replica decides by itself which older versions a reader may name.
+        head.version <= terms.version
+    } else {
+        head.version == terms.version
+    }
+}

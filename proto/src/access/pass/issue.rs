@@ -1,0 +1,84 @@
+//! Makes passes, and the receipts with which a client proves that a draft was given to it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use ring::hmac;
+
+use super::{PeerDigest, Right, Terms, digest_of_peers, is_same_secret};
+use crate::access::server_pass_key;
+use crate::id::{ChunkHandle, ServerId};
+use crate::pb;
+
+/// Limit on the keys of chunkservers that are kept ready. Beyond it, all are computed again.
+const KEYS_MAX: usize = 4096;
+
+/// Makes the passes of one root key.
+pub struct PassIssuer {
+    root: Vec<u8>,
+    receipts: hmac::Key,
+    /// Halves the work for a pass. Locked for single operations only.
+    server_keys: Mutex<BTreeMap<u64, hmac::Key>>,
+}
+
+impl std::fmt::Debug for PassIssuer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PassIssuer")
+    }
+}
+
+impl PassIssuer {
+    pub fn new(root: &[u8]) -> Self {
+        let receipts = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, root), b"receipts for drafts");
+        let receipts = hmac::Key::new(hmac::HMAC_SHA256, receipts.as_ref());
+        Self { root: root.to_vec(), receipts, server_keys: Mutex::default() }
+    }
+
+    pub fn has_root(&self, root: &[u8]) -> bool {
+        self.root == root
+    }
+
+    /// A pass for each of these servers. With a right to send data, each server may forward it to the others.
+    pub fn issue(&self, terms: Terms, servers: &[pb::Replica], transport: pb::Transport) -> Vec<pb::Pass> {
+        let pass_for = |replica: &pb::Replica| {
+            let peers = match terms.right {
+                Right::Read => PeerDigest::default(),
+                Right::Write | Right::ReadAndWrite | Right::Draft => {
+                    digest_of_peers(servers.iter().filter(|other| other.server != replica.server))
+                }
+            };
+            let terms = terms.encode(&peers);
+            let key = hmac::sign(&self.key_of(replica.server), &terms);
+            pb::Pass {
+                server: replica.server,
+                terms: Bytes::copy_from_slice(&terms),
+                key: Bytes::copy_from_slice(key.as_ref()),
+                transport: transport.into(),
+            }
+        };
+        servers.iter().map(pass_for).collect()
+    }
+
+    fn key_of(&self, server: u64) -> hmac::Key {
+        let mut keys = self.server_keys.lock();
+        if keys.len() >= KEYS_MAX {
+            keys.clear();
+        }
+        let derive = || server_pass_key(&self.root, ServerId::from_raw(server));
+        keys.entry(server).or_insert_with(|| hmac::Key::new(hmac::HMAC_SHA256, &derive())).clone()
+    }
+
+    /// The receipt for a draft on these servers that is given to the user with this id.
+    pub fn receipt(&self, user: u64, handle: ChunkHandle, servers: &[u64]) -> Bytes {
+        let mut context = hmac::Context::with_key(&self.receipts);
+        for number in [user, handle.raw()].iter().chain(servers) {
+            context.update(&number.to_le_bytes());
+        }
+        Bytes::copy_from_slice(context.sign().as_ref())
+    }
+
+    pub fn is_receipt(&self, shown: &[u8], user: u64, handle: ChunkHandle, servers: &[u64]) -> bool {
+        is_same_secret(&self.receipt(user, handle, servers), shown)
+    }
+}
