@@ -48,6 +48,8 @@ pub struct MasterConfig {
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
     pub access: AccessConfig,
+    /// Whether lookups get lines in the audit log, too.
+    pub audit_reads: bool,
 }
 
 impl MasterConfig {
@@ -63,6 +65,7 @@ impl MasterConfig {
             trash: TRASH_DEFAULT,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             access: AccessConfig::default(),
+            audit_reads: false,
         }
     }
 

@@ -5,6 +5,7 @@
 //! decides what to do, `leader` does it while this master leads, `service` answers requests.
 
 mod access;
+mod audit;
 mod cluster;
 mod config;
 mod existing;
@@ -33,9 +34,11 @@ use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
 
 pub use access::AccessConfig;
+pub use audit::AuditConfig;
 pub use config::{MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
 
 use access::Access;
+use audit::AuditLog;
 use leader::Leader;
 use raft::{BootstrapConfig, Node, NodeConfig, StartMode};
 use service::Service;
@@ -101,8 +104,17 @@ async fn check_and_make_node_config(
     let release = config.release.clone();
     let block_cache_bytes = memory::cache_bytes();
     let defaults = NodeConfig::new(&config.data, address);
-    let node_config =
-        NodeConfig { connections_max, release, block_cache_bytes, access: config.access.clone(), ..defaults };
+    let headroom_bytes = defaults.headroom_bytes.unwrap_or_default();
+    let audit =
+        Some(AuditConfig { directory: config.data.join("audit"), reads: config.audit_reads, headroom_bytes });
+    let node_config = NodeConfig {
+        connections_max,
+        release,
+        block_cache_bytes,
+        audit,
+        access: config.access.clone(),
+        ..defaults
+    };
     Ok((node_config, start_mode_of(&config)))
 }
 
@@ -128,6 +140,9 @@ pub async fn run_node(
     let ended =
         serve_boxed(&node, &access, &environment, listener, connections_max, invite_file, &stop).await;
     node.shutdown().await;
+    if let Some(audit) = access.audit.get() {
+        audit.flush().await;
+    }
     ended
 }
 
@@ -149,11 +164,15 @@ fn start_node<'a>(
 ) -> BoxFuture<'a, Result<(Node, Arc<Access>, Environment)>> {
     Box::pin(async move {
         let dir = config.dir.clone();
+        let audit = config.audit.clone();
         let gate = access::open_gate(&config, start_mode, environment).await?;
         let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
         let node = Node::start(config, start_mode, &environment).await?;
         let environment = Environment { clock: node.clock(), ..environment };
         let access = Access::new(node.clone(), environment.clone(), gate, dir);
+        if let Some(audit) = audit {
+            access.audit.get_or_init(|| AuditLog::new(audit, environment.clock.clone()));
+        }
         access.follow_state().await?;
         Ok((node, access, environment))
     })

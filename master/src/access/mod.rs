@@ -46,6 +46,8 @@ pub(crate) struct Access {
     pub(crate) gate: Arc<Gate>,
     /// The data directory.
     pub(crate) dir: PathBuf,
+    /// Set at the start, except in simulations.
+    pub(crate) audit: std::sync::OnceLock<crate::audit::AuditLog>,
     cache: Mutex<Cache>,
     /// Held while the gate follows the state. Contains the time of the last check of the dates.
     following: tokio::sync::Mutex<Option<Moment>>,
@@ -103,6 +105,7 @@ impl Access {
             environment,
             gate,
             dir,
+            audit: std::sync::OnceLock::new(),
             cache: Mutex::default(),
             following: tokio::sync::Mutex::default(),
             reports: Mutex::default(),

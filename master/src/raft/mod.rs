@@ -107,6 +107,8 @@ pub struct NodeConfig {
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
     pub access: crate::AccessConfig,
+    /// `None` in simulations: the audit log has a thread and real files.
+    pub audit: Option<crate::AuditConfig>,
 }
 
 /// Intervals of heartbeats and elections. A dead leader is replaced after `election_max` plus a random time
@@ -152,6 +154,7 @@ impl NodeConfig {
             connections_max: crate::CONNECTIONS_MAX,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             access: crate::AccessConfig::default(),
+            audit: None,
         }
     }
 }

@@ -4,14 +4,16 @@ use futures::future::BoxFuture;
 use gfs_proto::access::certificate::{self, PublicKey};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{
-    Authenticator, Caller, Credential, Fingerprint, Gate, Role, ServerIdentity, User, UserKind, current_call,
-    proof_path, server_pass_key,
+    Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Role, ServerIdentity,
+    Subject, User, UserKind, current_call, parse_https_names, proof_path, server_pass_key,
 };
 use gfs_proto::id::{ServerId, Uuid};
+use gfs_proto::net::Origin;
 use gfs_proto::{Error, Result, pb};
 use std::sync::Arc;
 use tonic::{Request, Response};
 
+use super::audit::note_change;
 use super::{Answer, Service, to_millis};
 use crate::access::policy_of;
 use crate::state::access::{
@@ -31,6 +33,9 @@ impl Authenticator for Service {
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
         Box::pin(self.access.authenticate(credential))
     }
+    fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
+        self.record_in_audit_log(call, method, notes, error);
+    }
 }
 
 #[tonic::async_trait]
@@ -43,9 +48,13 @@ impl pb::access_server::Access for Service {
             return Err(Error::unavailable("this master is catching up").into());
         }
         let mut user = None;
+        let mut monitors = Vec::new();
         if let Caller::User(caller) = current_call().caller {
             let saved: Vec<_> = Fingerprint::from_wire(&request.get_ref().saved_authorities);
             self.access.note_saved_authorities(&caller.name, &saved);
+            if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
+                monitors = policy.monitors.iter().map(Fingerprint::to_bytes).collect();
+            }
             user = Some(User::clone(&caller).into());
         }
         let contact = Some(self.access.contact(settings.as_deref()));
@@ -54,11 +63,23 @@ impl pb::access_server::Access for Service {
             user,
             contact,
             plain_data: policy.plain_data,
+            open_metrics: policy.open_metrics,
+            monitors,
         }))
     }
 
     async fn prepare(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::RevReply> {
-        Ok(Response::new(pb::RevReply { rev: self.prepare_access(request.into_inner()).await? }))
+        let was_open = self.access.gate.mode() == Mode::Open;
+        let address = request.extensions().get::<Origin>().and_then(|origin| origin.address);
+        let rev = self.prepare_access(request.into_inner()).await?;
+        // Calls of an open cluster are not recorded, but this one is the beginning of the audit log.
+        if was_open {
+            let subject =
+                Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
+            let notes = CallNotes { subject: subject.into(), index: rev.into() };
+            self.record_call(&Call { address, ..Call::default() }, Method::AccessPrepare, Some(&notes), None);
+        }
+        Ok(Response::new(pb::RevReply { rev }))
     }
 
     async fn status(&self, _: Request<pb::AccessStatusRequest>) -> Answer<pb::AccessStatusReply> {
@@ -141,6 +162,20 @@ impl pb::access_server::Access for Service {
         Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
     }
 
+    async fn certify_https(
+        &self,
+        request: Request<pb::CertifyHttpsRequest>,
+    ) -> Answer<pb::CertifyHttpsReply> {
+        let settings = self.require_keys(Method::AccessCertifyHttps).await?;
+        let key = PublicKey::parse(&request.get_ref().public_key)?;
+        let names = parse_https_names(&request.get_ref().names).map_err(Error::bad_argument)?;
+        note_change(format_args!("sign a certificate for HTTPS at {}", names.join(", ")));
+        // The oldest authority: during a renewal, S3 clients may not have the new one yet.
+        let authority = settings.authorities.first().ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
+        let own = authority.sign_for_https(&key, &names, self.environment.clock.wall())?;
+        Ok(Response::new(pb::CertifyHttpsReply { chain: vec![own, authority.certificate.clone().into()] }))
+    }
+
     async fn revoke(&self, request: Request<pb::RevokeServerRequest>) -> Answer<pb::RevReply> {
         self.require_keys(Method::AccessRevoke).await?;
         let uuid = self.uuid_of_server(ServerId::from_raw(request.get_ref().server))?;
@@ -197,6 +232,7 @@ impl Service {
         self.check_cluster(&request.cluster)?;
         let (uuid, key) = parse_applicant(request)?;
         let settings = self.require_keys(Method::AccessEnroll).await?;
+        note_change(format_args!("sign the key {:?} of the {} {uuid}", key.fingerprint(), role.name()));
         if role == Role::Chunkserver {
             let known = access::server_keys(&self.node.view(), uuid)?;
             access::check_key(

@@ -137,9 +137,11 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let (entry, rev) = if request.id == 0 {
             let path = convert::parse_path(&request.path)?;
+            self.note_lookup("look up", || Address::from(&path));
             self.read_state(request.freshness, |view| read::stat(view, &path)).await?
         } else {
             let id = EntryId::from_raw(request.id);
+            self.note_lookup_by_id("look up", id);
             self.read_state(request.freshness, |view| reach::entry_by_id(view, id)).await?
         };
         // This older service knows only files and directories, so it reports any other entry as not found.
@@ -154,6 +156,7 @@ impl pb::master_server::Master for Service {
     async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListReply> {
         let request = request.into_inner();
         let path = convert::parse_path(&request.path)?;
+        self.note_lookup("list", || Address::from(&path));
         if !request.after.is_empty() {
             Name::parse(&request.after).map_err(|reason| Error::bad_path(&request.after, reason))?;
         }
@@ -169,6 +172,7 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let below =
             if request.path.is_empty() { FilePath::root() } else { convert::parse_path(&request.path)? };
+        self.note_lookup("list the trash of", || Address::from(&below));
         let after = request.after.map(|at| (UnixMs::from_raw(at.collect_ms), EntryId::from_raw(at.id)));
         let clock = &self.environment.clock;
         let page = |view: &ReadView| {
@@ -203,6 +207,7 @@ impl pb::master_server::Master for Service {
         // Look the file up in the newest state: a new leader may not have applied the file's creation yet.
         let expected_count = request.expected_count;
         let wanted = ChunkIndex::from_raw(expected_count);
+        self.note_write(file, format_args!("write chunk {expected_count} of {file}"));
         let lookup = |view: &ReadView| {
             let entry = rights::file_for(view, file, DataUse::Write)?;
             let existing = read::file_chunks(view, file, wanted, 1)?.into_iter().next();
@@ -242,6 +247,12 @@ impl pb::master_server::Master for Service {
         let reign = self.leader.require_leadership()?;
         let position = convert::parse_chunk_position(&request)?;
         let wanted = if request.reads { DataUse::Read } else { DataUse::Write };
+        if !request.reads {
+            self.note_write(
+                position.file,
+                format_args!("write chunk {} of {}", request.index, position.file),
+            );
+        }
         let chunk = |view: &ReadView| {
             rights::check_file(view, position.file, wanted)?;
             Ok(read::file_chunks(view, position.file, position.index, 1)?.into_iter().next())
@@ -266,6 +277,7 @@ impl pb::master_server::Master for Service {
     async fn locate(&self, request: Request<pb::LocateRequest>) -> Answer<pb::LocateReply> {
         let request = request.into_inner();
         let file = EntryId::from_raw(request.file);
+        self.note_lookup_by_id("locate the data of", file);
         let first = ChunkIndex::from_raw(request.first);
         let count = request.count.clamp(1, LOCATE_MAX) as usize;
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
@@ -351,6 +363,11 @@ impl pb::master_server::Master for Service {
 
     async fn hold_version(&self, request: Request<pb::HoldVersionRequest>) -> Answer<pb::HoldVersionReply> {
         let hold = request.into_inner().hold;
+        super::audit::note_change(if hold {
+            "hold the cluster version"
+        } else {
+            "let the cluster version rise"
+        });
         let version = self.node.hold_version(hold).await?;
         if hold {
             tracing::info!(version, "an operator keeps the cluster version from rising");

@@ -27,6 +27,7 @@ impl pb::files_server::Files for Service {
     async fn look(&self, request: Request<pb::LookRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup(if request.chunks > 0 { "open" } else { "look up" }, || at.clone());
         if request.exact {
             self.record_latest_writes(&at).await?;
         }
@@ -55,6 +56,7 @@ impl pb::files_server::Files for Service {
     async fn browse(&self, request: Request<pb::BrowseRequest>) -> Answer<pb::BrowseReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("list", || at.clone());
         for name in [&request.after, &request.prefix].into_iter().filter(|name| !name.is_empty()) {
             Name::parse(name).map_err(|reason| Error::bad_path(name, reason))?;
         }
@@ -74,6 +76,7 @@ impl pb::files_server::Files for Service {
     async fn find(&self, request: Request<pb::FindRequest>) -> Answer<pb::FindReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("search", || at.clone());
         let pattern = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let name = pattern(&request.name).map(|name| Pattern::parse(&name)).transpose();
         let path = pattern(&request.path).map(|path| PathPattern::parse(&path)).transpose();
@@ -157,12 +160,17 @@ impl pb::files_server::Files for Service {
             file: EntryId::from_raw(request.file),
             length: request.length,
         };
+        self.note_write(
+            truncation.file,
+            format_args!("truncate {} to {} bytes", truncation.file, request.length),
+        );
         // Apply the log first: it may hold the answer to an earlier attempt of this request.
         self.catch_up_with_leader().await?;
         if let Some(first_answer) = self.check_truncation(truncation).await? {
             return self.file_reply(first_answer);
         }
         let (rev, decided) = self.parts.truncations.truncate_file(&reign, truncation).await?;
+        super::audit::note_index(rev);
         let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
         self.file_reply(CommittedCommand { rev: rev.raw(), applied })
     }
@@ -194,6 +202,7 @@ impl pb::files_server::Files for Service {
     ) -> Answer<pb::ListExtendedReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("read the extended attributes of", || at.clone());
         let list = |view: &ReadView| extended::read_visible(view, &at, &request.name);
         let (found, rev) = self.read_state(request.freshness, list).await?;
         let attributes = found.into_iter().map(|(name, value)| pb::Extended { name, value: value.into() });
@@ -233,6 +242,7 @@ impl pb::files_server::Files for Service {
     async fn usage(&self, request: Request<pb::UsageRequest>) -> Answer<pb::UsageReply> {
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("sum up", || at.clone());
         let usage = |view: &ReadView| {
             let entry = walk::look_up(view, &at)?;
             if entry.is_directory() {

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use super::audit::note_change;
 use super::{Answer, Service};
 use crate::leader::busy_error;
 
@@ -23,6 +24,7 @@ impl pb::masters_server::Masters for Service {
     async fn promote(&self, request: Request<pb::PromoteMasterRequest>) -> Answer<pb::MastersReply> {
         self.leader.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);
+        note_change(format_args!("promote {master}"));
         self.node.promote(master).await?;
         tracing::info!(%master, "an operator gave a master a vote");
         Ok(Response::new(self.members_reply()))
@@ -31,6 +33,7 @@ impl pb::masters_server::Masters for Service {
     async fn remove(&self, request: Request<pb::RemoveMasterRequest>) -> Answer<pb::MastersReply> {
         self.leader.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);
+        note_change(format_args!("remove the master {master}"));
         self.node.remove(master).await?;
         tracing::info!(%master, "an operator removed a master");
         Ok(Response::new(self.members_reply()))
@@ -42,6 +45,7 @@ impl pb::masters_server::Masters for Service {
     ) -> Answer<pb::TransferLeaderReply> {
         self.leader.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);
+        note_change(format_args!("hand the leadership to {master}"));
         let leader = self.node.transfer_leadership_to(master).await?;
         tracing::info!(%master, "an operator chose a new leader");
         Ok(Response::new(pb::TransferLeaderReply { leader }))
@@ -53,6 +57,7 @@ impl pb::masters_server::Masters for Service {
         self.leader.require_leadership()?;
         let busy = || busy_error("the leader", "another request is reading the whole state");
         let turn = self.hashing.clone().try_acquire_owned().map_err(|_| busy())?;
+        note_change("begin a backup");
         let (parts, queue) = mpsc::channel(PARTS_MAX);
         let node = self.node.clone();
         tokio::spawn(async move {

@@ -2,6 +2,7 @@
 
 mod access;
 mod attributes;
+mod audit;
 mod check;
 mod claims;
 mod client;
@@ -220,9 +221,11 @@ impl Service {
         first_unacked: u64,
         command: Command,
     ) -> Result<CommittedCommand, Refusal> {
+        self.note_command(&command);
         let mut recalls = 0;
         loop {
             let (rev, applied) = self.propose_once(request, first_unacked, command.clone()).await?;
+            audit::note_index(rev);
             match applied {
                 Err(Rejected::Claimed { directory, client }) if recalls < RECALLS_MAX => {
                     recalls += 1;
@@ -258,6 +261,7 @@ impl Service {
         let _permit = self.acquire_call_permit()?;
         self.wait_until_fresh(freshness.unwrap_or_default()).await?;
         let view = self.caller_view();
+        audit::note_index(view.applied());
         let found = lookup(&view);
         view.check()?;
         let found = found.map_err(|rejected| Refusal::at_rev(rejected, view.applied()))?;

@@ -35,6 +35,10 @@ impl pb::peer_server::Peer for Service {
         if !request.cluster.is_empty() && !self.node.is_member_by_uuid(uuid).await? {
             return Ok(Response::new(pb::JoinReply { cluster, id: 0, stranger: true }));
         }
+        if self.leader.require_leadership().is_ok() {
+            let kind = if request.shadow { "shadow" } else { "master" };
+            super::audit::note_change(format_args!("join as a {kind} at {}", request.address));
+        }
         let id = self.node.join(uuid, &request.address, request.shadow).await?;
         Ok(Response::new(pb::JoinReply { id: id.raw(), cluster, stranger: false }))
     }

@@ -34,6 +34,7 @@ impl pb::registry_server::Registry for Service {
             return Err(super::access::other_server_error().into());
         }
         let server = self.find_or_register_server(&request).await?;
+        super::audit::note_change(format_args!("register {server} at {}", request.address));
         let outdated = self.find_outdated_or_record_dirs(server, &request).await?;
         fault::try_reach("registry::registered").await?;
         if outdated.is_empty() {
@@ -114,6 +115,7 @@ impl pb::registry_server::Registry for Service {
         let server = ServerId::from_raw(request.server);
         let epoch = Epoch::from_raw(request.epoch);
         self.check_caller_is_server(server)?;
+        super::audit::note_change(format_args!("{server} stops"));
         self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch));
         tracing::info!(%server, "a chunkserver is stopping");
         Ok(Response::new(pb::LeaveReply {}))

@@ -1,7 +1,8 @@
 //! The check in front of all services and pages of a server.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -24,8 +25,48 @@ pub struct Call {
     pub is_encrypted: bool,
 }
 
+/// What a call is about, in words for people. It contains no secrets.
+#[derive(Debug)]
+pub struct Subject {
+    /// Whether a change has begun, which may take effect even if the call fails.
+    pub is_change: bool,
+    pub what: String,
+    pub path: Option<String>,
+    pub target: Option<String>,
+}
+
+/// What a handler tells [`Authenticator::record_call`] about its call.
+#[derive(Debug, Default)]
+pub struct CallNotes {
+    pub subject: OnceLock<Subject>,
+    /// The log index that has decided the call, or 0.
+    pub index: AtomicU64,
+}
+
 tokio::task_local! {
     static CALL: Call;
+    static NOTES: Arc<CallNotes>;
+}
+
+/// Adds to the notes of the call that this task is answering. Does nothing in other tasks, and in an open cluster.
+pub fn with_call_notes(note: impl FnOnce(&CallNotes)) {
+    NOTES.try_with(|notes| note(notes)).ok();
+}
+
+/// Records a call when it is dropped. A caller that hangs up must not keep its change out of the record.
+struct AdmittedCall {
+    server: Arc<dyn Authenticator>,
+    call: Call,
+    method: Method,
+    notes: Arc<CallNotes>,
+    outcome: Option<Result<()>>,
+}
+
+impl Drop for AdmittedCall {
+    fn drop(&mut self) {
+        let outcome = self.outcome.take().unwrap_or_else(|| Err(Error::unavailable("the caller has left")));
+        self.server.record_call(&self.call, self.method, Some(&self.notes), outcome.err().as_ref());
+    }
 }
 
 /// The call that this task is answering. In other tasks, and in an open cluster, its caller is a stranger.
@@ -49,8 +90,9 @@ pub trait Authenticator: Send + Sync + 'static {
         Box::pin(std::future::ready(self.gate().identify(credential)))
     }
 
-    /// Learns how each call has ended, also if it was refused here. Not called in an open cluster.
-    fn record_call(&self, _call: &Call, _method: Method, _error: Option<&Error>) {}
+    /// Learns how each call has ended, also if it was refused here: it has no notes then. Not called in an open cluster.
+    fn record_call(&self, _call: &Call, _method: Method, _notes: Option<&CallNotes>, _error: Option<&Error>) {
+    }
 }
 
 /// Puts the check in front of these services and pages.
@@ -83,13 +125,16 @@ async fn check_request(server: Arc<dyn Authenticator>, request: Request, next: N
         method.check(&call.caller, mode)
     });
     if let Err(error) = admitted {
-        server.record_call(&call, method, Some(&error));
+        server.record_call(&call, method, None, Some(&error));
         return Status::from(error).into_http();
     }
-    let response = call.clone().scope(next.run(request)).await;
+    let mut admitted =
+        AdmittedCall { server, call: call.clone(), method, notes: Arc::default(), outcome: None };
+    let response = call.scope(NOTES.scope(admitted.notes.clone(), next.run(request))).await;
     let failure =
         Status::from_header_map(response.headers()).filter(|status| status.code() != tonic::Code::Ok);
-    server.record_call(&call, method, failure.map(Error::from).as_ref());
+    admitted.outcome = Some(failure.map_or(Ok(()), |status| Err(status.into())));
+    drop(admitted);
     response
 }
 

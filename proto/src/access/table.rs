@@ -19,6 +19,8 @@ pub enum Allowed {
     Admins,
     /// Administrators, and no stranger as soon as the cluster has keys: the call would give the keys away.
     KeyHolders,
+    /// Gateways and administrators, and no stranger as soon as the cluster has keys.
+    Gateways,
     Masters,
     Chunkservers,
 }
@@ -98,6 +100,7 @@ impl Method {
             | Self::AccessListUsers
             | Self::AccessInvite
             | Self::AccessRevoke => Allowed::KeyHolders,
+            Self::AccessCertifyHttps => Allowed::Gateways,
             Self::RaftAppend
             | Self::RaftVote
             | Self::RaftPreVote
@@ -145,6 +148,7 @@ impl Method {
                 Allowed::Everybody | Allowed::Members | Allowed::Tokens => true,
                 Allowed::FileUsers => user.kind != UserKind::Monitor,
                 Allowed::Admins | Allowed::KeyHolders => user.kind == UserKind::Admin,
+                Allowed::Gateways => matches!(user.kind, UserKind::Gateway | UserKind::Admin),
                 Allowed::Masters | Allowed::Chunkservers => false,
             },
         };
@@ -153,6 +157,7 @@ impl Method {
             Allowed::Everybody | Allowed::Members | Allowed::Tokens => "it needs a token",
             Allowed::FileUsers => "it needs a token that may use files",
             Allowed::Admins | Allowed::KeyHolders => "it needs the token of an administrator",
+            Allowed::Gateways => "it needs the token of a gateway",
             Allowed::Masters => "only masters may",
             Allowed::Chunkservers => "only chunkservers may",
         };
@@ -165,6 +170,9 @@ impl Method {
                 what: "this needs the token of an administrator, because the cluster has keys: run \
                        `gfs login --data DIRECTORY` on the machine of a master"
                     .to_owned(),
+            }),
+            Mode::Prepared if self.allowed() == Allowed::Gateways => Err(Error::NotLoggedIn {
+                what: "this needs the token of a gateway: `gfs user add NAME --gateway` makes one".to_owned(),
             }),
             Mode::Open | Mode::Prepared => Ok(()),
             // Any error that is final would end a chunkserver of an older release.

@@ -1,0 +1,223 @@
+//! The audit log: one line of JSON for each change, login and refusal (docs/audit.md).
+
+mod files;
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use gfs_proto::Error;
+use gfs_proto::Retry;
+use gfs_proto::access::table::Method;
+use gfs_proto::access::{Call, CallNotes, Caller};
+use gfs_proto::time::{Clock, Moment, UnixMs};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::{mpsc, oneshot};
+
+use files::{AuditFiles, Message};
+
+/// Lines in each [`STRANGER_PERIOD`] for callers who have proved nothing. At this rate they need months to fill the log.
+const STRANGER_LINES_MAX: u32 = 20;
+const STRANGER_PERIOD: Duration = Duration::from_secs(60);
+/// A text is cut after this many characters. Two of the longest paths fit.
+const TEXT_CHARS_MAX: usize = 9000;
+/// Strangers choose parts of error texts, so theirs are cut early.
+const STRANGER_TEXT_CHARS_MAX: usize = 200;
+/// How long a master that stops waits for its last lines.
+const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AuditConfig {
+    pub directory: PathBuf,
+    /// Whether lookups get lines, too.
+    pub reads: bool,
+    /// The space that the master keeps free on this disk for its own stores.
+    pub headroom_bytes: u64,
+}
+
+/// When a call gets a line, apart from refusals, which always do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Audited {
+    Always,
+    /// With `--audit-reads`, or if its handler reports a change.
+    AsLookup,
+    /// Calls by which clients and servers keep going.
+    Never,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Outcome {
+    Ok,
+    /// For lack of credentials or rights.
+    Refused,
+    Failed,
+    /// The change may have happened.
+    Unknown,
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    time: String,
+    /// `null` for strangers and servers.
+    user: Option<&'a str>,
+    token: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<String>,
+    address: Option<String>,
+    call: &'static str,
+    what: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target: Option<&'a str>,
+    result: Outcome,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
+    index: Option<u64>,
+    /// Lines of strangers that were left out before this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct StrangerLimit {
+    period_began: Moment,
+    written: u32,
+    skipped: u64,
+}
+
+impl StrangerLimit {
+    /// `None` if the line must be left out; else how many were left out before it.
+    fn admit(&mut self, now: Moment) -> Option<u64> {
+        if now.since(self.period_began) >= STRANGER_PERIOD {
+            (self.period_began, self.written) = (now, 0);
+        }
+        if self.written == STRANGER_LINES_MAX {
+            self.skipped += 1;
+            metrics::counter!("gfs_audit_skipped_lines_total").increment(1);
+            return None;
+        }
+        self.written += 1;
+        Some(std::mem::take(&mut self.skipped))
+    }
+}
+
+fn count_lost_lines(count: u64) {
+    metrics::counter!("gfs_audit_lost_lines_total").increment(count);
+}
+
+pub(crate) struct AuditLog {
+    config: AuditConfig,
+    clock: Arc<dyn Clock>,
+    /// The first line starts the writer, so an open cluster has neither its thread nor its directory.
+    queue: OnceLock<mpsc::Sender<Message>>,
+    strangers: Mutex<StrangerLimit>,
+}
+
+impl AuditLog {
+    pub(crate) fn new(config: AuditConfig, clock: Arc<dyn Clock>) -> Self {
+        Self { config, clock, queue: OnceLock::new(), strangers: Mutex::default() }
+    }
+
+    pub(crate) fn has_reads(&self) -> bool {
+        self.config.reads
+    }
+
+    /// Queues the line of a call that has ended, if it gets one. Never waits. Without `notes`, no handler saw the call.
+    pub(crate) fn record(
+        &self,
+        call: &Call,
+        method: Method,
+        audited: Audited,
+        notes: Option<&CallNotes>,
+        error: Option<&Error>,
+    ) {
+        let subject = notes.and_then(|notes| notes.subject.get());
+        let has_begun_change = subject.is_some_and(|subject| subject.is_change);
+        let is_change = audited == Audited::Always || (audited == Audited::AsLookup && has_begun_change);
+        let result = match error {
+            None => Outcome::Ok,
+            Some(Error::Denied { .. } | Error::NotLoggedIn { .. }) => Outcome::Refused,
+            // Servers are refused with an error that they survive.
+            Some(_) if notes.is_none() && method.is_among_servers() => Outcome::Refused,
+            Some(Error::Unavailable { .. } | Error::NotLeader { .. } | Error::Internal { .. })
+                if has_begun_change =>
+            {
+                Outcome::Unknown
+            }
+            Some(error) if has_begun_change || error.retry() == Retry::Never => Outcome::Failed,
+            // Nothing has happened, and the caller tries again, mostly at the leader.
+            Some(_) => return,
+        };
+        if !(is_change || result == Outcome::Refused || (audited == Audited::AsLookup && self.config.reads)) {
+            return;
+        }
+        // Before the cluster is closed, strangers can change files. These lines are never left out.
+        let is_limited = matches!(call.caller, Caller::Stranger | Caller::Invited(_))
+            && !(is_change && matches!(result, Outcome::Ok | Outcome::Unknown));
+        let skipped = if is_limited { self.strangers.lock().admit(self.clock.moment()) } else { Some(0) };
+        let Some(skipped) = skipped else { return };
+        let limit = if is_limited { STRANGER_TEXT_CHARS_MAX } else { TEXT_CHARS_MAX };
+        let (user, server) = match &call.caller {
+            Caller::Stranger => (None, None),
+            Caller::User(user) => (Some(user), None),
+            Caller::Invited(role) => (None, Some(format!("invited {}", role.name()))),
+            Caller::Server(server) => (None, Some(format!("{} {:?}", server.role.name(), server.key))),
+        };
+        let error = error.map(Error::to_string);
+        self.send(&Line {
+            time: format_time(self.clock.wall()),
+            user: user.map(|user| user.name.as_str()),
+            token: user.map(|user| user.id),
+            server,
+            address: call.address.map(|address| address.ip().to_canonical().to_string()),
+            call: method.name(),
+            what: subject.map_or(method.name(), |subject| cut(&subject.what, limit)),
+            path: subject.and_then(|subject| subject.path.as_deref()).map(|path| cut(path, limit)),
+            target: subject.and_then(|subject| subject.target.as_deref()).map(|path| cut(path, limit)),
+            result,
+            error: error.as_deref().map(|error| cut(error, limit)),
+            index: notes.map(|notes| notes.index.load(Ordering::Relaxed)).filter(|index| *index > 0),
+            skipped: Some(skipped).filter(|skipped| *skipped > 0),
+        });
+    }
+
+    fn send(&self, line: &Line<'_>) {
+        let queue = self.queue.get_or_init(|| {
+            // Alerts see the first loss only if the counter was 0 before.
+            count_lost_lines(0);
+            AuditFiles::new(self.config.directory.clone(), self.config.headroom_bytes).start_writer()
+        });
+        if !serde_json::to_string(line).is_ok_and(|text| queue.try_send(Message::Line(text + "\n")).is_ok()) {
+            count_lost_lines(1);
+        }
+    }
+
+    /// Waits a little until the queued lines are written.
+    pub(crate) async fn flush(&self) {
+        let Some(queue) = self.queue.get() else { return };
+        let (done, is_done) = oneshot::channel();
+        let flushed = async { queue.send(Message::Flush(done)).await.is_ok() && is_done.await.is_ok() };
+        if tokio::time::timeout(FLUSH_PATIENCE, flushed).await != Ok(true) {
+            tracing::warn!("the last lines of the audit log may be lost");
+        }
+    }
+}
+
+fn cut(text: &str, chars_max: usize) -> &str {
+    text.char_indices().nth(chars_max).map_or(text, |(end, _)| &text[..end])
+}
+
+/// RFC 3339 in UTC, with milliseconds. The texts sort like the times.
+fn format_time(time: UnixMs) -> String {
+    let date = time::OffsetDateTime::from_unix_timestamp((time.raw() / 1000).cast_signed());
+    let date = date.unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
+    let (hour, minute, second) = date.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{:03}Z", date.date(), time.raw() % 1000)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,183 @@
+//! The files of the audit log: `0000000001.jsonl` and so on, written by a thread of their own.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::count_lost_lines;
+
+const FILES_MAX: usize = 10;
+const FILE_BYTES_MAX: u64 = 100 << 20;
+/// Maximum number of lines that wait for the disk: about a second of a busy master.
+const QUEUE_LINES_MAX: usize = 16 * 1024;
+/// Pause after a write, so that a busy master wakes the thread and opens the file once for many lines.
+const WRITE_PAUSE: Duration = Duration::from_millis(20);
+/// Longer than any line.
+const TAIL_BYTES: u64 = 256 << 10;
+
+pub(super) enum Message {
+    /// With its line break.
+    Line(String),
+    /// Answered when the earlier lines are written.
+    Flush(oneshot::Sender<()>),
+}
+
+/// Keeps nothing between two writes, so operators can move or delete the files at any time.
+#[derive(Clone, Debug)]
+pub(super) struct AuditFiles {
+    directory: PathBuf,
+    file_bytes_max: u64,
+    /// The space that the master keeps free for its own stores.
+    headroom_bytes: u64,
+}
+
+impl AuditFiles {
+    pub(super) fn new(directory: PathBuf, headroom_bytes: u64) -> Self {
+        Self { directory, file_bytes_max: FILE_BYTES_MAX, headroom_bytes }
+    }
+
+    /// The thread ends when the sender is dropped. If it can't start, the queue is closed, and all lines are lost.
+    pub(super) fn start_writer(self) -> mpsc::Sender<Message> {
+        let (sender, queue) = mpsc::channel(QUEUE_LINES_MAX);
+        if let Err(error) =
+            std::thread::Builder::new().name("audit".into()).spawn(|| self.write_queued(queue))
+        {
+            tracing::error!(%error, "can't start the audit log");
+        }
+        sender
+    }
+
+    fn write_queued(self, mut queue: mpsc::Receiver<Message>) {
+        let mut messages = Vec::new();
+        let mut is_failing = false;
+        while queue.blocking_recv_many(&mut messages, QUEUE_LINES_MAX) > 0 {
+            let mut lines = String::new();
+            let mut flushes = Vec::new();
+            for message in messages.drain(..) {
+                match message {
+                    Message::Line(line) => lines += &line,
+                    Message::Flush(done) => flushes.push(done),
+                }
+            }
+            let written = self.append(&lines);
+            if let Err(error) = &written {
+                count_lost_lines(lines.lines().count() as u64);
+                if !is_failing {
+                    tracing::error!(%error, directory = ?self.directory, "can't write the audit log: lines are lost");
+                }
+            }
+            is_failing = written.is_err();
+            for done in flushes {
+                done.send(()).ok();
+            }
+            std::thread::sleep(WRITE_PAUSE);
+        }
+    }
+
+    /// Writes all of these lines or none.
+    fn append(&self, lines: &str) -> io::Result<()> {
+        match fs::DirBuilder::new().mode(0o700).create(&self.directory) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        self.check_room()?;
+        let mut file = self.open_newest_with_room(lines.len() as u64)?;
+        let length = cut_torn_line(&file)?;
+        file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
+    }
+
+    /// Stops at twice the master's headroom, so that the log is never the reason why changes are refused.
+    fn check_room(&self) -> io::Result<()> {
+        let disk = rustix::fs::statvfs(&self.directory)?;
+        let headroom = self.headroom_bytes.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < 2 * headroom {
+            return Err(io::Error::other("the disk is nearly full"));
+        }
+        Ok(())
+    }
+
+    fn open_newest_with_room(&self, bytes: u64) -> io::Result<File> {
+        let numbers = self.file_numbers()?;
+        let mut newest = numbers.last().copied().unwrap_or(1);
+        let length = fs::metadata(self.path_of(newest)).map_or(0, |file| file.len());
+        if length > 0 && length + bytes > self.file_bytes_max {
+            newest = newest.saturating_add(1);
+            for old in numbers.iter().rev().skip(FILES_MAX - 1) {
+                fs::remove_file(self.path_of(*old))?;
+            }
+        }
+        File::options().read(true).append(true).create(true).mode(0o600).open(self.path_of(newest))
+    }
+
+    fn path_of(&self, number: u64) -> PathBuf {
+        self.directory.join(format!("{number:010}.jsonl"))
+    }
+
+    /// In ascending order. Files with other names are the operator's.
+    fn file_numbers(&self) -> io::Result<Vec<u64>> {
+        let number_of = |path: &Path| {
+            let number = path.file_stem()?.to_str()?.parse().ok()?;
+            (self.path_of(number) == path).then_some(number)
+        };
+        let mut numbers = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            numbers.extend(number_of(&entry?.path()));
+        }
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+}
+
+/// Removes what a crash has left of a line, because `jq` would stop there. Returns the new length of the file.
+fn cut_torn_line(file: &File) -> io::Result<u64> {
+    let length = file.metadata()?.len();
+    let mut last = [b'\n'];
+    if length > 0 {
+        file.read_exact_at(&mut last, length - 1)?;
+    }
+    if last == [b'\n'] {
+        return Ok(length);
+    }
+    let start = length.saturating_sub(TAIL_BYTES);
+    let mut tail = vec![0; usize::try_from(length - start).map_err(io::Error::other)?];
+    file.read_exact_at(&mut tail, start)?;
+    let end = start + tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1);
+    file.set_len(end)?;
+    Ok(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn ten_private_files_hold_the_newest_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = AuditFiles { file_bytes_max: 6, ..AuditFiles::new(dir.path().join("audit"), 0) };
+        files.append("00\n").unwrap();
+        fs::write(files.directory.join("1.jsonl"), "the operator's").unwrap();
+        (1..25).for_each(|number| files.append(&format!("{number:02}\n")).unwrap());
+        assert_eq!(files.file_numbers().unwrap(), (4..=13).collect::<Vec<_>>());
+        assert_eq!(fs::read_to_string(files.path_of(4)).unwrap(), "06\n07\n");
+        assert_eq!(fs::metadata(files.path_of(13)).unwrap().mode() & 0o777, 0o600);
+        assert!(files.directory.join("1.jsonl").exists());
+    }
+
+    #[test]
+    fn log_goes_on_after_a_crash_and_after_its_removal() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = AuditFiles::new(dir.path().join("audit"), 0);
+        files.append("{}\n{\"to").unwrap();
+        files.append("[]\n").unwrap();
+        assert_eq!(fs::read_to_string(files.path_of(1)).unwrap(), "{}\n[]\n");
+        fs::remove_dir_all(&files.directory).unwrap();
+        files.append("1\n").unwrap();
+        assert_eq!(fs::read_to_string(files.path_of(1)).unwrap(), "1\n");
+    }
+}
