@@ -37,7 +37,7 @@ pub(crate) use gateway::{Gateway, Key, KeyCreate, KeyList, KeyRemove};
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use local::Directories;
 pub(crate) use masters::{
-    Backup, MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove,
+    Backup, BackupKey, MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove,
     MasterTransferLeader, Restore,
 };
 pub(crate) use mount::Mount;
@@ -212,6 +212,8 @@ pub(crate) enum Command {
     Df(Df),
     /// Back up the metadata of the masters
     Backup(Backup),
+    /// Make the key with which backups are encrypted
+    BackupKey(BackupKey),
     /// Make the first master of a new group from a backup
     Restore(Restore),
     /// List, drain and remove chunkservers

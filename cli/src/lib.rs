@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout, reason = "a command prints its result")]
 
 mod address;
+mod age;
 mod args;
 mod cmd;
 mod config;

@@ -247,7 +247,7 @@ fn clean_pasted_text(text: &str) -> String {
 }
 
 /// Decodes a settings file. Editors on Windows save UTF-8 with a byte-order mark, or UTF-16.
-fn decode_utf8_or_utf16(bytes: &[u8]) -> Result<String, String> {
+pub(crate) fn decode_utf8_or_utf16(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |read: fn([u8; 2]) -> u16, bytes: &[u8]| {
         let units: Vec<u16> =
             bytes.chunks(2).map(|unit| read([unit[0], *unit.get(1).unwrap_or(&0)])).collect();

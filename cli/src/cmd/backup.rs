@@ -1,19 +1,23 @@
 //! `gfs backup` and `gfs restore`
 
-use std::io::{BufReader, Read};
+use std::io::{BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use gfs_client::fs::AccessMode;
 use gfs_master::raft;
 use gfs_proto::retry::Backoff;
 use gfs_proto::{Environment, Error, Retry};
 use serde_json::json;
 use tokio::io::{AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
+use crate::age::{self, Decryptor, Encryptor, PublicKey};
 use crate::args::{Backup, Restore, TopSettings};
 use crate::cmd::aside::{PRIVATE_MODE, TemporaryFile, already_exists_error};
+use crate::cmd::backup_key::{PUBLIC_KEYS_FILE, find_public_keys, read_private_keys};
 use crate::cmd::{Session, print_json, print_line, shell_quote};
 use crate::date::show_date_from_ms;
+use crate::exit::usage_error;
 use crate::units::show_bytes;
 use crate::{address, local_path};
 
@@ -25,8 +29,9 @@ the cluster is closed; users and servers that were removed or revoked since the 
 if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
 
 pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
+    let keys = choose_public_keys(session, args).await?;
     if args.file == Path::new("-") {
-        write_backup(session, &mut tokio::io::stdout()).await?;
+        write_backup(session, &keys, &mut tokio::io::stdout()).await?;
         return Ok(());
     }
     let file = &args.file;
@@ -36,22 +41,45 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
     let written = async {
         // Only this user may read a backup: it contains all file names, and the secrets of access keys.
         let (temporary, mut sink) = TemporaryFile::create(file, PRIVATE_MODE)?;
-        let bytes = write_backup_with_retries(session, &mut sink).await?;
+        let bytes = write_backup_with_retries(session, &keys, &mut sink).await?;
         temporary.sync_and_rename(&sink, file, args.force).await?;
         Ok::<_, anyhow::Error>(bytes)
     };
     let bytes = written.await.with_context(|| file.display().to_string())?;
-    session.print(&json!({"file": file, "bytes": bytes}), || {
-        format!("{}: {}", file.display(), show_bytes(bytes))
+    let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
+    session.print(&json!({"file": file, "bytes": bytes, "encrypted_to": keys}), || {
+        let encrypted =
+            if keys.is_empty() { String::new() } else { format!(", encrypted to {}", keys.join(", ")) };
+        format!("{}: {}{encrypted}", file.display(), show_bytes(bytes))
     })
+}
+
+/// The keys to which a backup is encrypted; none if it is written in clear.
+async fn choose_public_keys(session: &Session, args: &Backup) -> Result<Vec<PublicKey>> {
+    if args.unencrypted {
+        return Ok(Vec::new());
+    }
+    let keys = find_public_keys(&args.encrypt_to, Path::new(PUBLIC_KEYS_FILE))?;
+    if keys.is_empty() && has_keys(session).await? {
+        return Err(usage_error(format!(
+            "a backup of this cluster contains its keys, and must be encrypted: run `gfs backup-key gfs-backup.key | \
+             sudo tee {PUBLIC_KEYS_FILE}` once, and keep gfs-backup.key elsewhere; or add --encrypt-to KEY, or \
+             --unencrypted"
+        )));
+    }
+    Ok(keys)
 }
 
 /// Writes a backup to a new file. If the leader fails meanwhile, starts over with the next one, until the command's
 /// time limit has passed since the first failure.
-async fn write_backup_with_retries(session: &Session, sink: &mut tokio::fs::File) -> Result<u64> {
+async fn write_backup_with_retries(
+    session: &Session,
+    keys: &[PublicKey],
+    sink: &mut tokio::fs::File,
+) -> Result<u64> {
     let mut deadline = None;
     loop {
-        let failed = match write_backup(session, sink).await {
+        let failed = match write_backup(session, keys, sink).await {
             Ok(bytes) => return Ok(bytes),
             Err(failed) => failed,
         };
@@ -65,15 +93,59 @@ async fn write_backup_with_retries(session: &Session, sink: &mut tokio::fs::File
     }
 }
 
-async fn write_backup(session: &Session, sink: &mut (impl AsyncWrite + Unpin)) -> Result<u64> {
+async fn write_backup(
+    session: &Session,
+    keys: &[PublicKey],
+    sink: &mut (impl AsyncWrite + Unpin),
+) -> Result<u64> {
+    let mut encryptor = (!keys.is_empty()).then(|| Encryptor::new(keys)).transpose()?;
     let mut backup = session.fs.admin().backup().await.map_err(Error::from)?;
     let mut count = 0;
-    while let Some(bytes) = backup.next().await? {
+    while let Some(mut bytes) = backup.next().await? {
+        if let Some(encryptor) = &mut encryptor {
+            bytes = encryptor.encrypt(&bytes)?.into();
+        }
         sink.write_all(&bytes).await?;
         count += bytes.len() as u64;
     }
+    let end = encryptor.map(Encryptor::finish).transpose()?.unwrap_or_default();
+    sink.write_all(&end).await?;
     sink.flush().await?;
-    Ok(count)
+    Ok(count + end.len() as u64)
+}
+
+/// The content of a backup, which may be encrypted.
+fn open_backup(
+    mut source: impl BufRead + Send + 'static,
+    key: Option<&Path>,
+) -> Result<Box<dyn Read + Send>> {
+    let mut beginning = Vec::new();
+    let read = source.by_ref().take(age::MAGIC.len() as u64).read_to_end(&mut beginning);
+    read.map_err(|error| raft::backup_read_error(&error))?;
+    let is_encrypted = beginning == age::MAGIC.as_bytes();
+    let source = Cursor::new(beginning).chain(source);
+    let key = match (key, is_encrypted) {
+        (None, false) => return Ok(Box::new(source)),
+        (Some(_), false) => {
+            tracing::warn!("--key is not needed: this file is not encrypted");
+            return Ok(Box::new(source));
+        }
+        (None, true) => {
+            return Err(usage_error(
+                "this backup is encrypted: add --key FILE, with the private key that `gfs backup-key` has made",
+            ));
+        }
+        (Some(key), true) => key,
+    };
+    match Decryptor::open(source, &read_private_keys(key)?) {
+        Ok(Some(decryptor)) => Ok(Box::new(decryptor)),
+        Ok(None) => Err(usage_error(format!(
+            "{} does not open this backup: it needs the private key whose public key was in {PUBLIC_KEYS_FILE} or \
+             --encrypt-to when it was made; `gfs backup-key FILE` shows the public key of a file",
+            key.display()
+        ))),
+        Err(error) => Err(raft::backup_read_error(&error).into()),
+    }
 }
 
 /// Makes the data directory of a new group's first master from a backup.
@@ -83,9 +155,9 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
     let source: Box<dyn Read + Send> = if args.file == Path::new("-") {
         Box::new(std::io::stdin())
     } else {
-        let file = std::fs::File::open(&args.file).with_context(|| args.file.display().to_string())?;
-        Box::new(BufReader::new(file))
+        Box::new(std::fs::File::open(&args.file).with_context(|| args.file.display().to_string())?)
     };
+    let source = open_backup(BufReader::new(source), args.key.as_deref())?;
     let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };
     let founded = raft::restore_with_access(source, &data, &listen, access, &Environment::real()).await?;
     if args.json || top.json {
@@ -101,4 +173,8 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
         listen,
         if args.closed { RESTORED_CLOSED } else { RESTORED_AS_IT_WAS }
     ))
+}
+
+async fn has_keys(session: &Session) -> Result<bool> {
+    Ok(session.fs.identity().await?.mode != AccessMode::Open)
 }

@@ -4,6 +4,7 @@ mod access;
 mod append;
 mod aside;
 mod backup;
+mod backup_key;
 mod cat;
 mod change;
 mod chmod;
@@ -111,6 +112,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Df(args) => run_connected(&top, &args.settings, df::run, &args).await,
         Command::Backup(args) => run_connected(&top, &args.settings, backup::backup, &args).await,
+        Command::BackupKey(args) => backup_key::run(&top, &args).await,
         Command::Restore(args) => backup::restore(&top, &args).await,
         Command::Server(args) => servers::run(&top, args).await,
         Command::OkToStop(args) => run_connected(&top, &args.settings, servers::ok_to_stop, &args).await,

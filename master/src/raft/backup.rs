@@ -125,6 +125,17 @@ fn damaged_backup_error(what: impl std::fmt::Display) -> Error {
     Error::bad_argument(format!("the backup is damaged or incomplete: {what}"))
 }
 
+/// Explains why a backup could not be read. A source that decrypts it reports damage as `InvalidData`.
+pub fn backup_read_error(error: &io::Error) -> Error {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        damaged_backup_error("its end is missing")
+    } else if error.kind() == io::ErrorKind::InvalidData {
+        damaged_backup_error(error)
+    } else {
+        Error::unavailable(error)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct BackupReader<Source> {
     source: Source,
@@ -138,7 +149,7 @@ impl<Source: Read> BackupReader<Source> {
         let (magic, version) = beginning.split_at(MAGIC.len());
         match is_read {
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                return Err(Error::unavailable(error));
+                return Err(backup_read_error(&error));
             }
             Ok(()) if magic == MAGIC => {}
             Ok(()) | Err(_) => return Err(Error::bad_argument("this file is no backup of gfs")),
@@ -153,12 +164,8 @@ impl<Source: Read> BackupReader<Source> {
     }
 
     fn read_record<Row: Message + Default>(&mut self) -> Result<Row> {
-        let mut read = |bytes: &mut [u8]| {
-            self.source.read_exact(bytes).map_err(|error| {
-                let is_short = error.kind() == io::ErrorKind::UnexpectedEof;
-                if is_short { damaged_backup_error("its end is missing") } else { Error::unavailable(error) }
-            })
-        };
+        let mut read =
+            |bytes: &mut [u8]| self.source.read_exact(bytes).map_err(|error| backup_read_error(&error));
         let mut length = [0; 4];
         let mut crc = [0; 4];
         read(&mut length)?;
@@ -170,7 +177,7 @@ impl<Source: Read> BackupReader<Source> {
         // Don't allocate `length` bytes at once: if the length is damaged, that may be too much memory.
         let mut body = Vec::new();
         let count = self.source.by_ref().take(length as u64).read_to_end(&mut body);
-        if count.map_err(Error::unavailable)? < length {
+        if count.map_err(|error| backup_read_error(&error))? < length {
             return Err(damaged_backup_error("its end is missing"));
         }
         if crc32fast::hash(&body) != u32::from_be_bytes(crc) {
@@ -189,7 +196,7 @@ impl<Source: Read> BackupReader<Source> {
                 break;
             }
         }
-        if self.source.read(&mut [0]).map_err(Error::unavailable)? > 0 {
+        if self.source.read(&mut [0]).map_err(|error| backup_read_error(&error))? > 0 {
             return Err(damaged_backup_error("something follows its end"));
         }
         let meta =

@@ -45,6 +45,7 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, LogIndex, MasterId, Term};
 use gfs_proto::size::ChunkBytes;
 
+pub use backup::backup_read_error;
 pub use found::{
     FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory, restore_backup,
     restore_with_access,
