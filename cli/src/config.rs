@@ -11,7 +11,7 @@ use anyhow::Result;
 use gfs_chunkserver::ChunkserverConfig;
 use gfs_client::fs::{Connect, Gfs};
 use gfs_client::tokens::TokenSource;
-use gfs_gateway::Config as GatewayConfig;
+use gfs_gateway::{CertificateSource, Config as GatewayConfig};
 use gfs_master::{MasterConfig, Start, identity};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::{ChunkBytes, PAYLOAD_BYTES_MAX};
@@ -119,6 +119,8 @@ struct GatewayFile {
     metrics: Option<String>,
     root: Option<String>,
     domain: Vec<String>,
+    tls_cert: Option<PathBuf>,
+    tls_key: Option<PathBuf>,
     connections: Option<usize>,
     memory: Option<u64>,
     abandoned: Option<Duration>,
@@ -132,6 +134,8 @@ impl GatewayFile {
             metrics: file.take_text("metrics")?,
             root: file.take_text("root")?,
             domain: file.take_texts("domain"),
+            tls_cert: file.take_one("tls-cert", |text| Ok(PathBuf::from(text)))?,
+            tls_key: file.take_one("tls-key", |text| Ok(PathBuf::from(text)))?,
             connections: file.take_one("connections", parse_number)?,
             memory: file.take_one("memory", parse_bytes)?,
             abandoned: file.take_one("abandoned", parse_unambiguous_duration)?,
@@ -404,7 +408,35 @@ pub(crate) fn gateway_settings(
     config.connections = flags.connections.or(file.connections).unwrap_or(config.connections);
     config.memory = flags.memory.or(file.memory).unwrap_or(config.memory);
     config.abandoned = flags.abandoned.or(file.abandoned).unwrap_or(config.abandoned);
+    let of_flags = CertificateSettings { chain: flags.tls_cert, key: flags.tls_key };
+    config.certificate =
+        of_flags.or(CertificateSettings { chain: file.tls_cert, key: file.tls_key }).source()?;
     Ok((config, listen, metrics))
+}
+
+/// `--tls-cert` and `--tls-key`.
+struct CertificateSettings {
+    chain: Option<PathBuf>,
+    key: Option<PathBuf>,
+}
+
+impl CertificateSettings {
+    fn or(self, weaker: Self) -> Self {
+        Self { chain: self.chain.or(weaker.chain), key: self.key.or(weaker.key) }
+    }
+
+    fn source(self) -> Result<Option<CertificateSource>> {
+        match (self.chain, self.key) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => {
+                Err(usage_error("--tls-key needs --tls-cert FILE, the certificate of this key"))
+            }
+            (Some(chain), key) => {
+                let key = local_path::resolve(key.as_ref().unwrap_or(&chain))?;
+                Ok(Some(CertificateSource::Files { chain: local_path::resolve(&chain)?, key }))
+            }
+        }
+    }
 }
 
 /// Parses an address of this machine to listen on. `:9000` means all its addresses.

@@ -15,6 +15,7 @@ mod error;
 mod gateway;
 mod headers;
 mod health;
+mod https;
 mod incoming;
 pub mod keys;
 mod links;
@@ -47,9 +48,13 @@ use s3s::service::{S3Service, S3ServiceBuilder};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+pub use crate::https::CertificateSource;
 
 use crate::access::KeyCache;
 use crate::gateway::{Gateway, S3Api};
+use crate::https::Https;
 use crate::memory::{MemoryPool, WINDOW};
 use crate::metrics::Metrics;
 use crate::names::BucketRoot;
@@ -79,6 +84,8 @@ pub struct Config {
     pub connections: usize,
     /// Memory for the bodies of all requests, in bytes.
     pub memory: u64,
+    /// With a certificate the gateway speaks HTTPS, else HTTP.
+    pub certificate: Option<CertificateSource>,
 }
 
 impl Config {
@@ -90,6 +97,7 @@ impl Config {
             abandoned: Duration::from_secs(7 * 86_400),
             connections: 1000,
             memory: 192 << 20,
+            certificate: None,
         }
     }
 
@@ -142,13 +150,20 @@ pub async fn run(
         return Err(Cause::NotADirectory { path: root.path().to_owned() }.into());
     }
 
+    let (https, _refreshing) = match &config.certificate {
+        Some(source) => {
+            let (https, refresher) = Https::start(source).await?;
+            (Some(https), Some(AbortOnDropHandle::new(tokio::spawn(refresher.run()))))
+        }
+        None => (None, None),
+    };
     let metrics = Arc::new(Metrics::default());
     let memory = MemoryPool::new(config.memory);
     let store = ObjectStore { root: root.clone(), fs: fs.clone(), patient: patient.clone(), memory };
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone() });
     let service = build_service(&config, gateway.clone(), KeyCache::new(&fs, &root));
     let connections = Arc::new(Semaphore::new(config.connections));
-    let server = Arc::new(Server { service, metrics: metrics.clone(), connections });
+    let server = Arc::new(Server { service, metrics: metrics.clone(), connections, https });
 
     if let Some(listener) = health {
         tokio::spawn(health::serve_metrics_and_health(listener, metrics, fs.clone(), stop.clone()));
@@ -166,7 +181,8 @@ fn build_service(config: &Config, gateway: Arc<Gateway>, keys: KeyCache) -> S3Se
     let mut executing = service_builder(config, api.clone(), keys.clone());
     executing.set_access(keys.clone());
     let mut verifying = service_builder(config, api, keys.clone());
-    verifying.set_route(CorrectingRoute { keys, service: executing.build() });
+    let scheme = if config.certificate.is_some() { "https" } else { "http" };
+    verifying.set_route(CorrectingRoute { keys, service: executing.build(), scheme });
     verifying.build()
 }
 

@@ -17,13 +17,14 @@ use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use s3s::service::S3Service;
 use s3s::{S3Error, S3Result, StdError, s3_error};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access::OperationName;
+use crate::https::{Accepted, Https};
 use crate::incoming;
 use crate::metrics::Metrics;
 use crate::xml;
@@ -51,6 +52,15 @@ pub(crate) struct Server {
     pub(crate) metrics: Arc<Metrics>,
     /// A permit for each connection.
     pub(crate) connections: Arc<Semaphore>,
+    /// `None` if the gateway speaks plain HTTP.
+    pub(crate) https: Option<Https>,
+}
+
+/// Whether a client speaks what the port speaks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Protocol {
+    Expected,
+    HttpInsteadOfHttps,
 }
 
 /// Adds one to a counter of the metrics. Dropping this value subtracts it again.
@@ -86,8 +96,11 @@ impl Server {
                 }
             };
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
-                // This does not block: the answer fits into the kernel's buffer.
-                drop(socket.try_write(TOO_MANY));
+                // A client of HTTPS could read the answer only after a handshake, for which there is no room.
+                if self.https.is_none() {
+                    // This does not block: the answer fits into the kernel's buffer.
+                    drop(socket.try_write(TOO_MANY));
+                }
                 drop(socket.shutdown().await);
                 continue;
             };
@@ -113,12 +126,32 @@ impl Server {
         stop: CancellationToken,
     ) -> Result<(), StdError> {
         set_socket_options(&socket)?;
+        let Some(https) = &self.https else {
+            return self.serve_requests(socket, Protocol::Expected, stop).await;
+        };
+        let accepted = tokio::select! {
+            accepted = https.accept(socket) => accepted?,
+            () = stop.cancelled() => return Ok(()),
+        };
+        match accepted {
+            Accepted::Encrypted(stream) => self.serve_requests(stream, Protocol::Expected, stop).await,
+            Accepted::Plain(socket) => self.serve_requests(socket, Protocol::HttpInsteadOfHttps, stop).await,
+        }
+    }
+
+    async fn serve_requests(
+        self: Arc<Self>,
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        protocol: Protocol,
+        stop: CancellationToken,
+    ) -> Result<(), StdError> {
         let service = service_fn(move |request| {
             let server = self.clone();
-            async move { Ok::<_, Infallible>(server.handle_request(request).await) }
+            async move { Ok::<_, Infallible>(server.handle_request(request, protocol).await) }
         });
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(BUFFER_BYTES);
+        builder.keep_alive(protocol == Protocol::Expected);
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(socket), service));
         tokio::select! {
             served = connection.as_mut() => return Ok(served?),
@@ -127,14 +160,20 @@ impl Server {
         Ok(connection.await?)
     }
 
-    async fn handle_request(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn handle_request(&self, request: Request<Incoming>, protocol: Protocol) -> Response<Body> {
         let began = Instant::now();
         let active = GaugeGuard::new(&self.metrics, |metrics| &metrics.active);
         let operation = OperationName::default();
         let received = self.metrics.clone();
         let expects = request.headers().contains_key(EXPECT);
         let is_read = Arc::new(AtomicBool::new(false));
-        let answered = match refuse_before_parsing(&request) {
+        let checked = match protocol {
+            Protocol::Expected => refuse_before_parsing(&request),
+            Protocol::HttpInsteadOfHttps => {
+                Err(s3_error!(InvalidRequest, "this port speaks HTTPS: begin the endpoint with https://"))
+            }
+        };
+        let answered = match checked {
             Ok(()) => {
                 let mut request = incoming::with_checked_body(request, received, is_read.clone());
                 request.extensions_mut().insert(operation.clone());

@@ -37,6 +37,8 @@ pub(crate) struct CorrectingRoute {
     pub(crate) keys: KeyCache,
     /// Executes the requests.
     pub(crate) service: S3Service,
+    /// `http` or `https`: what the gateway's port speaks.
+    pub(crate) scheme: &'static str,
 }
 
 #[async_trait::async_trait]
@@ -66,7 +68,7 @@ impl S3Route for CorrectingRoute {
             request_id: RequestId::new(headers.get("amz-sdk-invocation-id").and_then(|id| id.to_str().ok())),
             trailers: trailing_headers,
             region: request.region.map(|region| region.as_str().to_owned()),
-            location: url_without_query(&uri, &headers),
+            location: url_without_query(self.scheme, &uri, &headers),
             headers: headers.clone(),
         };
         remove_headers_s3s_refuses(&method, &mut headers);
@@ -145,9 +147,9 @@ fn is_signature_or_checksum_param(name: &str) -> bool {
         )
 }
 
-fn url_without_query(uri: &Uri, headers: &HeaderMap) -> String {
+fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap) -> String {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let scheme = text("x-forwarded-proto").filter(|scheme| *scheme == "https").unwrap_or("http");
+    let scheme = text("x-forwarded-proto").filter(|scheme| *scheme == "https").unwrap_or(own_scheme);
     format!("{scheme}://{}{}", text(HOST.as_str()).unwrap_or_default(), uri.path())
 }
 
@@ -209,8 +211,9 @@ mod tests {
     fn location_is_the_url_of_the_object() {
         let mut headers = HeaderMap::from_iter([(HOST, "h:9000".parse().unwrap())]);
         let uri: Uri = "/b/a%20b?uploadId=1".parse().unwrap();
-        assert_eq!(url_without_query(&uri, &headers), "http://h:9000/b/a%20b");
+        assert_eq!(url_without_query("http", &uri, &headers), "http://h:9000/b/a%20b");
+        assert_eq!(url_without_query("https", &uri, &headers), "https://h:9000/b/a%20b");
         headers.insert("x-forwarded-proto", "https".parse().unwrap());
-        assert_eq!(url_without_query(&uri, &headers), "https://h:9000/b/a%20b");
+        assert_eq!(url_without_query("http", &uri, &headers), "https://h:9000/b/a%20b");
     }
 }

@@ -31,6 +31,12 @@ pub(crate) struct Gateway {
     /// Domain whose subdomains are buckets, as in bucket.s3.example.com
     #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
     pub(crate) domain: Vec<String>,
+    /// Speak HTTPS with this certificate and its chain, in PEM; it is read again when it changes
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The key of --tls-cert, in PEM [default: the same file]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_key: Option<PathBuf>,
     /// Largest number of connections [default: 1000]
     #[arg(long, value_name = "N", value_parser = parse_number::<usize>)]
     pub(crate) connections: Option<usize>,
