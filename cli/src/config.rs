@@ -13,6 +13,7 @@ use gfs_client::fs::{Connect, Gfs};
 use gfs_client::tokens::TokenSource;
 use gfs_gateway::{CertificateSource, Config as GatewayConfig};
 use gfs_master::{MasterConfig, Start, identity};
+use gfs_proto::access::parse_https_names;
 use gfs_proto::path::FilePath;
 use gfs_proto::size::{ChunkBytes, PAYLOAD_BYTES_MAX};
 
@@ -121,6 +122,7 @@ struct GatewayFile {
     domain: Vec<String>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
+    tls_names: Vec<String>,
     connections: Option<usize>,
     memory: Option<u64>,
     abandoned: Option<Duration>,
@@ -136,6 +138,7 @@ impl GatewayFile {
             domain: file.take_texts("domain"),
             tls_cert: file.take_one("tls-cert", |text| Ok(PathBuf::from(text)))?,
             tls_key: file.take_one("tls-key", |text| Ok(PathBuf::from(text)))?,
+            tls_names: file.take_texts("tls-names"),
             connections: file.take_one("connections", parse_number)?,
             memory: file.take_one("memory", parse_bytes)?,
             abandoned: file.take_one("abandoned", parse_unambiguous_duration)?,
@@ -408,26 +411,38 @@ pub(crate) fn gateway_settings(
     config.connections = flags.connections.or(file.connections).unwrap_or(config.connections);
     config.memory = flags.memory.or(file.memory).unwrap_or(config.memory);
     config.abandoned = flags.abandoned.or(file.abandoned).unwrap_or(config.abandoned);
-    let of_flags = CertificateSettings { chain: flags.tls_cert, key: flags.tls_key };
-    config.certificate =
-        of_flags.or(CertificateSettings { chain: file.tls_cert, key: file.tls_key }).source()?;
+    let of_flags = CertificateSettings { chain: flags.tls_cert, key: flags.tls_key, names: flags.tls_names };
+    let of_file = CertificateSettings { chain: file.tls_cert, key: file.tls_key, names: file.tls_names };
+    config.certificate = of_flags.or(of_file).source()?;
     Ok((config, listen, metrics))
 }
 
-/// `--tls-cert` and `--tls-key`.
+/// `--tls-cert`, `--tls-key` and `--tls-names`.
 struct CertificateSettings {
     chain: Option<PathBuf>,
     key: Option<PathBuf>,
+    names: Vec<String>,
 }
 
 impl CertificateSettings {
     fn or(self, weaker: Self) -> Self {
-        Self { chain: self.chain.or(weaker.chain), key: self.key.or(weaker.key) }
+        if !self.names.is_empty() {
+            return self;
+        }
+        let names = if self.chain.is_some() { Vec::new() } else { weaker.names };
+        Self { chain: self.chain.or(weaker.chain), key: self.key.or(weaker.key), names }
     }
 
     fn source(self) -> Result<Option<CertificateSource>> {
+        let names = split_names(&self.names);
         match (self.chain, self.key) {
-            (None, None) => Ok(None),
+            (None, None) if names.is_empty() => Ok(None),
+            (None, None) => {
+                let names =
+                    parse_https_names(&names).map_err(|why| usage_error(format!("--tls-names: {why}")))?;
+                Ok(Some(CertificateSource::Cluster { names }))
+            }
+            _ if !names.is_empty() => Err(usage_error("give either tls-names, or tls-cert and tls-key")),
             (None, Some(_)) => {
                 Err(usage_error("--tls-key needs --tls-cert FILE, the certificate of this key"))
             }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use gfs_client::fs::Gfs;
+use gfs_client::fs::{Error, Gfs, Identity};
 use hyper::Method;
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::path::S3Path;
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 
-use crate::error::to_s3_error;
+use crate::error::{failed_with, to_s3_error};
 use crate::gateway::{RequestContext, access_denied};
 use crate::headers;
 use crate::keys::{self, Key};
@@ -42,13 +42,15 @@ type CachedKey = (Instant, Option<Arc<Key>>);
 pub(crate) struct KeyCache {
     fs: Gfs,
     root: BucketRoot,
+    /// Whether the gateway has a token. Strangers then learn nothing about the cluster from errors.
+    has_token: bool,
     /// Looked-up keys by id. Locked briefly, never across `.await`.
     cache: Arc<Mutex<BTreeMap<String, CachedKey>>>,
 }
 
 impl KeyCache {
-    pub(crate) fn new(fs: &Gfs, root: &BucketRoot) -> Self {
-        Self { fs: fs.clone(), root: root.clone(), cache: Arc::default() }
+    pub(crate) fn new(fs: &Gfs, root: &BucketRoot, identity: &Identity) -> Self {
+        Self { fs: fs.clone(), root: root.clone(), has_token: identity.user.is_some(), cache: Arc::default() }
     }
 
     pub(crate) async fn find_key(&self, id: &str) -> S3Result<Arc<Key>> {
@@ -61,13 +63,25 @@ impl KeyCache {
         {
             return key.ok_or_else(unknown);
         }
-        let key = keys::find(&self.fs, id).await.map_err(to_s3_error)?.map(Arc::new);
+        let key = keys::find(&self.fs, id).await.map_err(|error| self.lookup_error(error))?.map(Arc::new);
         let mut cache = self.cache.lock();
         if cache.len() >= KNOWN_MAX {
             cache.clear();
         }
         cache.insert(id.to_owned(), (Instant::now(), key.clone()));
         key.ok_or_else(unknown)
+    }
+
+    /// The answer if a key can't be looked up. The client has proved nothing yet.
+    fn lookup_error(&self, error: Error) -> S3Error {
+        if failed_with!(error, NotLoggedIn | Denied) {
+            return s3_error!(ServiceUnavailable, "the cluster refuses this gateway: it needs a valid token");
+        }
+        if !self.has_token {
+            return to_s3_error(error);
+        }
+        tracing::debug!(%error, "can't look up an access key");
+        s3_error!(ServiceUnavailable, "the cluster does not answer")
     }
 }
 

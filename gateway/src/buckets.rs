@@ -12,7 +12,8 @@ use crate::contents;
 use crate::error::{failed_with, to_s3_error};
 use crate::gateway::{Gateway, RequestContext};
 use crate::list::fixed_owner;
-use crate::names::{UPLOADS, is_bucket_name};
+use crate::names::is_bucket_name;
+use crate::users::{Right, may};
 
 /// Maximum number of buckets on a page, as in S3.
 const PAGE_MAX: i32 = 10_000;
@@ -34,7 +35,8 @@ impl Gateway {
         let mut next = None;
         while let Some(entry) = entries.next().await.transpose().map_err(to_s3_error)? {
             let is_known =
-                context.rights.has_rights_above_or_below(&self.store.root.bucket_path(&entry.name));
+                context.rights.has_rights_above_or_below(&self.store.root.bucket_path(&entry.name))
+                    && may(self.store.user(), &entry, Right::Search);
             if !entry.is_directory() || !is_bucket_name(&entry.name) || !is_known {
                 continue;
             }
@@ -77,6 +79,14 @@ impl Gateway {
         let path = self.store.root.bucket_path(name);
         let bucket = self.store.check_bucket(&path).await?;
         let not_empty = || s3_error!(BucketNotEmpty, "The bucket you tried to delete is not empty");
+        if self.store.user().is_some() {
+            // The masters check the user's right before they look into the bucket. So this fails with `NotEmpty` only
+            // for a user who may delete the bucket, and with it the uploads of all users.
+            match fs.remove(At::from(&path).itself()).only_directory().await {
+                Err(error) if failed_with!(error, NotEmpty) => {}
+                removed => return removed.map_err(to_s3_error),
+            }
+        }
         let directories = contents::directories_if_no_objects(fs, bucket.id).await.map_err(to_s3_error)?;
         // Remove directories one by one, so that an object that another client stores meanwhile survives.
         for directory in directories.ok_or_else(not_empty)?.into_iter().rev() {
@@ -87,7 +97,7 @@ impl Gateway {
                 removed => removed.map_err(to_s3_error)?,
             }
         }
-        self.store.remove_hidden_best_effort(&format!("{path}/{UPLOADS}")).await;
+        self.store.remove_all_uploads(bucket.id).await;
         match fs.remove(At::from(&path).itself()).only_directory().await {
             Err(error) if failed_with!(error, NotEmpty) => Err(not_empty()),
             removed => removed.map_err(to_s3_error),

@@ -10,7 +10,8 @@ use crate::record::{DIRECTORY, DirectoryKind};
 /// Maximum number of directories that are searched for an object.
 const DIRECTORIES_MAX: usize = 10_000;
 
-/// Whether a directory is an object, or contains one. Also true if it contains too many directories to search them all.
+/// Whether a directory is an object, or contains one. Also true if it has too many directories to search, or
+/// private ones.
 pub(crate) async fn may_have_objects(fs: &Gfs, directory: &Attributes) -> Result<bool> {
     // The gateway removes its own directories with their last object, so assume that they have one. Asking the
     // masters would cost a request for each of up to a thousand directories in a list.
@@ -20,12 +21,19 @@ pub(crate) async fn may_have_objects(fs: &Gfs, directory: &Attributes) -> Result
     let below = match fs.usage(directory.id).await {
         // The directory was removed meanwhile.
         Err(error) if failed_with!(error, NotFound) => return Ok(false),
+        Err(error) if failed_with!(error, Denied) => return Ok(true),
         below => below?,
     };
     if below.files > 0 || !below.complete {
         return Ok(true);
     }
-    Ok(below.directories > 0 && directories_if_no_objects(fs, directory.id).await?.is_none())
+    if below.directories == 0 {
+        return Ok(false);
+    }
+    match directories_if_no_objects(fs, directory.id).await {
+        Err(error) if failed_with!(error, Denied) => Ok(true),
+        found => Ok(found?.is_none()),
+    }
 }
 
 /// All directories below `top`, parents first. `None` if they contain an object, or if there are too many of them.

@@ -35,6 +35,7 @@ pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
                 "keys are paths here: the objects `a` and `a/b` can't exist at the same time",
             )
         }
+        Cause::Denied { .. } | Cause::NotLoggedIn { .. } => s3_error!(AccessDenied, "{text}"),
         Cause::TooLarge { .. } => s3_error!(EntityTooLarge, "{text}"),
         // Clients don't repeat a request after these status codes. A repeat would fail again, because space
         // does not become free by itself.

@@ -14,7 +14,7 @@ use crate::read::refuse_other_versions;
 use crate::record::RequestId;
 use crate::store::ObjectStore;
 
-/// State that all requests share.
+/// What serves the requests of one user, or those of all keys without user.
 pub(crate) struct Gateway {
     pub(crate) store: ObjectStore,
     pub(crate) metrics: Arc<Metrics>,
@@ -23,6 +23,8 @@ pub(crate) struct Gateway {
 /// The rights and headers of a request, without its parameters.
 pub(crate) struct RequestContext {
     pub(crate) rights: Arc<Key>,
+    /// Acts for the user of the key.
+    pub(crate) gateway: Arc<Gateway>,
     /// The headers as the client has sent them.
     pub(crate) headers: HeaderMap,
     pub(crate) trailers: Option<TrailingHeaders>,
@@ -53,13 +55,16 @@ fn context_of<T>(request: &S3Request<T>) -> S3Result<Arc<RequestContext>> {
     request.extensions.get().cloned().ok_or_else(access_denied)
 }
 
+fn gateway_of<T>(request: &S3Request<T>) -> S3Result<Arc<Gateway>> {
+    Ok(context_of(request)?.gateway.clone())
+}
+
 pub(crate) fn access_denied() -> S3Error {
     s3_error!(AccessDenied, "the access key lacks the right to do this: `gfs key list` shows its rights")
 }
 
 /// Implements the S3 interface of the library s3s.
-#[derive(Clone)]
-pub(crate) struct S3Api(pub(crate) Arc<Gateway>);
+pub(crate) struct S3Api;
 
 type Answer<T> = S3Result<S3Response<T>>;
 
@@ -70,18 +75,18 @@ fn ok_response<T>(output: T) -> Answer<T> {
 #[async_trait::async_trait]
 impl S3 for S3Api {
     async fn list_buckets(&self, request: S3Request<ListBucketsInput>) -> Answer<ListBucketsOutput> {
-        ok_response(self.0.list_buckets(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.list_buckets(&*context_of(&request)?, request.input).await?)
     }
     async fn create_bucket(&self, request: S3Request<CreateBucketInput>) -> Answer<CreateBucketOutput> {
-        ok_response(self.0.create_bucket(request.input).await?)
+        ok_response(gateway_of(&request)?.create_bucket(request.input).await?)
     }
     async fn delete_bucket(&self, request: S3Request<DeleteBucketInput>) -> Answer<DeleteBucketOutput> {
-        self.0.delete_bucket(&request.input.bucket).await?;
+        gateway_of(&request)?.delete_bucket(&request.input.bucket).await?;
         ok_response(DeleteBucketOutput::default())
     }
     async fn head_bucket(&self, request: S3Request<HeadBucketInput>) -> Answer<HeadBucketOutput> {
         let context = context_of(&request)?;
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         // Echo the client's region, since any region works. Some programs read it here and use it from then on.
         ok_response(HeadBucketOutput { bucket_region: context.region.clone(), ..HeadBucketOutput::default() })
     }
@@ -89,75 +94,80 @@ impl S3 for S3Api {
         &self,
         request: S3Request<GetBucketLocationInput>,
     ) -> Answer<GetBucketLocationOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         ok_response(GetBucketLocationOutput::default())
     }
 
     async fn list_objects(&self, request: S3Request<ListObjectsInput>) -> Answer<ListObjectsOutput> {
-        ok_response(self.0.list_objects(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.list_objects(&*context_of(&request)?, request.input).await?)
     }
     async fn list_objects_v2(&self, request: S3Request<ListObjectsV2Input>) -> Answer<ListObjectsV2Output> {
-        ok_response(self.0.list_objects_v2(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.list_objects_v2(&*context_of(&request)?, request.input).await?)
     }
     async fn list_object_versions(
         &self,
         request: S3Request<ListObjectVersionsInput>,
     ) -> Answer<ListObjectVersionsOutput> {
-        ok_response(self.0.list_object_versions(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.list_object_versions(&*context_of(&request)?, request.input).await?)
     }
 
     async fn get_object(&self, request: S3Request<GetObjectInput>) -> Answer<GetObjectOutput> {
-        self.0.get_object(&*context_of(&request)?, request.input).await
+        gateway_of(&request)?.get_object(&*context_of(&request)?, request.input).await
     }
     async fn head_object(&self, request: S3Request<HeadObjectInput>) -> Answer<HeadObjectOutput> {
-        self.0.head_object(&*context_of(&request)?, request.input).await
+        gateway_of(&request)?.head_object(&*context_of(&request)?, request.input).await
     }
     async fn get_object_attributes(
         &self,
         request: S3Request<GetObjectAttributesInput>,
     ) -> Answer<GetObjectAttributesOutput> {
-        ok_response(self.0.get_object_attributes(&*context_of(&request)?, request.input).await?)
+        ok_response(
+            gateway_of(&request)?.get_object_attributes(&*context_of(&request)?, request.input).await?,
+        )
     }
 
     async fn put_object(&self, request: S3Request<PutObjectInput>) -> Answer<PutObjectOutput> {
-        ok_response(Box::pin(self.0.put_object(&*context_of(&request)?, request.input)).await?)
+        ok_response(Box::pin(gateway_of(&request)?.put_object(&*context_of(&request)?, request.input)).await?)
     }
     async fn copy_object(&self, request: S3Request<CopyObjectInput>) -> Answer<CopyObjectOutput> {
-        ok_response(self.0.copy_object(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.copy_object(&*context_of(&request)?, request.input).await?)
     }
     async fn delete_object(&self, request: S3Request<DeleteObjectInput>) -> Answer<DeleteObjectOutput> {
-        self.0.delete_object(request.input).await?;
+        gateway_of(&request)?.delete_object(request.input).await?;
         ok_response(DeleteObjectOutput::default())
     }
     async fn delete_objects(&self, request: S3Request<DeleteObjectsInput>) -> Answer<DeleteObjectsOutput> {
-        ok_response(self.0.delete_objects(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.delete_objects(&*context_of(&request)?, request.input).await?)
     }
 
     async fn get_object_tagging(
         &self,
         request: S3Request<GetObjectTaggingInput>,
     ) -> Answer<GetObjectTaggingOutput> {
+        let gateway = gateway_of(&request)?;
         refuse_other_versions(request.input.version_id.as_deref())?;
-        let address = self.0.store.root.address_of(&request.input.bucket, &request.input.key);
-        ok_response(GetObjectTaggingOutput { tag_set: self.0.get_tags(&address).await?, version_id: None })
+        let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
+        ok_response(GetObjectTaggingOutput { tag_set: gateway.get_tags(&address).await?, version_id: None })
     }
     async fn put_object_tagging(
         &self,
         request: S3Request<PutObjectTaggingInput>,
     ) -> Answer<PutObjectTaggingOutput> {
+        let gateway = gateway_of(&request)?;
         let input = request.input;
         refuse_other_versions(input.version_id.as_deref())?;
-        let address = self.0.store.root.address_of(&input.bucket, &input.key);
-        self.0.put_tags(&address, input.tagging.tag_set).await?;
+        let address = gateway.store.root.address_of(&input.bucket, &input.key);
+        gateway.put_tags(&address, input.tagging.tag_set).await?;
         ok_response(PutObjectTaggingOutput::default())
     }
     async fn delete_object_tagging(
         &self,
         request: S3Request<DeleteObjectTaggingInput>,
     ) -> Answer<DeleteObjectTaggingOutput> {
+        let gateway = gateway_of(&request)?;
         refuse_other_versions(request.input.version_id.as_deref())?;
-        let address = self.0.store.root.address_of(&request.input.bucket, &request.input.key);
-        self.0.put_tags(&address, Vec::new()).await?;
+        let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
+        gateway.put_tags(&address, Vec::new()).await?;
         ok_response(DeleteObjectTaggingOutput::default())
     }
 
@@ -165,49 +175,52 @@ impl S3 for S3Api {
         &self,
         request: S3Request<CreateMultipartUploadInput>,
     ) -> Answer<CreateMultipartUploadOutput> {
-        ok_response(self.0.create_upload(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.create_upload(&*context_of(&request)?, request.input).await?)
     }
     async fn upload_part(&self, request: S3Request<UploadPartInput>) -> Answer<UploadPartOutput> {
-        ok_response(self.0.upload_part(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.upload_part(&*context_of(&request)?, request.input).await?)
     }
     async fn upload_part_copy(
         &self,
         request: S3Request<UploadPartCopyInput>,
     ) -> Answer<UploadPartCopyOutput> {
-        ok_response(self.0.upload_part_copy(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.upload_part_copy(&*context_of(&request)?, request.input).await?)
     }
     async fn complete_multipart_upload(
         &self,
         request: S3Request<CompleteMultipartUploadInput>,
     ) -> Answer<CompleteMultipartUploadOutput> {
         let context = context_of(&request)?;
-        ok_response(self.0.clone().complete_upload_with_keepalive(request.input, context).await?)
+        ok_response(gateway_of(&request)?.complete_upload_with_keepalive(request.input, context).await?)
     }
     async fn abort_multipart_upload(
         &self,
         request: S3Request<AbortMultipartUploadInput>,
     ) -> Answer<AbortMultipartUploadOutput> {
-        self.0.abort_upload(request.input).await?;
+        gateway_of(&request)?.abort_upload(request.input).await?;
         ok_response(AbortMultipartUploadOutput::default())
     }
     async fn list_parts(&self, request: S3Request<ListPartsInput>) -> Answer<ListPartsOutput> {
-        ok_response(self.0.list_parts(request.input).await?)
+        ok_response(gateway_of(&request)?.list_parts(request.input).await?)
     }
     async fn list_multipart_uploads(
         &self,
         request: S3Request<ListMultipartUploadsInput>,
     ) -> Answer<ListMultipartUploadsOutput> {
-        ok_response(self.0.list_uploads(&*context_of(&request)?, request.input).await?)
+        ok_response(gateway_of(&request)?.list_uploads(&*context_of(&request)?, request.input).await?)
     }
 
     // Buckets have none of the following features. Clients ask for them, and expect these answers.
 
     async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         ok_response(GetBucketAclOutput { grants: Some(full_control_acl()), owner: Some(fixed_owner()) })
     }
     async fn get_object_acl(&self, request: S3Request<GetObjectAclInput>) -> Answer<GetObjectAclOutput> {
-        self.0.open_object(&self.0.store.root.address_of(&request.input.bucket, &request.input.key)).await?;
+        let gateway = gateway_of(&request)?;
+        gateway
+            .open_object(&gateway.store.root.address_of(&request.input.bucket, &request.input.key))
+            .await?;
         let grants = Some(full_control_acl());
         ok_response(GetObjectAclOutput { grants, owner: Some(fixed_owner()), request_charged: None })
     }
@@ -215,46 +228,46 @@ impl S3 for S3Api {
         &self,
         request: S3Request<GetBucketVersioningInput>,
     ) -> Answer<GetBucketVersioningOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         ok_response(GetBucketVersioningOutput::default())
     }
     async fn get_bucket_policy(
         &self,
         request: S3Request<GetBucketPolicyInput>,
     ) -> Answer<GetBucketPolicyOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
     }
     async fn get_bucket_policy_status(
         &self,
         request: S3Request<GetBucketPolicyStatusInput>,
     ) -> Answer<GetBucketPolicyStatusOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
     }
     async fn get_bucket_cors(&self, request: S3Request<GetBucketCorsInput>) -> Answer<GetBucketCorsOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist"))
     }
     async fn get_bucket_tagging(
         &self,
         request: S3Request<GetBucketTaggingInput>,
     ) -> Answer<GetBucketTaggingOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchTagSet, "The TagSet does not exist"))
     }
     async fn get_bucket_lifecycle_configuration(
         &self,
         request: S3Request<GetBucketLifecycleConfigurationInput>,
     ) -> Answer<GetBucketLifecycleConfigurationOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist"))
     }
     async fn get_bucket_encryption(
         &self,
         request: S3Request<GetBucketEncryptionInput>,
     ) -> Answer<GetBucketEncryptionOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(
             ServerSideEncryptionConfigurationNotFoundError,
             "The server side encryption configuration was not found"
@@ -264,7 +277,7 @@ impl S3 for S3Api {
         &self,
         request: S3Request<GetObjectLockConfigurationInput>,
     ) -> Answer<GetObjectLockConfigurationOutput> {
-        self.check_bucket(&request.input.bucket).await?;
+        check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(
             ObjectLockConfigurationNotFoundError,
             "Object Lock configuration does not exist for this bucket"
@@ -274,22 +287,22 @@ impl S3 for S3Api {
         &self,
         request: S3Request<GetObjectRetentionInput>,
     ) -> Answer<GetObjectRetentionOutput> {
-        Err(self.no_object_lock_error(&request.input.bucket).await)
+        Err(no_object_lock_error(&request, &request.input.bucket).await)
     }
     async fn get_object_legal_hold(
         &self,
         request: S3Request<GetObjectLegalHoldInput>,
     ) -> Answer<GetObjectLegalHoldOutput> {
-        Err(self.no_object_lock_error(&request.input.bucket).await)
+        Err(no_object_lock_error(&request, &request.input.bucket).await)
     }
 }
 
-impl S3Api {
-    async fn check_bucket(&self, name: &str) -> S3Result<()> {
-        self.0.store.check_bucket(&self.0.store.root.bucket_path(name)).await.map(drop)
-    }
-    async fn no_object_lock_error(&self, bucket: &str) -> S3Error {
-        let missing = s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration");
-        self.check_bucket(bucket).await.err().unwrap_or(missing)
-    }
+async fn check_bucket<T>(request: &S3Request<T>, name: &str) -> S3Result<()> {
+    let gateway = gateway_of(request)?;
+    gateway.store.check_bucket(&gateway.store.root.bucket_path(name)).await.map(drop)
+}
+
+async fn no_object_lock_error<T>(request: &S3Request<T>, bucket: &str) -> S3Error {
+    let missing = s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration");
+    check_bucket(request, bucket).await.err().unwrap_or(missing)
 }

@@ -1,13 +1,14 @@
 //! HTTPS: the gateway's certificate, which is replaced while the gateway runs, and the handshake.
 
+mod cluster;
 mod files;
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use gfs_client::fs::Cause;
+use gfs_client::fs::{Cause, Gfs};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
@@ -17,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use cluster::ClusterCertificates;
 use files::CertificateFiles;
 
 /// How long a client may take for the handshake. It counts against the limit of connections meanwhile.
@@ -31,6 +33,8 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 pub enum CertificateSource {
     /// Files in PEM. Both may be the same file.
     Files { chain: PathBuf, key: PathBuf },
+    /// The cluster's authority, for these host names and addresses.
+    Cluster { names: Vec<String> },
 }
 
 #[expect(
@@ -53,6 +57,7 @@ impl ResolvesServerCert for CurrentCertificate {
 
 enum Supplier {
     Files(CertificateFiles),
+    Cluster(ClusterCertificates),
 }
 
 /// Keeps the certificate of an [`Https`] current.
@@ -72,6 +77,7 @@ impl Refresher {
     async fn tick(&mut self) {
         let newer = match &mut self.supplier {
             Supplier::Files(files) => files.load_if_changed().await,
+            Supplier::Cluster(cluster) => cluster.fetch_if_due(Instant::now()).await,
         };
         match newer {
             Ok(None) => {}
@@ -90,16 +96,24 @@ pub(crate) enum Accepted {
     Plain(TcpStream),
 }
 
+#[derive(Clone)]
 pub(crate) struct Https(TlsAcceptor);
 
 impl Https {
-    pub(crate) async fn start(source: &CertificateSource) -> Result<(Self, Refresher), Cause> {
-        let (supplier, first) = match source {
+    pub(crate) async fn start(source: &CertificateSource, fs: &Gfs) -> Result<(Self, Refresher), Cause> {
+        match source {
             CertificateSource::Files { chain, key } => {
                 let (files, first) = CertificateFiles::load(chain, key).await?;
-                (Supplier::Files(files), first)
+                Self::with_certificate(Supplier::Files(files), first)
             }
-        };
+            CertificateSource::Cluster { names } => {
+                let (cluster, first) = ClusterCertificates::fetch(fs, names).await?;
+                Self::with_certificate(Supplier::Cluster(cluster), first)
+            }
+        }
+    }
+
+    fn with_certificate(supplier: Supplier, first: CertifiedKey) -> Result<(Self, Refresher), Cause> {
         let current = Arc::new(CurrentCertificate(Mutex::new(Arc::new(first))));
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()

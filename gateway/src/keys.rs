@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use futures::stream::{BoxStream, StreamExt};
-use gfs_client::fs::{Cause, Changes, Gfs, New, Result};
+use gfs_client::fs::{Cause, Changes, Gfs, New, Result, User, UserKind};
 use gfs_proto::path::FilePath;
 use gfs_proto::random::{Random, SystemRandom};
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,9 @@ pub const DIRECTORY: &str = "/.gfs/keys";
 /// The extended attribute with a key's secret and rights. Through a mount, only an administrator can read
 /// attributes whose names begin with `trusted.`.
 const RECORD: &str = "trusted.gfs.key";
+/// In place of [`RECORD`] for the key of a user. Older gateways would ignore a user in that record, and serve the key
+/// with their own rights; this one they don't find.
+const USER_RECORD: &str = "trusted.gfs.key.user";
 /// Letters for ids and secrets. None needs quotes in a shell, and no two look alike.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 const ID_PREFIX: &str = "GFS";
@@ -43,12 +46,28 @@ impl fmt::Display for Grant {
     }
 }
 
+/// The user for whom a key acts.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct KeyUser {
+    pub name: String,
+    /// Keeps the key from passing to another person who gets the same name.
+    pub uid: u32,
+}
+
+impl KeyUser {
+    pub(crate) fn is(&self, user: &User) -> bool {
+        user.name == self.name && user.uid == self.uid && user.kind == UserKind::User
+    }
+}
+
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key {
     pub id: String,
     /// The secret with which requests are signed.
     pub secret: String,
     pub grants: Vec<Grant>,
+    /// With a user, a request also needs this user's rights.
+    pub user: Option<KeyUser>,
     pub created: SystemTime,
 }
 
@@ -62,6 +81,8 @@ impl fmt::Debug for Key {
 struct KeyRecord {
     secret: String,
     grants: Vec<Grant>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<KeyUser>,
 }
 
 impl Key {
@@ -95,6 +116,24 @@ fn is_at_or_above(above: &str, path: &str) -> bool {
 
 /// Makes a key with these rights.
 pub async fn create(fs: &Gfs, grants: Vec<Grant>) -> Result<Key> {
+    store_new_key(fs, grants, None).await
+}
+
+/// Makes a key that has these rights as far as the user has them.
+pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result<Key> {
+    let user = fs.admin().list_users().await?.into_iter().find(|user| user.name == name);
+    let user = user.ok_or_else(|| Cause::NotFound { what: format!("user {name:?}") })?;
+    if user.kind != UserKind::User {
+        let kind = user.kind.name();
+        return Err(Cause::bad_argument(format!(
+            "{name} is of the kind {kind}: keys act only for ordinary users"
+        ))
+        .into());
+    }
+    store_new_key(fs, grants, Some(KeyUser { name: user.name, uid: user.uid })).await
+}
+
+async fn store_new_key(fs: &Gfs, grants: Vec<Grant>, user: Option<KeyUser>) -> Result<Key> {
     if grants.is_empty() || grants.len() > GRANTS_MAX {
         return Err(Cause::bad_argument(format!("a key needs 1 to {GRANTS_MAX} rights")).into());
     }
@@ -102,19 +141,20 @@ pub async fn create(fs: &Gfs, grants: Vec<Grant>) -> Result<Key> {
         FilePath::parse(&grant.path).map_err(|reason| Cause::bad_path(&grant.path, reason))?;
     }
     let id = format!("{ID_PREFIX}{}", random_letters(ID_LETTERS));
-    let record = KeyRecord { secret: random_letters(SECRET_LETTERS), grants };
+    let attribute = if user.is_some() { USER_RECORD } else { RECORD };
+    let record = KeyRecord { secret: random_letters(SECRET_LETTERS), grants, user };
     let private = Changes::new().mode(0o700);
     fs.make(DIRECTORY, New::directory().parents().changes(private)).await?;
-    let changes = Changes::new().mode(0o600).extended(RECORD, encode_record(&record));
+    let changes = Changes::new().mode(0o600).extended(attribute, encode_record(&record));
     let made = fs.make(key_path(&id), New::file().changes(changes)).await?;
-    Ok(Key { id, secret: record.secret, grants: record.grants, created: made.created })
+    Ok(Key { id, secret: record.secret, grants: record.grants, user: record.user, created: made.created })
 }
 
 pub async fn find(fs: &Gfs, id: &str) -> Result<Option<Key>> {
     if !is_valid_key_id(id) {
         return Ok(None);
     }
-    match fs.attributes_with_extended(key_path(id), &[RECORD]).await {
+    match fs.attributes_with_extended(key_path(id), &[RECORD, USER_RECORD]).await {
         Ok(file) => Ok(key_from_attributes(&file)),
         Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(None),
         Err(error) => Err(error),
@@ -145,9 +185,23 @@ pub async fn remove(fs: &Gfs, id: &str) -> Result<()> {
     fs.remove(key_path(id)).only_file().forever().await
 }
 
+/// Removes all keys of a user, and returns their number.
+pub async fn remove_of_user(fs: &Gfs, name: &str) -> Result<usize> {
+    let mut keys = list(fs);
+    let mut count = 0;
+    while let Some(key) = keys.next().await.transpose()? {
+        if key.user.is_some_and(|user| user.name == name) {
+            remove(fs, &key.id).await?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
 fn key_from_attributes(file: &gfs_client::fs::Attributes) -> Option<Key> {
-    let KeyRecord { secret, grants } = decode_record(file, RECORD)?;
-    Some(Key { id: file.name.clone(), secret, grants, created: file.created })
+    let of_user = decode_record(file, USER_RECORD).filter(|record: &KeyRecord| record.user.is_some());
+    let KeyRecord { secret, grants, user } = of_user.or_else(|| decode_record(file, RECORD))?;
+    Some(Key { id: file.name.clone(), secret, grants, user, created: file.created })
 }
 
 fn key_path(id: &str) -> String {
@@ -170,7 +224,7 @@ mod tests {
     fn key(grants: &[(&str, bool)]) -> Key {
         let grants = grants.iter().map(|(path, write)| Grant { path: (*path).to_owned(), write: *write });
         let (id, secret) = (String::new(), "hidden".to_owned());
-        Key { id, secret, grants: grants.collect(), created: SystemTime::UNIX_EPOCH }
+        Key { id, secret, grants: grants.collect(), user: None, created: SystemTime::UNIX_EPOCH }
     }
 
     #[test]
@@ -190,6 +244,14 @@ mod tests {
         );
         let all = key(&[("/", true)]);
         assert!(all.may_write("/") && all.may_write("/x/y") && all.has_rights_above_or_below("/x"));
+    }
+
+    #[test]
+    fn stored_keys_keep_their_format() {
+        let record = |user| KeyRecord { secret: "s".into(), grants: key(&[("/", true)]).grants, user };
+        assert_eq!(encode_record(&record(None)), r#"{"secret":"s","grants":[{"path":"/","write":true}]}"#);
+        let of_user = r#"{"secret":"s","grants":[{"path":"/","write":true}],"user":{"name":"ann","uid":7}}"#;
+        assert_eq!(encode_record(&record(Some(KeyUser { name: "ann".into(), uid: 7 }))), of_user);
     }
 
     #[test]

@@ -28,9 +28,11 @@ mod read;
 mod receive;
 mod record;
 mod server;
+mod staging;
 mod store;
 mod sums;
 mod uploads;
+mod users;
 mod verified;
 mod walk;
 mod write;
@@ -39,7 +41,7 @@ mod xml;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_client::fs::{Cause, Gfs, Result};
+use gfs_client::fs::{Cause, Connect, Gfs, Result, UserKind};
 use gfs_proto::path::FilePath;
 use s3s::S3Result;
 use s3s::config::{S3Config, StaticConfigProvider};
@@ -54,12 +56,14 @@ pub use crate::https::CertificateSource;
 
 use crate::access::KeyCache;
 use crate::gateway::{Gateway, S3Api};
+use crate::health::Pages;
 use crate::https::Https;
 use crate::memory::{MemoryPool, WINDOW};
 use crate::metrics::Metrics;
 use crate::names::BucketRoot;
 use crate::server::Server;
 use crate::store::ObjectStore;
+use crate::users::{IDLE_MAX, UserConnections};
 use crate::verified::CorrectingRoute;
 
 /// How long a request waits for the cluster. S3 clients wait for about a minute.
@@ -142,9 +146,18 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<()> {
     config.validate()?;
-    let connect = |patience| Gfs::connect(&config.masters).patience(patience).window(WINDOW);
-    let fs = connect(PATIENCE).await?;
-    let patient = connect(LONG_PATIENCE).await?;
+    let fs = connect(&config.masters, PATIENCE).await?;
+    let patient = connect(&config.masters, LONG_PATIENCE).await?;
+    let identity = fs.identity().await?;
+    if let Some(user) =
+        identity.user.as_ref().filter(|user| !matches!(user.kind, UserKind::Gateway | UserKind::Admin))
+    {
+        let what = format!(
+            "the token of {} can't read access keys: `gfs user add NAME --gateway` makes one for a gateway",
+            user.name
+        );
+        return Err(Cause::Denied { what }.into());
+    }
     let root = BucketRoot::new(config.root.clone());
     if !fs.attributes(root.path()).await?.is_directory() {
         return Err(Cause::NotADirectory { path: root.path().to_owned() }.into());
@@ -152,46 +165,60 @@ pub async fn run(
 
     let (https, _refreshing) = match &config.certificate {
         Some(source) => {
-            let (https, refresher) = Https::start(source).await?;
+            let (https, refresher) = Https::start(source, &fs).await?;
             (Some(https), Some(AbortOnDropHandle::new(tokio::spawn(refresher.run()))))
         }
         None => (None, None),
     };
     let metrics = Arc::new(Metrics::default());
     let memory = MemoryPool::new(config.memory);
-    let store = ObjectStore { root: root.clone(), fs: fs.clone(), patient: patient.clone(), memory };
+    let store = ObjectStore { root: root.clone(), fs: fs.clone(), patient, memory, acting: None };
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone() });
-    let service = build_service(&config, gateway.clone(), KeyCache::new(&fs, &root));
-    let connections = Arc::new(Semaphore::new(config.connections));
-    let server = Arc::new(Server { service, metrics: metrics.clone(), connections, https });
-
+    let users = Arc::new(UserConnections::new(config.masters.clone(), gateway.clone()));
+    let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));
     if let Some(listener) = health {
-        tokio::spawn(health::serve_metrics_and_health(listener, metrics, fs.clone(), stop.clone()));
+        let pages = Arc::new(Pages::new(metrics.clone(), fs, identity, https.clone()));
+        tokio::spawn(pages.serve(listener, stop.clone()));
     }
+    let connections = Arc::new(Semaphore::new(config.connections));
+    let server = Arc::new(Server { service, metrics, connections, https });
+
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
+    let closing = tokio::spawn(close_idle_connections(users.clone()));
     server.run(listener, stop).await;
     sweeping.abort();
-    tokio::join!(fs.close(), patient.close());
+    closing.abort();
+    users.close_all().await;
     Ok(())
 }
 
+fn connect(masters: &[String], patience: Duration) -> Connect {
+    Gfs::connect(masters).patience(patience).window(WINDOW)
+}
+
+async fn close_idle_connections(users: Arc<UserConnections>) {
+    loop {
+        tokio::time::sleep(IDLE_MAX / 4).await;
+        users.close_idle(IDLE_MAX);
+    }
+}
+
 /// The service that verifies the requests, and passes them on to the one that executes them.
-fn build_service(config: &Config, gateway: Arc<Gateway>, keys: KeyCache) -> S3Service {
-    let api = S3Api(gateway);
-    let mut executing = service_builder(config, api.clone(), keys.clone());
+fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -> S3Service {
+    let mut executing = service_builder(config, keys.clone());
     executing.set_access(keys.clone());
-    let mut verifying = service_builder(config, api, keys.clone());
+    let mut verifying = service_builder(config, keys.clone());
     let scheme = if config.certificate.is_some() { "https" } else { "http" };
-    verifying.set_route(CorrectingRoute { keys, service: executing.build(), scheme });
+    verifying.set_route(CorrectingRoute { keys, users, service: executing.build(), scheme });
     verifying.build()
 }
 
-fn service_builder(config: &Config, api: S3Api, keys: KeyCache) -> S3ServiceBuilder {
+fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     let mut limits = S3Config::default();
     limits.xml_max_body_size = XML_BYTES_MAX;
     // Uploads with HTML forms are not supported: `server.rs` refuses them earlier.
     limits.post_object_max_file_size = 0;
-    let mut builder = S3ServiceBuilder::new(api);
+    let mut builder = S3ServiceBuilder::new(S3Api);
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder.set_auth(keys);
     if !config.domains.is_empty() {
@@ -206,7 +233,7 @@ async fn sweep_abandoned_uploads(gateway: Arc<Gateway>, after: Duration) {
     let mut pause = SWEEP_FIRST;
     loop {
         tokio::time::sleep(pause).await;
-        if let Err(error) = gateway.remove_abandoned_uploads(after).await {
+        if let Err(error) = gateway.store.remove_abandoned_uploads(after).await {
             tracing::debug!(%error, "can't look for abandoned uploads");
         }
         pause = SWEEP_EVERY;

@@ -22,7 +22,7 @@ pub(crate) async fn visible_target(
 ) -> Result<Option<Attributes>> {
     let path = format!("{}/{}", directory.trim_end_matches('/'), link.name);
     let mut target = match fs.attributes_with_extended(path, &[CONTENT, DIRECTORY]).await {
-        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath) => return Ok(None),
+        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => return Ok(None),
         target => target?,
     };
     let is_seen =
@@ -46,7 +46,7 @@ pub(crate) async fn select_symlinks(fs: &Gfs, directories: BTreeSet<String>) -> 
     let look = |path: String| async move {
         match fs.attributes(At::from(&path).itself()).await {
             Ok(entry) => Ok(entry.is_symlink().then_some(path)),
-            Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath) => Ok(None),
+            Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(None),
             Err(error) => Err(to_s3_error(error)),
         }
     };

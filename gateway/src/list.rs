@@ -136,7 +136,7 @@ impl Gateway {
             return Ok(page);
         }
         let mut walk =
-            BucketWalk::new(&self.store.fs, context.rights.clone(), query).await.map_err(to_s3_error)?;
+            BucketWalk::new(&self.store, context.rights.clone(), query).await.map_err(to_s3_error)?;
         while let Some(item) = walk.next().await.map_err(to_s3_error)? {
             if page.items.len() == count {
                 page.is_truncated = true;

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{failed_with, to_s3_error};
 use crate::gateway::Gateway;
-use crate::names::UPLOADS;
 use crate::receive::{UploadBody, write_body_to_file};
 use crate::record::{StoredHeaders, Tags, decode_record, encode_record, random_id, to_hex};
 use crate::sums::{Algorithm, BodyDigest, S3Checksum};
@@ -116,9 +115,9 @@ fn to_no_such_upload_or_s3_error(error: gfs_client::fs::Error) -> s3s::S3Error {
     if failed_with!(error, NotFound) { no_such_upload() } else { to_s3_error(error) }
 }
 
-pub(crate) fn upload_directory(bucket: &str, id: &str) -> S3Result<String> {
+pub(crate) fn upload_directory(uploads: &str, id: &str) -> S3Result<String> {
     let is_id = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
-    if is_id { Ok(format!("{bucket}/{UPLOADS}/{UPLOAD_PREFIX}{id}")) } else { Err(no_such_upload()) }
+    if is_id { Ok(format!("{uploads}/{UPLOAD_PREFIX}{id}")) } else { Err(no_such_upload()) }
 }
 
 impl Gateway {
@@ -129,7 +128,7 @@ impl Gateway {
         record: &UploadRecord,
     ) -> S3Result<String> {
         let id = random_id();
-        let path = upload_directory(bucket, &id)?;
+        let path = upload_directory(&self.store.uploads_path(bucket), &id)?;
         let new = New::directory().changes(Changes::new().extended(UPLOAD, encode_record(record)));
         let made = self.store.create_in_uploads_directory(bucket, &path, new).await?;
         self.store.fs.make((made.id, DATA), New::file()).await.map_err(to_s3_error)?;
@@ -137,7 +136,7 @@ impl Gateway {
     }
 
     pub(crate) async fn find_upload(&self, bucket: &str, key: &str, id: &str) -> S3Result<Upload> {
-        let path = upload_directory(&self.store.root.bucket_path(bucket), id)?;
+        let path = upload_directory(&self.store.uploads_path(&self.store.root.bucket_path(bucket)), id)?;
         let looked = self.store.fs.attributes_with_extended(&path, &[UPLOAD, PART_BYTES]).await;
         let attributes = looked.map_err(to_no_such_upload_or_s3_error)?;
         let record: Option<UploadRecord> = decode_record(&attributes, UPLOAD);
@@ -276,7 +275,7 @@ mod tests {
             assert!(upload_directory("/b", id).is_err(), "{id}");
         }
         assert_eq!(
-            upload_directory("/b", &"a".repeat(32)).unwrap(),
+            upload_directory("/b/.gfs-uploads", &"a".repeat(32)).unwrap(),
             format!("/b/.gfs-uploads/upload-{}", "a".repeat(32))
         );
     }

@@ -21,6 +21,7 @@ use crate::record::{
     etag_of, truncate_to_seconds,
 };
 use crate::sums::{S3Checksum, set_checksum};
+use crate::users::{Right, may};
 
 /// The content type of objects that were stored without one.
 const CONTENT_TYPE: &str = "binary/octet-stream";
@@ -222,6 +223,9 @@ impl Gateway {
             Err(error) if failed_with!(error, BadArgument) => return Err(no_such_key()),
             Err(error) => return Err(self.missing_bucket_or_read_error(address, error).await),
         };
+        if !may(self.store.user(), &attributes, Right::Read) {
+            return Err(s3_error!(AccessDenied, "the mode of this file does not let the key's user read it"));
+        }
         let length = match attributes.length.filter(|_| attributes.settled) {
             Some(length) => length,
             None => file.len().await.map_err(to_no_such_key_or_s3_error)?,

@@ -27,6 +27,7 @@ use crate::access::OperationName;
 use crate::https::{Accepted, Https};
 use crate::incoming;
 use crate::metrics::Metrics;
+use crate::verified::GatewayInUse;
 use crate::xml;
 
 /// How long a connection may be idle between requests, and how long the head of a request may take.
@@ -164,6 +165,7 @@ impl Server {
         let began = Instant::now();
         let active = GaugeGuard::new(&self.metrics, |metrics| &metrics.active);
         let operation = OperationName::default();
+        let in_use = GatewayInUse::default();
         let received = self.metrics.clone();
         let expects = request.headers().contains_key(EXPECT);
         let is_read = Arc::new(AtomicBool::new(false));
@@ -177,6 +179,7 @@ impl Server {
             Ok(()) => {
                 let mut request = incoming::with_checked_body(request, received, is_read.clone());
                 request.extensions_mut().insert(operation.clone());
+                request.extensions_mut().insert(in_use.clone());
                 let service = self.service.clone();
                 // Use a separate task, so that a change is completed even if the client disconnects.
                 match tokio::spawn(async move { service.call(request).await }).await {
@@ -204,7 +207,7 @@ impl Server {
         // The request is active until its answer has been sent.
         answered.map(|body| {
             let counted = body.map_frame(move |frame| {
-                let _ = &active;
+                let _ = (&active, &in_use);
                 frame
             });
             counted.boxed_unsync()

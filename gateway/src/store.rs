@@ -1,7 +1,7 @@
 //! Stores objects: first the content, then the name and all attributes in one step.
 
 use bytes::Bytes;
-use gfs_client::fs::{At, Attributes, Cause, Changes, Error, File, Gfs, New, Version};
+use gfs_client::fs::{At, Attributes, Cause, Changes, Error, File, Gfs, New, User, Version};
 use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 
@@ -12,8 +12,8 @@ use crate::names::{BucketRoot, ObjectAddress, UPLOADS, no_such_key};
 use crate::receive::{UploadBody, read_body_into_memory, write_body_to_file};
 use crate::record::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
-    random_id,
 };
+use crate::users::Acting;
 
 /// Objects of up to this size are stored in one step.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -22,7 +22,7 @@ pub(crate) const ATTEMPTS: u32 = 64;
 /// Mode bits that let a program run with the rights of its owner or group. New content never gets them.
 const SET_ID: u32 = 0o6000;
 
-/// Access to the cluster, shared by all operations.
+/// Access to the cluster, with the rights of one user or of the gateway.
 pub(crate) struct ObjectStore {
     pub(crate) root: BucketRoot,
     pub(crate) fs: Gfs,
@@ -30,6 +30,8 @@ pub(crate) struct ObjectStore {
     /// the S3 client would repeat it, and take its own earlier change for that of another client.
     pub(crate) patient: Gfs,
     pub(crate) memory: MemoryPool,
+    /// `None` for keys without user.
+    pub(crate) acting: Option<Acting>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -102,6 +104,10 @@ pub(crate) enum ContentSource<'a> {
 }
 
 impl ObjectStore {
+    pub(crate) fn user(&self) -> Option<&User> {
+        self.acting.as_ref().map(|acting| &*acting.user)
+    }
+
     pub(crate) async fn store_object(
         &self,
         write: ObjectWrite<'_>,
@@ -118,6 +124,7 @@ impl ObjectStore {
             return Ok(ContentRecord::stored_with(&stored).unwrap_or(content));
         }
         self.check_condition_early(write).await?;
+        self.prepare_upload_of_user(write.address).await?;
         let (hidden, file) = self.create_hidden_file(&write.address.bucket, "put").await?;
         let stored = async {
             let hashed = write_body_to_file(&file, 0, body, &self.memory).await?;
@@ -165,6 +172,11 @@ impl ObjectStore {
     ) -> S3Result<Attributes> {
         let ObjectWrite { address, condition, request_id } = write;
         let path = address.path();
+        let group = match source {
+            ContentSource::Memory(_) => None,
+            ContentSource::Hidden(..) => self.group_of_new_file(address).await?,
+        };
+        let changes = group.into_iter().fold(changes, Changes::group);
         for _ in 0..ATTEMPTS {
             let existing =
                 if *condition == WriteCondition::New { None } else { self.look_up_if_present(&path).await? };
@@ -271,7 +283,7 @@ impl ObjectStore {
 
     /// Makes a hidden file in a bucket. If the file is left behind, it is removed later, like an abandoned upload.
     pub(crate) async fn create_hidden_file(&self, bucket: &str, kind: &str) -> S3Result<(String, File)> {
-        let path = new_hidden_path(bucket, kind);
+        let path = self.new_hidden_path(bucket, kind);
         let made = self.create_in_uploads_directory(bucket, &path, New::file()).await?;
         let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
         Ok((path, file))
@@ -292,6 +304,10 @@ impl ObjectStore {
     }
     pub(crate) async fn create_uploads_directory(&self, bucket: &str) -> S3Result<()> {
         self.check_bucket(bucket).await?;
+        if self.acting.is_some() {
+            // It was made at the start of this request.
+            return Ok(());
+        }
         match self.fs.create_dir(format!("{bucket}/{UPLOADS}")).await {
             Err(error) if failed_with!(error, AlreadyExists) => Ok(()),
             made => made.map(drop).map_err(to_s3_error),
@@ -308,11 +324,8 @@ impl ObjectStore {
     }
 }
 
-pub(crate) fn new_hidden_path(bucket: &str, kind: &str) -> String {
-    format!("{bucket}/{UPLOADS}/{kind}-{}", random_id())
-}
-
-/// Adds the owner and mode of a replaced file to the changes of the new one.
+/// Adds the owner and mode of a replaced file to the changes of the new one. For a user, the masters leave out an
+/// owner or group that the user can't give.
 fn with_owner_and_mode_of(changes: Changes, replaced: &Attributes) -> Changes {
     let changes = changes.mode(mode_without_set_id(replaced));
     let changes = replaced.owner.map_or(changes.clone(), |owner| changes.owner(owner));

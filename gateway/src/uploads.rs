@@ -1,10 +1,10 @@
-//! The calls for multipart uploads, and the removal of abandoned ones.
+//! The calls for multipart uploads.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use futures::TryStreamExt;
-use gfs_client::fs::{Attributes, Changes, Error};
+use gfs_client::fs::Attributes;
 use s3s::dto::{
     AbortMultipartUploadInput, ChecksumType, CommonPrefix, CopyPartResult, CreateMultipartUploadInput,
     CreateMultipartUploadOutput, ETag, EncodingType, ListMultipartUploadsInput, ListMultipartUploadsOutput,
@@ -17,7 +17,6 @@ use crate::download::Download;
 use crate::error::{failed_with, precondition_failed, to_s3_error};
 use crate::gateway::{Gateway, RequestContext};
 use crate::list::{escape_name, fixed_owner};
-use crate::names::{UPLOADS, is_bucket_name};
 use crate::parts::{UPLOAD, UPLOAD_PREFIX, UploadRecord};
 use crate::read::ReadConditions;
 use crate::receive::UploadBody;
@@ -67,6 +66,7 @@ impl Gateway {
             matching: header("if-match"),
             none: header("if-none-match"),
         };
+        self.store.prepare_upload_of_user(&address).await?;
         let id = self.create_upload_directory(&address.bucket, &record).await?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
@@ -185,7 +185,7 @@ impl Gateway {
             input.key_marker.clone().unwrap_or_default(),
             input.upload_id_marker.clone().unwrap_or_default(),
         );
-        let mut entries = self.store.fs.list(format!("{bucket}/{UPLOADS}")).extended(UPLOAD).stream();
+        let mut entries = self.store.fs.list(self.store.uploads_path(&bucket)).extended(UPLOAD).stream();
         // The first uploads in the order of keys and ids. They must be sorted here, because the directory
         // sorts them by id only.
         let mut first: BTreeMap<(String, String), Option<SystemTime>> = BTreeMap::new();
@@ -260,44 +260,6 @@ impl Gateway {
             },
         };
         Ok(record.map(|record| (record.key, id.to_owned())))
-    }
-
-    /// Removes unfinished uploads that have not changed for this long, by the clock of the masters.
-    pub(crate) async fn remove_abandoned_uploads(&self, after: Duration) -> Result<(), Error> {
-        let fs = &self.store.fs;
-        let mut now = None;
-        let mut buckets = fs.list(self.store.root.path()).stream();
-        while let Some(bucket) = buckets.try_next().await? {
-            if !bucket.is_directory() || !is_bucket_name(&bucket.name) {
-                continue;
-            }
-            let mut uploads = fs.list((bucket.id, UPLOADS)).stream();
-            loop {
-                let upload = match uploads.try_next().await {
-                    Ok(Some(upload)) => upload,
-                    Ok(None) => break,
-                    Err(error) if failed_with!(error, NotFound | NotADirectory) => break,
-                    Err(error) => return Err(error),
-                };
-                let now = match now {
-                    Some(now) => now,
-                    // Get the present time from the masters by touching the directory: the gateway's clock could be
-                    // wrong.
-                    None => {
-                        let touch = Changes::new().accessed_now();
-                        *now.insert(fs.change((bucket.id, UPLOADS), touch).await?.changed)
-                    }
-                };
-                let age = now.duration_since(upload.changed).unwrap_or_default();
-                if age > after {
-                    let path =
-                        format!("{}/{UPLOADS}/{}", self.store.root.bucket_path(&bucket.name), upload.name);
-                    tracing::info!(?path, "removing abandoned upload");
-                    self.store.remove_hidden_best_effort(&path).await;
-                }
-            }
-        }
-        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@
 //! and passes every request to [`CorrectingRoute`]. The second one parses the corrected request and calls the gateway.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hyper::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE,
@@ -22,19 +22,25 @@ use s3s::{
 
 use crate::XML_BYTES_MAX;
 use crate::access::KeyCache;
-use crate::gateway::RequestContext;
+use crate::gateway::{Gateway, RequestContext};
 use crate::receive::to_body_error;
 use crate::record::RequestId;
 use crate::sums::BodyHasher;
+use crate::users::UserConnections;
 
 /// Headers that are stored with an object. s3s refuses some of their values, so the gateway reads them itself
 /// ([`crate::record::StoredHeaders::from_request`]).
 const STORED: [HeaderName; 6] =
     [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES];
 
+/// Keeps the connection of a request's user open until the answer has been sent.
+#[derive(Clone, Default)]
+pub(crate) struct GatewayInUse(Arc<OnceLock<Arc<Gateway>>>);
+
 /// Receives all requests with a valid signature, or without any.
 pub(crate) struct CorrectingRoute {
     pub(crate) keys: KeyCache,
+    pub(crate) users: Arc<UserConnections>,
     /// Executes the requests.
     pub(crate) service: S3Service,
     /// `http` or `https`: what the gateway's port speaks.
@@ -58,6 +64,10 @@ impl S3Route for CorrectingRoute {
             s3_error!(AccessDenied, "requests must be signed: `gfs key create` makes a key")
         })?;
         let rights = self.keys.find_key(&credentials.access_key).await?;
+        let gateway = self.users.gateway_for(rights.user.as_ref()).await?;
+        if let Some(in_use) = extensions.get::<GatewayInUse>() {
+            in_use.0.get_or_init(|| gateway.clone());
+        }
         headers.remove(AUTHORIZATION);
         let uri = move_parameters_to_headers(&uri, &mut headers)?;
         if needs_xml_checksum_check(&method, &uri) {
@@ -65,6 +75,7 @@ impl S3Route for CorrectingRoute {
         }
         let context = RequestContext {
             rights,
+            gateway,
             request_id: RequestId::new(headers.get("amz-sdk-invocation-id").and_then(|id| id.to_str().ok())),
             trailers: trailing_headers,
             region: request.region.map(|region| region.as_str().to_owned()),

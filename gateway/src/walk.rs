@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_client::fs::{At, Attributes, Gfs, Result};
+use gfs_client::fs::{At, Attributes, Gfs, Result, User};
 use gfs_proto::path::{NAME_BYTES_MAX, Name};
 
 use crate::contents;
@@ -17,6 +17,8 @@ use crate::keys::Key;
 use crate::links;
 use crate::names::is_hidden_name;
 use crate::record::{CONTENT, DIRECTORY, DirectoryKind};
+use crate::store::ObjectStore;
+use crate::users::{Right, may};
 
 /// Sorts after all other characters.
 const LAST: char = char::MAX;
@@ -55,6 +57,8 @@ pub(crate) struct BucketWalk {
     fs: Gfs,
     /// The rights of the access key. The walk finds only objects that this key may read.
     rights: Arc<Key>,
+    /// The user of the key, who must be able to read the objects, too.
+    user: Option<Arc<User>>,
     query: ListQuery,
     /// The open directories, from the top down to the current one.
     levels: Vec<OpenDirectory>,
@@ -63,8 +67,9 @@ pub(crate) struct BucketWalk {
 }
 
 impl BucketWalk {
-    pub(crate) async fn new(fs: &Gfs, rights: Arc<Key>, query: ListQuery) -> Result<Self> {
-        let mut walk = Self { fs: fs.clone(), rights, query, levels: Vec::new(), found: None };
+    pub(crate) async fn new(store: &ObjectStore, rights: Arc<Key>, query: ListQuery) -> Result<Self> {
+        let user = store.acting.as_ref().map(|acting| acting.user.clone());
+        let mut walk = Self { fs: store.fs.clone(), rights, user, query, levels: Vec::new(), found: None };
         walk.open_prefix_directory().await?;
         Ok(walk)
     }
@@ -149,7 +154,7 @@ impl BucketWalk {
             async move {
                 match fs.attributes_with_extended(at, &[CONTENT, DIRECTORY]).await {
                     Ok(entry) => Some(Ok(entry)),
-                    Err(error) if failed_with!(error, NotFound | NotADirectory) => None,
+                    Err(error) if failed_with!(error, NotFound | NotADirectory | Denied) => None,
                     Err(error) => Some(Err(error)),
                 }
             }
@@ -167,17 +172,22 @@ impl BucketWalk {
     ) -> BoxStream<'static, Result<Attributes>> {
         let fs = self.fs.clone();
         let directory = Arc::<str>::from(directory);
+        let user = self.user.clone();
         let combines = !self.query.delimiter.is_empty();
         let show = move |entry: Result<Attributes>| {
             let fs = fs.clone();
             let directory = directory.clone();
+            let user = user.clone();
             async move {
                 let entry = match entry? {
                     entry if is_hidden_name(&entry.name) => return Ok(None),
                     entry if entry.is_symlink() => links::visible_target(&fs, &directory, &entry).await?,
                     entry => Some(entry),
                 };
-                match entry {
+                let is_readable = |entry: &Attributes| {
+                    may(user.as_deref(), entry, if entry.is_directory() { Right::List } else { Right::Read })
+                };
+                match entry.filter(is_readable) {
                     Some(entry) if combines && entry.is_directory() => {
                         Ok(contents::may_have_objects(&fs, &entry).await?.then_some(entry))
                     }

@@ -20,7 +20,7 @@ use crate::record::{
 };
 use crate::store::{
     ATTEMPTS, ContentSource, HeadersAndTags, ObjectWrite, WriteCondition, mode_without_set_id,
-    new_hidden_path, too_many_conflicts,
+    too_many_conflicts,
 };
 use crate::sums::{Algorithm, BodyHasher, set_checksum};
 
@@ -279,7 +279,8 @@ impl Gateway {
         let ObjectWrite { address: target, request_id, .. } = write;
         self.store.check_condition_early(write).await?;
         let from = source.path();
-        let hidden = new_hidden_path(&target.bucket, "copy");
+        self.store.prepare_upload_of_user(target).await?;
+        let hidden = self.store.new_hidden_path(&target.bucket, "copy");
         let copied = async {
             let snapshot = || self.store.fs.copy(&from, &hidden);
             match snapshot().await {

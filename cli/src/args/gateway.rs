@@ -14,7 +14,8 @@ Requests need a key, which `gfs key create` makes. docs/s3.md has the settings f
 
 Examples:
   gfs gateway --s3 :9000
-  gfs gateway --s3 127.0.0.1:9000 --root /s3 --metrics :9001";
+  gfs gateway --s3 127.0.0.1:9000 --root /s3 --metrics :9001
+  gfs gateway --s3 :9443 --tls-cert /etc/ssl/s3.pem --tls-key /etc/ssl/s3.key";
 
 #[derive(Args, Debug, Default)]
 #[command(after_help = GATEWAY_HELP)]
@@ -37,6 +38,9 @@ pub(crate) struct Gateway {
     /// The key of --tls-cert, in PEM [default: the same file]
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// Speak HTTPS with a certificate of the cluster for these host names and addresses
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',', conflicts_with_all = ["tls_cert", "tls_key"])]
+    pub(crate) tls_names: Vec<String>,
     /// Largest number of connections [default: 1000]
     #[arg(long, value_name = "N", value_parser = parse_number::<usize>)]
     pub(crate) connections: Option<usize>,
@@ -70,7 +74,8 @@ The secret can't be shown again. The masters store it unencrypted, because signa
 
 Examples:
   gfs key create
-  gfs key create --read /photos --write /photos/new";
+  gfs key create --read /photos --write /photos/new
+  gfs key create --user alice";
 
 #[derive(Args, Debug)]
 #[command(after_help = CREATE_HELP)]
@@ -81,6 +86,9 @@ pub(crate) struct KeyCreate {
     /// The key may read and write this path
     #[arg(long, value_name = "PATH")]
     pub(crate) write: Vec<String>,
+    /// The key acts for this user: owners and modes hold, too
+    #[arg(long, value_name = "NAME")]
+    pub(crate) user: Option<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

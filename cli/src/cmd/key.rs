@@ -27,7 +27,10 @@ async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
     if grants.is_empty() {
         grants.push(Grant { path: "/".to_owned(), write: true });
     }
-    let key = keys::create(&session.fs, grants).await?;
+    let key = match &args.user {
+        Some(name) => keys::create_for_user(&session.fs, grants, name.trim()).await?,
+        None => keys::create(&session.fs, grants).await?,
+    };
     let mut value = as_json(&key);
     value["secret"] = key.secret.clone().into();
     session.print(&value, || {
@@ -46,7 +49,9 @@ async fn list(session: &Session, _: &KeyList) -> Result<()> {
         } else {
             let grants: Vec<String> =
                 key.grants.iter().map(|grant| escape_controls(&grant.to_string())).collect();
-            print_line(&format!("{}  {}", key.id, grants.join(", ")))?;
+            let user =
+                key.user.map(|user| format!("  as {}", escape_controls(&user.name))).unwrap_or_default();
+            print_line(&format!("{}  {}{user}", key.id, grants.join(", ")))?;
         }
     }
     Ok(())
@@ -73,5 +78,6 @@ fn as_json(key: &Key) -> Value {
     let created = key.created.duration_since(UNIX_EPOCH).unwrap_or_default();
     let grants: Vec<Value> =
         key.grants.iter().map(|grant| json!({"path": grant.path, "write": grant.write})).collect();
-    json!({"key": key.id, "rights": grants, "created_ms": u64::try_from(created.as_millis()).ok()})
+    let user = key.user.as_ref().map(|user| &user.name);
+    json!({"key": key.id, "rights": grants, "user": user, "created_ms": u64::try_from(created.as_millis()).ok()})
 }

@@ -40,7 +40,8 @@ fn issue() -> Issued {
 async fn start(dir: &Path, chain: &str, key: &str) -> Result<(Https, Refresher), Cause> {
     std::fs::write(dir.join("chain"), chain).unwrap();
     std::fs::write(dir.join("key"), key).unwrap();
-    Https::start(&CertificateSource::Files { chain: dir.join("chain"), key: dir.join("key") }).await
+    let (files, first) = CertificateFiles::load(&dir.join("chain"), &dir.join("key")).await?;
+    Https::with_certificate(Supplier::Files(files), first)
 }
 
 /// The client's and the server's end of a connection.

@@ -1,0 +1,58 @@
+//! A certificate of the cluster's authority. Its key exists only in this process.
+
+use std::time::{Duration, Instant};
+
+use gfs_client::fs::{Cause, Gfs};
+use gfs_proto::access::certificate::PrivateKey;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::sign::CertifiedKey;
+
+/// A certificate lasts 30 days, so a failed renewal has weeks to be noticed.
+const RENEW_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Pause between two questions whether the cluster has another authority, and after a failure.
+const CHECK_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) struct ClusterCertificates {
+    fs: Gfs,
+    names: Vec<String>,
+    /// The certificate of the authority that has signed the present certificate.
+    authority: Vec<u8>,
+    signed: Instant,
+    checked: Instant,
+}
+
+impl ClusterCertificates {
+    pub(super) async fn fetch(fs: &Gfs, names: &[String]) -> Result<(Self, CertifiedKey), Cause> {
+        let now = Instant::now();
+        let mut supplier =
+            Self { fs: fs.clone(), names: names.to_vec(), authority: Vec::new(), signed: now, checked: now };
+        let first = supplier.fetch_new().await?;
+        Ok((supplier, first))
+    }
+
+    pub(super) async fn fetch_if_due(&mut self, now: Instant) -> Result<Option<CertifiedKey>, Cause> {
+        if now.duration_since(self.checked) < CHECK_PERIOD {
+            return Ok(None);
+        }
+        self.checked = now;
+        let is_young = now.duration_since(self.signed) < RENEW_AFTER;
+        if is_young && self.fs.identity().await?.authorities.contains(&self.authority) {
+            return Ok(None);
+        }
+        let newer = self.fetch_new().await?;
+        self.signed = now;
+        Ok(Some(newer))
+    }
+
+    async fn fetch_new(&mut self) -> Result<CertifiedKey, Cause> {
+        let key = PrivateKey::generate()?;
+        let chain = self.fs.admin().certify_https(&key.public_key()?.to_bytes(), &self.names).await?;
+        let Ok([own, authority]) = <[Vec<u8>; 2]>::try_from(chain) else {
+            return Err(Cause::internal("the masters have sent no certificate"));
+        };
+        let key = PrivatePkcs8KeyDer::from(key.0).into();
+        let certified = CertifiedKey::from_der(vec![CertificateDer::from(own)], key, &super::provider());
+        self.authority = authority;
+        certified.map_err(Cause::internal)
+    }
+}
