@@ -18,6 +18,7 @@ help:
 	@echo "make package  a .deb and a .tar.gz in target/package"
 	@echo "make check-package  installs and uses the .deb on a temporary copy of this system (root)"
 	@echo "make posix    tests the mount with pjdfstest, fsx, fio and a build while servers are killed; needs root, /dev/fuse"
+	@echo "              posix and doors use closed clusters; with OPEN=1, open ones"
 	@echo "make verify   formatting and lints, changes nothing"
 	@echo "make fix      formats, and applies what the lints can correct"
 	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python and iproute2 (DOORS=name for one)"

@@ -60,6 +60,7 @@ struct MasterFile {
     invited: Option<PathBuf>,
     invite_file: Option<PathBuf>,
     shadow: bool,
+    audit_reads: bool,
     chunk_size: Option<u64>,
     replication: Option<u32>,
     trash: Option<Duration>,
@@ -77,6 +78,7 @@ impl MasterFile {
             invited: file.take_path("invited")?,
             invite_file: file.take_path("invite-file")?,
             shadow: file.take_one("shadow", parse_switch)?.unwrap_or_default(),
+            audit_reads: file.take_one("audit-reads", parse_switch)?.unwrap_or_default(),
             chunk_size: file.take_one("chunk-size", parse_bytes)?,
             replication: file.take_one("replication", parse_number)?,
             trash: file.take_one("trash", parse_unambiguous_duration)?,
@@ -294,6 +296,7 @@ pub(crate) fn master_settings(
     config.access.invite_file =
         flags.invite_file.or(file.invite_file).map(|path| local_path::resolve(&path)).transpose()?;
     config.shadow = flags.shadow || file.shadow;
+    config.audit_reads = flags.audit_reads || file.audit_reads;
     if let Some(bytes) = flags.chunk_size.or(file.chunk_size) {
         config.chunk_bytes = parse_chunk_size(bytes)?;
     }

@@ -132,6 +132,17 @@ pub struct Identity {
     pub user: Option<User>,
     /// The certificates of the cluster's authorities in DER, the newest last. An open cluster has none.
     pub authorities: Vec<Vec<u8>>,
+    /// Whether `/metrics` needs no token.
+    pub open_metrics: bool,
+    /// The hashes of the tokens of monitors.
+    monitors: Vec<gfs_proto::access::Fingerprint>,
+}
+
+impl Identity {
+    /// Whether a token is that of a monitor. Only gateways and administrators can tell.
+    pub fn is_monitor(&self, token: &Token) -> bool {
+        self.monitors.contains(&token.hash())
+    }
 }
 
 /// Whom a cluster lets in, and who would be locked out by closing it.
@@ -236,7 +247,15 @@ impl Core {
             mode: AccessMode::from_wire(reply.mode),
             user: reply.user.map(User::from_wire),
             authorities: reply.contact.unwrap_or_default().authorities.into_iter().map(Vec::from).collect(),
+            open_metrics: reply.open_metrics,
+            monitors: gfs_proto::access::Fingerprint::from_wire(&reply.monitors),
         })
+    }
+
+    pub(crate) async fn certify_https(&self, public_key: &[u8], names: &[String]) -> Result<Vec<Vec<u8>>> {
+        let request =
+            pb::CertifyHttpsRequest { public_key: public_key.to_vec().into(), names: names.to_vec() };
+        Ok(ask!(self.certify_https(request))?.chain.into_iter().map(Vec::from).collect())
     }
 
     pub(crate) async fn access_status(&self) -> Result<AccessStatus> {

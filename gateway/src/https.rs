@@ -37,12 +37,8 @@ pub enum CertificateSource {
     Cluster { names: Vec<String> },
 }
 
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange; the other provider needs a large C library"
-)]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(gfs_proto::access::crypto_provider())
 }
 
 /// The certificate that new connections get.

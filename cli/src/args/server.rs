@@ -97,6 +97,9 @@ pub(crate) struct Master {
     /// Join as a shadow: it answers lookups but has no vote
     #[arg(long)]
     pub(crate) shadow: bool,
+    /// Also write lookups to the audit log, which a prepared or closed cluster keeps in DIR/audit
+    #[arg(long)]
+    pub(crate) audit_reads: bool,
     /// Size of a chunk (with --bootstrap; can't change later) [default: 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) chunk_size: Option<u64>,

@@ -47,6 +47,7 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
         invited: None,
         invite_file: None,
         shadow: false,
+        audit_reads: false,
         chunk_size,
         replication,
         trash,

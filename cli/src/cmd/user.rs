@@ -86,6 +86,11 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
 }
 
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
+    // The keys go first: administrators may remove themselves, and a later user with this name must not inherit them.
+    // Only administrators get the list, so a caller who can't remove the user leaves the keys alone.
+    if session.fs.admin().list_users().await?.iter().any(|user| user.name == args.name) {
+        gfs_gateway::keys::remove_of_user(&session.fs, &args.name).await?;
+    }
     session.fs.admin().remove_user(&args.name).await.map_err(|error| {
         match failed_with!(error, NotFound) {
             true => exit::with_advice(error, "`gfs user list` shows the users"),
@@ -93,7 +98,7 @@ async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
         }
     })?;
     session.print(&json!({"user": args.name, "removed": true}), || {
-        format!("{} is removed, and its token has ended; its files stay", args.name)
+        format!("{} is removed, and its token and S3 keys have ended; its files stay", args.name)
     })
 }
 

@@ -115,6 +115,10 @@ impl Admin {
         backup() -> Backup, fails "`Unsupported`.";
         /// Whom the cluster lets in, and who still comes without credentials.
         access_status() -> AccessStatus, fails "`Unsupported`.";
+        /// A certificate for HTTPS at these host names and addresses, and then that of its authority, in DER. The key is a
+        /// point of P-256, not compressed. Gateways may call this, too.
+        certify_https(public_key: &[u8], names: &[String]) -> Vec<Vec<u8>>,
+            fails "`InvalidInput` for a bad name, or if the cluster has no keys; `Unsupported`.";
         /// All users, by name.
         list_users() -> Vec<User>, fails "`Unsupported`.";
     }

@@ -13,6 +13,7 @@ mod conditions;
 mod copies;
 mod doors;
 mod drains;
+mod evidence;
 mod faults;
 mod files;
 mod fsck;
