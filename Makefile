@@ -96,14 +96,15 @@ fix: setup
 	@python/run fix
 
 # Runs each workload under each of these mixes: no fault, chunkservers lost, masters lost, restarts, cuts around chunkservers,
-# cuts around masters, bad links, power and disks, changing members, too much load or too few servers, and a bit of everything. Faults of the network and of
-# power need root, iproute2 and xfsprogs, and are left out without them.
+# cuts around masters, bad links, power and disks, changing members, too much load or too few servers,
+# changes of access, and a bit of everything. Faults of the network and of power need root, iproute2 and xfsprogs, and are left out
+# without them. With GFS_CLOSED=1, all clusters are closed.
 MIXES = none,kill+pause,leader+leader-pause+master,restart+rolling+storm+startup
 MIXES := $(MIXES),cut+cut-clients+cut-data+cut-heartbeats+cut-servers+flap
 MIXES := $(MIXES),cut-leader+cut-master+halves+minority+bridge+ring+deaf+mute
 MIXES := $(MIXES),delay+loss+reorder+duplicate+corrupt+forge+slow
 MIXES := $(MIXES),power+power-one+disk-dead+disk-full+bit-rot,disk-lost+disk-swapped+disk-cloned+join-master+join-shadow+replace
-MIXES := $(MIXES),overload+last-lost
+MIXES := $(MIXES),overload+last-lost,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
 jepsen: build
 	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES)

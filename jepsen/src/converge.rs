@@ -142,7 +142,7 @@ async fn release_orphans(cluster: &Cluster, verdict: &mut Verdict) -> Result<()>
 
 async fn client(cluster: &Cluster) -> Result<Client> {
     let options = Options { patience: Duration::from_secs(20), ..Options::default() };
-    Ok(Client::connect(&cluster.masters(), options).await?)
+    cluster.client_with(&cluster.masters(), options).await
 }
 
 /// All files of the namespace.

@@ -28,9 +28,18 @@ impl Net for FlakyNet {
             let connection = self.0.connect(address).await?;
             let peer = connection.peer();
             let life = Duration::from_millis(rand::random_range(LIFE_MS));
-            Ok(Connection::new(Box::new(Mortal { connection, until: Instant::now() + life }), peer))
+            let credential = connection.is_encrypted().then(|| connection.credential().clone());
+            let mortal = Box::new(Mortal { connection, until: Instant::now() + life });
+            Ok(match credential {
+                Some(credential) => Connection::encrypted(mortal, peer, credential),
+                None => Connection::new(mortal, peer),
+            })
         }
         .boxed()
+    }
+
+    fn connect_plain<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
+        self.0.connect_plain(address)
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {

@@ -197,6 +197,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     let chunkservers = faults.iter().map(|fault| fault.chunkservers).min().unwrap_or(CHUNKSERVERS);
     let mut shape = Shape { masters: 3, chunkservers, log: Some(LOG), disk_bytes, ..Shape::default() };
     (workload.tune)(&mut shape);
+    shape.closed |= faults.iter().any(|fault| fault.name == "access");
     let inside = site.has(Needs::Inside).then(Inside::new).transpose()?;
     let hosts = inside.as_ref().map_or_else(|| site.hosts(), |inside| inside.hosts(site.hosts(), ""));
     let mut cluster = Cluster::start_on(shape, hosts).await?;
@@ -209,7 +210,13 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     let scene = Scene::new(cluster.masters(), Recorder::create(&history)?, plan.seed);
     // With the default lifetime, deleted files stay in the trash for days.
     let trash_expires = shape.trash < Shape::default().trash;
-    let scene = Arc::new(Scene { shadows, operations: plan.operations, trash_expires, ..scene });
+    let scene = Arc::new(Scene {
+        environment: cluster.environment()?,
+        shadows,
+        operations: plan.operations,
+        trash_expires,
+        ..scene
+    });
     (workload.prepare)(scene.clone()).await?;
     let dice = StdRng::seed_from_u64(plan.seed);
     let mut nemesis = Nemesis {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_proto::pb::peer_client::PeerClient;
-use gfs_proto::{Environment, net, pb};
+use gfs_proto::{net, pb};
 
 use crate::cluster::{Cluster, Role};
 use crate::wait::eventually;
@@ -19,7 +19,7 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// A master does not answer, or the states differ.
 pub async fn compare_states(cluster: &Cluster) -> Result<()> {
-    let environment = Environment::real();
+    let environment = cluster.environment()?;
     let cluster_id = cluster.status().await?.cluster;
     let names = [cluster.names(Role::Master), cluster.names(Role::Shadow)].concat();
     let mut peers = Vec::new();

@@ -3,6 +3,7 @@
 //!
 //! Each group of related faults is a file with more functions of [`Nemesis`].
 
+mod access;
 mod clock;
 mod directory;
 mod disk;
@@ -140,6 +141,7 @@ pub const FAULTS: &[Fault] = &[
     inside_fault("clock-drift", |nemesis| nemesis.drift_clocks().boxed_local()),
     fault("join-master", |nemesis| nemesis.join(Role::Master).boxed_local()),
     fault("join-shadow", |nemesis| nemesis.join(Role::Shadow).boxed_local()),
+    fault("access", |nemesis| nemesis.change_access().boxed_local()),
     fault("replace", |nemesis| nemesis.replace().boxed_local()),
     network_fault("cut", |nemesis| nemesis.cut(Role::Chunkserver).boxed_local()),
     network_fault("cut-leader", |nemesis| nemesis.cut_leader().boxed_local()),

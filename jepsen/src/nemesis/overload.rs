@@ -70,12 +70,13 @@ impl Nemesis<'_> {
     async fn overload(&mut self, what: &str) -> Result<()> {
         self.recorder.nemesis(&format!("{what}, and {CLIENTS} clients append {RECORD_BYTES} bytes each"))?;
         let masters = self.cluster.masters();
+        let environment = self.cluster.environment()?;
         let stop = Arc::new(AtomicBool::new(false));
         let number = self.fault_counts.counts.values().sum::<u64>();
         // This task runs on the clients' runtime, so that its connections start on the clients' host.
         let path = format!("/overload-{number}");
         let open = async move {
-            let client = Client::connect(&masters, Options::default()).await?;
+            let client = Client::connect_with(&environment, &masters, Options::default()).await?;
             anyhow::Ok(Arc::new(client.create(&path, 0).await?))
         };
         let file = self.clients.spawn(open).await??;

@@ -26,6 +26,7 @@ pub enum Allowed {
 }
 
 impl Method {
+    #[expect(clippy::too_many_lines, reason = "a line for each call")]
     pub fn allowed(self) -> Allowed {
         match self {
             Self::AccessEnroll => Allowed::Everybody,

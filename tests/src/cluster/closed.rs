@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use gfs_client::fs::{Connect, Gfs};
 use gfs_client::{Client, Options};
+use gfs_proto::Environment;
+use gfs_proto::access::{Token, token_net};
 
 use super::{Cluster, Role};
 
@@ -46,6 +48,17 @@ impl Cluster {
         let output = login.arg("--token-file").arg(self.directory().join("token")).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(())
+    }
+
+    /// This machine, with the token of the cluster on its network if there is one.
+    ///
+    /// # Errors
+    /// The token can't be read.
+    pub fn environment(&self) -> Result<Environment> {
+        let real = Environment::real();
+        let Some(file) = self.token_file() else { return Ok(real) };
+        let token = Token::parse(&std::fs::read_to_string(file)?)?;
+        Ok(Environment { net: token_net(real.net.clone(), vec![token], None)?, ..real })
     }
 
     /// A connection of the SDK, not made yet.

@@ -1,0 +1,33 @@
+//! An operator opens and closes the cluster under load. A run with this fault starts closed.
+
+use anyhow::Result;
+use gfs_proto::leader::{Master, MasterChannel};
+use gfs_proto::pb::change_access_request::Change;
+use gfs_proto::pb::{ChangeAccessRequest, CloseAccess};
+use rand::Rng;
+
+use super::{Nemesis, WHOLE_PATIENCE};
+
+/// How long clients work between two changes.
+const BETWEEN_MS: std::ops::Range<u64> = 100..800;
+
+impl Nemesis<'_> {
+    pub(super) async fn change_access(&mut self) -> Result<()> {
+        let masters = MasterChannel::new(&self.cluster.environment()?, &self.cluster.masters())?;
+        let changes = [
+            Change::Open(true),
+            Change::Close(CloseAccess::default()),
+            Change::RenewPasses(true),
+            Change::PlainData(self.dice.random()),
+        ];
+        for change in changes {
+            self.recorder.nemesis(&format!("change access: {change:?}"))?;
+            let request = ChangeAccessRequest { change: Some(change), anyway: true };
+            let call = |master: Master| async move { Ok(master.access().change(request).await?) };
+            masters.call(WHOLE_PATIENCE, call).await?;
+            self.struck();
+            self.wait(BETWEEN_MS).await;
+        }
+        Ok(())
+    }
+}
