@@ -4,6 +4,7 @@
 mod copies;
 mod decision;
 mod exactly_once;
+mod members;
 mod refusals;
 mod stories;
 pub(crate) mod upkeep;

@@ -237,7 +237,7 @@ impl pb::master_server::Master for Service {
         };
         let position = ChunkPosition { file, index };
         let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await?;
-        let lease = Some(self.with_write_passes(self.lease_message(&leased))?);
+        let lease = Some(self.with_write_passes(self.lease_message(&leased), position.file)?);
         let rev = self.applied_rev();
         Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
     }
@@ -270,7 +270,7 @@ impl pb::master_server::Master for Service {
             return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
         }
         let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await?;
-        let lease = Some(self.with_write_passes(self.lease_message(&leased))?);
+        let lease = Some(self.with_write_passes(self.lease_message(&leased), position.file)?);
         Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
     }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gfs_proto::access::pass::{PassIssuer, Right, Terms};
 use gfs_proto::access::{Caller, current_call};
-use gfs_proto::id::{ChunkHandle, ChunkVersion};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
 use gfs_proto::{Result, pb};
 use parking_lot::Mutex;
 
 use super::Service;
+use crate::state::rights::{self, DataUse};
 
 /// A handle that is in no range of drafts, because ranges end before their last number.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
@@ -90,9 +91,10 @@ impl Service {
     }
 
     /// For a chunk of a file that the caller may write. Clients also read at the servers of a lease.
-    pub(super) fn with_write_passes(&self, mut lease: pb::Lease) -> Result<pb::Lease> {
+    pub(super) fn with_write_passes(&self, mut lease: pb::Lease, file: EntryId) -> Result<pb::Lease> {
         if let Some(passes) = self.callers_passes()? {
-            let right = Right::ReadAndWrite;
+            let may_read = rights::check_file(&self.caller_view(), file, DataUse::Read).is_ok();
+            let right = if may_read { Right::ReadAndWrite } else { Right::Write };
             lease.passes =
                 passes.issue(right, lease.handle, ChunkVersion::from_raw(lease.version), &lease.replicas);
         }

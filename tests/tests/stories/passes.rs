@@ -230,3 +230,23 @@ async fn draft_is_published_only_by_its_holder() {
     // A repeated request gets its first answer even if its receipt has become invalid.
     holder.publish(publish(holders_session, 1, &Bytes::new())).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lease_lets_only_those_read_who_may() {
+    let (cluster, fs) = closed(3).await;
+    let net = net_of(&gfs(&cluster, &["user", "add", "writer", "--uid", "2000"]));
+    let mut master = MasterClient::new(channel(net.clone(), &cluster.masters()[0], PATIENCE).unwrap());
+    let links = Links::new(&Environment { net, ..Environment::real() });
+    for (mode, may_read) in [(0o666, true), (0o622, false)] {
+        let file = fs.create(format!("/{mode:o}")).mode(mode).await.unwrap();
+        file.append("secret").await.unwrap();
+        let find = pb::FindLeaseRequest { file: file.id().raw(), ..Default::default() };
+        let lease = master.find_lease(find).await.unwrap().into_inner().lease.unwrap();
+        let (handle, version) = (ChunkHandle::from_raw(lease.handle), ChunkVersion::from_raw(lease.version));
+        let (primary, links) = (Peer::from(&lease.replicas[0]), links.showing(&lease.passes.into()));
+        links.ask_outcome(&primary, handle, version, Default::default(), CALL_TIMEOUT).await.unwrap();
+        let range = Range { handle, version, offset: 0, length: 6 };
+        let read = links.read(&primary, &range, ReadOptions::default(), CALL_TIMEOUT).await;
+        assert_eq!(read == Err(Error::PassRefused { handle }), !may_read, "{read:?}");
+    }
+}
