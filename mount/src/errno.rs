@@ -18,7 +18,7 @@ pub(crate) fn is_too_large(error: &Error) -> bool {
     matches!(cause_of_refusal(error), Some(Cause::TooLarge { .. }))
 }
 pub(crate) fn is_denied(error: &Error) -> bool {
-    matches!(refusal(error), Some(Cause::Denied { .. }))
+    matches!(cause_of_refusal(error), Some(Cause::Denied { .. }))
 }
 /// Whether another host has taken the name, or has changed the file.
 pub(crate) fn is_conflict(error: &Error) -> bool {

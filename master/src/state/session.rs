@@ -26,6 +26,7 @@ const EXPIRE_MAX: u32 = 64;
 /// A command removes no further session once it has removed this many stored answers.
 const EXPIRE_REPLIES: usize = 4096;
 
+#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
 pub(crate) enum Admission {
     /// The request was executed before.
     Answered(Reply),
