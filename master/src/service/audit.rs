@@ -13,6 +13,7 @@ use super::Service;
 use crate::audit::{AuditLog, Audited};
 use crate::state::{Address, Command, read};
 
+#[expect(clippy::too_many_lines, reason = "a line for each call")]
 fn audited(method: Method) -> Audited {
     use Method::*;
     match method {
