@@ -118,6 +118,7 @@ impl ChunkserverFile {
 
 struct GatewayFile {
     masters: Vec<String>,
+    token_file: Option<PathBuf>,
     s3: Option<String>,
     metrics: Option<String>,
     root: Option<String>,
@@ -134,6 +135,7 @@ impl GatewayFile {
     fn parse(mut file: SettingsFile) -> Result<Self> {
         let parsed = Self {
             masters: file.take_texts("masters"),
+            token_file: file.take_path("token-file")?,
             s3: file.take_text("s3")?,
             metrics: file.take_text("metrics")?,
             root: file.take_text("root")?,
@@ -211,8 +213,6 @@ impl CommandSettings {
     pub(crate) fn merge_without_login(top: &args::TopSettings, own: &args::ClientSettings) -> Result<Self> {
         let file = ClientFile::parse(read_settings_file(own.config.as_deref(), top, ProgramKind::Commands)?)?;
         let masters = first_master_list([&own.masters, &top.masters, &file.masters])?.unwrap_or_default();
-        let token_files = [&own.token_file, &top.token_file, &file.token_file];
-        let token_file = token_files.into_iter().flatten().find(|path| !path.as_os_str().is_empty());
         let timeout = own.timeout.or(top.timeout).or(file.timeout);
         let read_from = own.read_from.or(top.read_from).or(file.read_from);
         Ok(Self {
@@ -220,10 +220,7 @@ impl CommandSettings {
             timeout: timeout.unwrap_or(TIMEOUT_DEFAULT),
             json: own.json || top.json || file.json,
             max_age: read_from.unwrap_or_default().max_age,
-            // Absolute, because a mount changes its working directory, and may rewrite the file later.
-            token_file: token_file
-                .map(|path| anyhow::Ok(std::path::absolute(local_path::resolve(path)?)?))
-                .transpose()?,
+            token_file: first_token_file([&own.token_file, &top.token_file, &file.token_file])?,
         })
     }
 
@@ -239,6 +236,13 @@ impl CommandSettings {
             None => connect,
         }
     }
+}
+
+/// The first path that is not empty. It is made absolute: a mount changes its working directory, and may rewrite the
+/// file later.
+fn first_token_file(paths: [&Option<PathBuf>; 3]) -> Result<Option<PathBuf>> {
+    let given = paths.into_iter().flatten().find(|path| !path.as_os_str().is_empty());
+    given.map(|path| Ok(std::path::absolute(local_path::resolve(path)?)?)).transpose()
 }
 
 /// The first list that has an address. An empty GFS_MASTERS= counts as unset.
@@ -406,6 +410,7 @@ pub(crate) fn gateway_settings(
     let metrics = flags.metrics.or(file.metrics);
     let metrics = metrics.map(|address| parse_bind_address("--metrics", &address)).transpose()?;
     let mut config = GatewayConfig::new(masters);
+    config.token_file = first_token_file([&flags.token_file, &top.token_file, &file.token_file])?;
     if let Some(root) = flags.root.or(file.root) {
         config.root =
             FilePath::parse(root.trim()).map_err(|rule| usage_error(format!("--root {root}: {rule}")))?;

@@ -79,6 +79,8 @@ const SWEEP_FIRST: Duration = Duration::from_secs(60);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub masters: Vec<String>,
+    /// `None`: the files in which the SDK looks.
+    pub token_file: Option<std::path::PathBuf>,
     /// The directory whose subdirectories are the buckets.
     pub root: FilePath,
     /// Domains whose subdomains are buckets.
@@ -96,6 +98,7 @@ impl Config {
     pub fn new(masters: Vec<String>) -> Self {
         Self {
             masters,
+            token_file: None,
             root: FilePath::root(),
             domains: Vec::new(),
             abandoned: Duration::from_secs(7 * 86_400),
@@ -146,8 +149,8 @@ pub async fn run(
     stop: CancellationToken,
 ) -> Result<()> {
     config.validate()?;
-    let fs = connect(&config.masters, PATIENCE).await?;
-    let patient = connect(&config.masters, LONG_PATIENCE).await?;
+    let fs = connect(&config, PATIENCE).await?;
+    let patient = connect(&config, LONG_PATIENCE).await?;
     let identity = fs.identity().await?;
     if let Some(user) =
         identity.user.as_ref().filter(|user| !matches!(user.kind, UserKind::Gateway | UserKind::Admin))
@@ -174,7 +177,7 @@ pub async fn run(
     let memory = MemoryPool::new(config.memory);
     let store = ObjectStore { root: root.clone(), fs: fs.clone(), patient, memory, acting: None };
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone() });
-    let users = Arc::new(UserConnections::new(config.masters.clone(), gateway.clone()));
+    let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
     let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));
     if let Some(listener) = health {
         let pages = Arc::new(Pages::new(metrics.clone(), fs, identity, https.clone()));
@@ -192,8 +195,9 @@ pub async fn run(
     Ok(())
 }
 
-fn connect(masters: &[String], patience: Duration) -> Connect {
-    Gfs::connect(masters).patience(patience).window(WINDOW)
+fn connect(config: &Config, patience: Duration) -> Connect {
+    let connect = Gfs::connect(&config.masters).patience(patience).window(WINDOW);
+    config.token_file.iter().fold(connect, Connect::token_file)
 }
 
 async fn close_idle_connections(users: Arc<UserConnections>) {

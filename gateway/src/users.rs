@@ -13,7 +13,7 @@ use crate::error::{failed_with, to_s3_error};
 use crate::gateway::Gateway;
 use crate::keys::KeyUser;
 use crate::store::ObjectStore;
-use crate::{LONG_PATIENCE, PATIENCE, connect};
+use crate::{Config, LONG_PATIENCE, PATIENCE, connect};
 
 /// Maximum number of users that are connected at a time. Each needs sockets to the masters and chunkservers.
 const USERS_MAX: usize = 256;
@@ -82,7 +82,7 @@ impl Connection {
 }
 
 pub(crate) struct UserConnections {
-    masters: Vec<String>,
+    config: Config,
     /// Serves the keys without user.
     own: Arc<Gateway>,
     /// Locked briefly, never across `.await`.
@@ -91,8 +91,8 @@ pub(crate) struct UserConnections {
 }
 
 impl UserConnections {
-    pub(crate) fn new(masters: Vec<String>, own: Arc<Gateway>) -> Self {
-        Self { masters, own, connections: Mutex::default(), places: Arc::new(Semaphore::new(USERS_MAX)) }
+    pub(crate) fn new(config: Config, own: Arc<Gateway>) -> Self {
+        Self { config, own, connections: Mutex::default(), places: Arc::new(Semaphore::new(USERS_MAX)) }
     }
 
     /// The gateway that serves the keys of this user. Its connection stays open while a clone of it exists.
@@ -128,7 +128,7 @@ impl UserConnections {
 
     async fn connect_user(&self, wanted: &KeyUser) -> S3Result<Arc<Gateway>> {
         let place = self.take_place()?;
-        let connect = |patience| connect(&self.masters, patience).acting_for(&wanted.name).into_future();
+        let connect = |patience| connect(&self.config, patience).acting_for(&wanted.name).into_future();
         let refusal = |error: gfs_client::fs::Error| match failed_with!(error, NotLoggedIn | Denied) {
             true => no_such_user(wanted),
             false => to_s3_error(error),

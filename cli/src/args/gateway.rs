@@ -53,6 +53,10 @@ pub(crate) struct Gateway {
     /// Addresses of masters [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,
+    /// File with the gateway's token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env:
+    /// GFS_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
     /// TOML file with these settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

@@ -123,7 +123,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
         &json!({"access": "prepared", "servers": servers, "user": name, "file": file}),
         || {
             format!(
-                "the cluster has its keys, and still serves everybody; only `gfs backup` needs a token from now on\n\
+                "the cluster has its keys, and still serves everybody; only `gfs backup` needs a token from now on, and a key (`gfs backup-key`)\n\
              you are the administrator {name}; the token is in {file}\n\
              next: a token for each person and program (`gfs user add`), `gfs access status`, `gfs access close`"
             )

@@ -100,7 +100,7 @@ async fn running_cluster_is_closed_and_opened_under_load() {
     let (stranger, masters) = (Person::new(&cluster, "stranger"), cluster.masters().join(","));
     let list = || stranger.run(&["ls", "/", "--masters", &masters]);
     printed(&list());
-    assert_refused(&stranger.run(&["backup", "-", "--masters", &masters]), "token");
+    assert_refused(&stranger.run(&["backup", "-", "--unencrypted", "--masters", &masters]), "token");
     assert_refused(&stranger.run(&["access", "close", "--masters", &masters]), "locked out");
     let status =
         wait_for_access(&cluster, "the stranger is named", |status| status["strangers"][0].is_object()).await;
@@ -210,7 +210,7 @@ async fn backups_from_before_and_after_the_closing_are_restored() {
     prepare(&cluster, "master-1").await;
     operate(&cluster, &["access", "close", "--anyway"]);
     let ann = Person::with_token(&cluster, "ann", &["--admin"]);
-    operate(&cluster, &["backup", &after]);
+    operate(&cluster, &["backup", &after, "--unencrypted"]);
     operate(&cluster, &["user", "remove", "ann"]);
     let stranger = Person::new(&cluster, "stranger");
     let masters = cluster.masters().join(",");

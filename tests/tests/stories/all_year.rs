@@ -233,7 +233,7 @@ async fn clients_work_through_a_year_of_operation() {
     replace_a_disk(&mut cluster).await;
     let (files, records) = load.stop().await;
     let backup = cluster.directory().join("backup").display().to_string();
-    operate(&cluster, &["backup", &backup]);
+    operate(&cluster, &["backup", &backup, "--unencrypted"]);
 
     // What clients store from now on is not in the backup, so it is lost with the masters. The lost rack's
     // replicas are replaced on other servers, which the backup does not list for these chunks.

@@ -91,8 +91,8 @@ async fn lost_masters_are_recovered_and_restored() {
     let client = cluster.client().await.unwrap();
     put(&client, "/kept").await;
     let backup = cluster.directory().join("backup").display().to_string();
-    printed(&cluster.run_gfs(&["backup", &backup]).unwrap());
-    let refused = cluster.run_gfs(&["backup", &backup]).unwrap();
+    printed(&cluster.run_gfs(&["backup", &backup, "--unencrypted"]).unwrap());
+    let refused = cluster.run_gfs(&["backup", &backup, "--unencrypted"]).unwrap();
     assert_eq!(refused.status.code(), Some(4), "{}", complaint(&refused));
     put(&client, "/newer").await;
 
