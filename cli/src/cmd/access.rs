@@ -45,6 +45,12 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
     if matches!(change, AccessChange::Close { .. }) {
         refuse_to_lock_out_the_caller(session).await?;
     }
+    if matches!(change, AccessChange::FinishRenewal { .. })
+        && session.fs.identity().await?.authorities.len() == 1
+    {
+        let text = "the cluster has only one authority, which stays; `gfs access renew-ca` begins a renewal";
+        return session.print(&json!({"renewing": false}), || text.to_owned());
+    }
     session.fs.admin().change_access(*change).await?;
     let (value, text) = match *change {
         AccessChange::Close { open_metrics, .. } => (
@@ -103,6 +109,9 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     let file = login::file_to_save_in(&settings)?;
     settings.masters = own_master::addresses(&data, &settings.masters)?;
     let session = Session::connect_as_master(settings.clone(), &data).await?;
+    if session.fs.identity().await?.mode == AccessMode::Closed {
+        return Err(usage_error("the cluster is closed already: `gfs login --data DIR` logs you in"));
+    }
     let status = session.fs.admin().cluster_status().await?;
     if !args.yes {
         confirm_servers(&status).await?;

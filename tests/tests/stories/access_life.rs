@@ -132,6 +132,10 @@ async fn cluster_without_strangers_closes_without_force() {
     let cluster = Cluster::start(Shape { chunkservers: 1, closed: false, ..Shape::default() }).await.unwrap();
     prepare(&cluster, "master-1").await;
     assert!(operate(&cluster, &["access", "close"]).contains("make a new backup"));
+    let again = ["access", "prepare", "--yes", "--data", cluster.data_of("master-1").to_str().unwrap()]
+        .map(str::to_owned);
+    assert!(complaint(&cluster.gfs(&[]).unwrap().args(again).output().unwrap()).contains("closed already"));
+    assert!(operate(&cluster, &["access", "renew-ca", "--finish"]).contains("only one authority"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
