@@ -94,7 +94,7 @@ async fn users_work_in_their_own_directories_with_the_shell() {
     Tree::make(&local, 30, 3 << 20, 7).unwrap();
     let alice = |arguments: &[&str]| printed(&homes.run(&homes.alice, arguments));
     alice(&["put", "-r", "-p", local.to_str().unwrap(), "/alice/tree"]);
-    alice(&["cp", "-r", "/alice/tree", "/alice/copy"]);
+    alice(&["snapshot", "/alice/tree", "/alice/copy"]);
     alice(&["mv", "/alice/copy", "/alice/private"]);
     alice(&["chmod", "700", "/alice/private"]);
     alice(&["get", "-r", "/alice/private", back.to_str().unwrap()]);
@@ -108,7 +108,7 @@ async fn users_work_in_their_own_directories_with_the_shell() {
         &["rm", "-r", "/alice/tree"],
         &["rm", "/tmp/of-alice"],
         &["mv", "/alice/tree", "/bob/tree"],
-        &["cp", "-r", "/alice/private", "/bob/copy"],
+        &["snapshot", "/alice/private", "/bob/copy"],
         &["chmod", "777", "/alice"],
         &["chown", "2001", "/bob"],
     ] {
