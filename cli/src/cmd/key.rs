@@ -28,7 +28,9 @@ async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
         grants.push(Grant { path: "/".to_owned(), write: true });
     }
     let key = match &args.user {
-        Some(name) => keys::create_for_user(&session.fs, grants, name.trim()).await?,
+        Some(name) => {
+            keys::create_for_user(&session.fs, grants, name.trim()).await.map_err(explain_missing_user)?
+        }
         None => keys::create(&session.fs, grants).await?,
     };
     let mut value = as_json(&key);
@@ -63,6 +65,13 @@ async fn remove(session: &Session, args: &KeyRemove) -> Result<()> {
         session.print(&json!({"key": id, "removed": true}), String::new)?;
     }
     Ok(())
+}
+
+fn explain_missing_user(error: Error) -> anyhow::Error {
+    match failed_with!(error, NotFound) {
+        true => exit::with_advice(error, "`gfs user list` shows the users"),
+        false => error.into(),
+    }
 }
 
 fn explain_missing_key(id: &str, error: Error) -> anyhow::Error {
