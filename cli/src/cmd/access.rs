@@ -146,7 +146,7 @@ async fn confirm_servers(status: &ClusterStatusReply) -> Result<()> {
     let servers =
         status.servers.iter().map(|server| (ServerId::from_raw(server.id).to_string(), &server.address));
     for (name, address) in masters.chain(servers) {
-        exit::print_to_stderr(&format!("  {name:<5} {}", escape_controls(address)));
+        exit::print_to_stderr(&format!("  {:<22} {name}", escape_controls(address)));
     }
     if std::io::stdin().is_terminal() {
         write!(std::io::stderr(), "Each of these servers gets a certificate. Are they all yours? [yes/no] ")
@@ -226,6 +226,7 @@ fn status_as_text(status: &AccessStatus) -> String {
     lines.extend(notes.into_iter().filter(|(holds, _)| *holds).map(|(_, note)| note.to_owned()));
     lines.push("servers:".to_owned());
     let width = status.servers.iter().map(|server| server.address.len()).max().unwrap_or_default();
+    let name = status.servers.iter().map(|server| server.name.len()).max().unwrap_or_default();
     lines.extend(status.servers.iter().map(|server| {
         let state = server.problem.as_deref().unwrap_or("ready");
         let readable = if server.readable_by_others {
@@ -233,7 +234,7 @@ fn status_as_text(status: &AccessStatus) -> String {
         } else {
             ""
         };
-        format!("  {:<5} {:<width$}  {state}{readable}", server.name, server.address)
+        format!("  {:<name$} {:<width$}  {state}{readable}", server.name, server.address)
     }));
     lines.push(match status.strangers.is_empty() {
         true => "no client came without a token".to_owned(),
