@@ -9,24 +9,37 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::date::to_timespec;
 use anyhow::{Context, Result};
-use gfs_client::fs::{Attributes, Changes, Kind, New};
+use gfs_client::fs::{At, Attributes, Changes, Error, Gfs, Kind, New};
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, makedev, mknodat, utimensat,
 };
 
-use crate::exit::usage_error;
+use crate::exit::{failed_with, usage_error};
 
 const MODE_BITS: u32 = 0o7777;
 /// Bits that let a program run with the rights of its owner or group.
 const SET_ID: u32 = 0o6000;
 
 pub(crate) fn owner_mode_and_times(local: &Metadata) -> Changes {
+    times_of(local).mode(local.mode() & MODE_BITS).owner(local.uid()).group(local.gid())
+}
+
+fn times_of(local: &Metadata) -> Changes {
     Changes::new()
-        .mode(local.mode() & MODE_BITS)
-        .owner(local.uid())
-        .group(local.gid())
         .modified(modification_time(local))
         .accessed(to_system_time(local.atime(), local.atime_nsec()))
+}
+
+/// Gives an entry the owner, mode and times of a local file. As for `cp -p`, an owner that this user may not set is no
+/// error.
+pub(crate) async fn change_like_local(fs: &Gfs, at: At, local: &Metadata) -> Result<Attributes, Error> {
+    match fs.change(&at, owner_mode_and_times(local)).await {
+        Err(error) if failed_with!(error, Denied) => {
+            let kept = if local.is_dir() { MODE_BITS } else { MODE_BITS & !SET_ID };
+            fs.change(at, times_of(local).mode(local.mode() & kept)).await
+        }
+        changed => changed,
+    }
 }
 
 /// Whether an entry has the same mode, owner and group as a local file.

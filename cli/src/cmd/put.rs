@@ -14,13 +14,13 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow};
 use futures::TryStreamExt;
-use gfs_client::fs::{Attributes, Changes, EntryId, Gfs};
+use gfs_client::fs::{Attributes, EntryId, Gfs};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Put;
 use crate::cmd::extended::{self, EntryOrigin};
-use crate::cmd::preserve::owner_mode_and_times;
+use crate::cmd::preserve::change_like_local;
 use crate::cmd::reach::are_servers_reachable;
 use crate::cmd::resume::{marker_name, means_directory_content};
 use crate::cmd::transfer::{
@@ -106,7 +106,7 @@ struct DirectoryFixups {
     /// The marker files to remove (`resume.rs`).
     markers: Vec<(String, EntryId)>,
     /// The attributes that the directories get at the end: storing a file in a directory changes its modification time.
-    changes: Vec<(String, Changes)>,
+    changes: Vec<(String, Metadata)>,
 }
 pub(crate) async fn run(session: &Session, args: &Put) -> Result<()> {
     let Some((remote, locals)) = args.paths.split_last() else {
@@ -257,9 +257,10 @@ async fn remove_markers(context: &StoreContext) {
 /// Gives directories their attributes, starting with the deepest ones.
 async fn set_directory_attributes(context: &StoreContext, report: &mut TransferReport) {
     let directories = std::mem::take(&mut context.fixups.lock().changes);
-    for (path, changes) in directories.into_iter().rev() {
+    for (path, local) in directories.into_iter().rev() {
         // The directory may have been removed meanwhile.
-        let Err(error) = context.fs.change(&path, changes).await.if_found() else { continue };
+        let changed = change_like_local(&context.fs, path.as_str().into(), &local).await;
+        let Err(error) = changed.if_found() else { continue };
         let error = anyhow!(error).context(path);
         report.report_failure(&error);
         if exit::code_of(&error) == exit::UNAVAILABLE {
@@ -336,7 +337,7 @@ async fn visit_and_create_remote_dir(
         mirrored.with_context(|| local.clone())?;
     }
     if context.preserve {
-        context.fixups.lock().changes.push((job.remote.clone(), owner_mode_and_times(&metadata)));
+        context.fixups.lock().changes.push((job.remote.clone(), metadata.clone()));
     }
     if job.is_argument {
         job.begun = create_or_find_resume_marker(context, &job).await?;

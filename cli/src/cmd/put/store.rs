@@ -18,8 +18,8 @@ use super::{RemoteEntry, StoreContext, StoreJob, read_metadata};
 use crate::cmd::extended::{self, EntryOrigin};
 use crate::cmd::ln::rename_over_or_discard;
 use crate::cmd::preserve::{
-    change_time, has_owner_and_mode, is_same_special, modification_time, owner_mode_and_times,
-    special_entry_for,
+    change_like_local, change_time, has_owner_and_mode, is_same_special, modification_time,
+    owner_mode_and_times, special_entry_for,
 };
 use crate::cmd::resume::remote_temporary_path_beside;
 use crate::cmd::stat::fill_in_length;
@@ -148,7 +148,7 @@ async fn compare_and_sync_owner_mode(
     // With `-p`, a file with the same length and time counts as unchanged, as for `rsync`.
     if preserve && has_time && has_length {
         if !has_owner_and_mode(&existing, local) {
-            fs.change(&existing, owner_mode_and_times(local)).await?;
+            change_like_local(fs, existing.id.into(), local).await?;
         }
         return Ok(EarlierCopy::Same);
     }
