@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_client::fs::{Error, ErrorKind, Gfs, Token};
+use gfs_client::fs::{Changes, Error, ErrorKind, Gfs, Token};
 use gfs_proto::access::token_net;
 use gfs_proto::net::{TcpNet, channel};
 use gfs_proto::pb::claims_client::ClaimsClient;
@@ -38,7 +38,7 @@ impl Homes {
         let bob = add_user(&cluster, &["bob", "--uid", "2002"]);
         let admin = cluster.connect().await.unwrap();
         for (path, id, mode) in [("/alice", ALICE, 0o755), ("/bob", BOB, 0o755), ("/tmp", 0, 0o1777)] {
-            admin.create_dir(path).owner(id).group(id).mode(mode).await.unwrap();
+            admin.create_dir(path).changes(Changes::new().owner(id).group(id)).mode(mode).await.unwrap();
         }
         Self { cluster, alice, bob }
     }
@@ -151,7 +151,7 @@ async fn modes_decide_what_programs_read_and_write() {
     // The directory decides who may replace a file.
     let admin = homes.cluster.connect().await.unwrap();
     for length in [1, 2 << 20] {
-        admin.write("/bob/f", "old").owner(ALICE).mode(0o640).await.unwrap();
+        admin.write("/bob/f", "old").changes(Changes::new().owner(ALICE)).mode(0o640).await.unwrap();
         admin.set_extended("/bob/f", "user.a", "b").await.unwrap();
         let new = bob.write("/bob/f", vec![7; length]).await.unwrap();
         assert_eq!((new.owner, new.group, new.mode), (Some(BOB), Some(BOB), 0o640));
