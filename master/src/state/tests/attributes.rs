@@ -246,6 +246,7 @@ fn newer_commands_keep_their_golden_bytes() {
         ReplaceLost          01500400010302010201
         MoveIf               015100042f612f660104ac0200022f6e01010000000601
         ChangeAccess         01520403
+        OpenUserSession      015501010101010101010101010101010101ac0201ac02ac020101
     "#]]
     .assert_eq(&encoded);
 }
@@ -291,6 +292,7 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Draining             012604
         Claimed              01270406
         Access               012801
+        Denied               012a022f6104
         Names                0109
         Target               010a
         ExtendedName         010b
@@ -397,5 +399,7 @@ fn rejections_new_in_level_2_become_client_errors() {
         the length can't be 300: only writes make the file longer than 5 bytes; Never: bad argument: the length can't be 300: only writes make the file longer than 5 bytes
         s4 is being drained; Later: s4, which is being drained, is busy: try again later
         e4 is claimed by k6; Later: e4, to which another client is adding files, is busy: try again later
+        bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
+        permission denied: /a: this needs the right r; Never: permission denied: /a: this needs the right r
     "#]].assert_eq(&encoded);
 }
