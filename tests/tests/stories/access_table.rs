@@ -34,7 +34,8 @@ async fn is_let_through(channel: &Channel, method: Method) -> bool {
     else {
         return true;
     };
-    let is_unreadable = status.message().contains("decode");
+    // The request for a backup has no fields, so the backup of an earlier caller may still be running.
+    let is_unreadable = status.message().contains("decode") || status.message().contains("the whole state");
     let error = Error::from(status);
     let is_refused = matches!(error, Error::NotLoggedIn { .. } | Error::Denied { .. })
         || error.to_string().contains("this cluster is closed");
