@@ -274,8 +274,13 @@ pub(crate) fn master_settings(
     let directories = [data.clone()];
     let invited = flags.invited.or(file.invited).filter(|_| !bootstrap);
     let invitation = invitation::source(invited.as_deref(), &directories)?;
-    let needs_masters = join.is_empty() && !bootstrap && !identity::has_started(&data);
-    let join = if needs_masters { invitation::masters(&invitation, &directories)? } else { join };
+    let join = match identity::has_started(&data) {
+        _ if bootstrap || !join.is_empty() => join,
+        false => invitation::masters(&invitation, &directories)?,
+        // A member starts even if its invitation is damaged by now.
+        true if invited.is_some() => invitation::masters(&invitation, &directories).unwrap_or_default(),
+        true => join,
+    };
     let start = match (bootstrap, join.is_empty()) {
         (true, _) => Start::Bootstrap,
         // The directory already has the data of a master. `Bootstrap` then continues with this data instead
