@@ -51,7 +51,7 @@ pub(super) fn world_at_level(level: u64) -> World {
 fn generator_makes_every_command_succeed() {
     let mut commands = BTreeSet::new();
     let mut results = BTreeSet::new();
-    for seed in 0..60 {
+    for seed in 0..240 {
         let mut world = world_at_level(LEVEL.into());
         for (command, answer) in apply_random_commands(&mut world, &bytes_of_seed(seed), |_| true) {
             if let Ok(applied) = answer {
