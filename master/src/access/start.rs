@@ -15,6 +15,9 @@ use crate::raft::{NodeConfig, StartMode};
 /// How long a new master waits for its invitation and for the other masters, which may be starting, too.
 const PATIENCE: Duration = Duration::from_secs(120);
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
+/// How often an invitation from a file may be refused, and the pause before the file is read again.
+const REFUSALS_MAX: u32 = 3;
+const REREAD_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn open_gate(
     config: &NodeConfig,
@@ -59,6 +62,7 @@ pub(crate) async fn open_gate(
     }
     let mut backoff = Backoff::new(environment, PATIENCE);
     let mut has_warned = false;
+    let mut refusals = 0;
     loop {
         let outcome = match (source.load()?, source) {
             (Some(invitation), _) => enroll(invitation).await,
@@ -79,6 +83,14 @@ pub(crate) async fn open_gate(
         };
         match outcome {
             Ok(()) => return Ok(gate),
+            // After a restore, the file is outdated until the first master has written it again.
+            Err(Error::NotLoggedIn { what })
+                if matches!(source, InvitationSource::File(_)) && refusals < REFUSALS_MAX =>
+            {
+                tracing::debug!(what, "reading the invitation again");
+                refusals += 1;
+                tokio::time::sleep(REREAD_PAUSE).await;
+            }
             Err(error @ (Error::Unavailable { .. } | Error::DeadlineExceeded { .. })) => {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(%error, "can't join yet");
