@@ -33,8 +33,8 @@ pub(crate) struct Chunk {
     last_summary: Mutex<Option<ReplicaSummary>>,
     /// Set when the disk with this replica has failed while a thread held the lock and waited for the disk.
     is_abandoned: AtomicBool,
-    /// The members of the newest grant since the server's start. Apart from `state`, because the task that reads
-    /// a connection must not wait for a disk. Locked for single operations only.
+    /// The members of the newest grant since the server's start. Kept outside `state`, because the task that reads a
+    /// connection must not wait for a disk. Locked for single operations only.
     members: Mutex<Option<Members>>,
 }
 
@@ -72,7 +72,7 @@ impl Chunk {
         Arc::new(Self { handle, state, last_summary: last, is_abandoned, members })
     }
 
-    /// Notes the members of a grant, unless those of a newer one are known.
+    /// Records the members of a grant, unless the members of a newer grant are known.
     pub(crate) fn record_members(&self, version: ChunkVersion, uuids: Vec<Uuid>) {
         let mut members = self.members.lock();
         if members.as_ref().is_none_or(|known| known.version <= version) {

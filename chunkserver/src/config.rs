@@ -24,7 +24,7 @@ pub struct ChunkserverConfig {
     pub add_disks: bool,
     /// Release and git commit of the program, which operators see in the status of the cluster.
     pub release: String,
-    /// For joining a cluster that has keys.
+    /// Where the server finds its invitation: the secret with which it gets its certificate from the masters.
     pub invitation: InvitationSource,
 }
 

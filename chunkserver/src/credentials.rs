@@ -1,4 +1,4 @@
-//! Keeps this server's certificates and its policy current (docs/security.md).
+//! Renews this server's certificates, and stores the access policy that the leader sends (docs/security.md).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::server::Chunkserver;
 use crate::welcome::RegistrationStatus;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// Shortest time between two renewals because of dates: on a machine with a wrong clock, no certificate is good enough.
+/// Minimum time between two renewals of expiring certificates. If the machine's clock is wrong, even a new certificate
+/// looks due for renewal.
 const RENEW_PAUSE: Duration = Duration::from_secs(600);
 /// How often a failure is logged.
 const REMINDER: Duration = Duration::from_secs(30);
@@ -25,20 +26,21 @@ impl Authenticator for Chunkserver {
     }
 }
 
-/// What heartbeats tell [`keep_credentials`], which may have to wait for disks and masters.
+/// Passes new access policies from the heartbeats to the `CredentialKeeper`, so that heartbeats don't wait for its
+/// calls to disks and masters.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyInbox {
-    /// The newest policy, and the masters at that time.
+    /// The newest policy, and the masters' addresses from the same heartbeat answer.
     latest: Mutex<Option<(pb::AccessPolicy, Vec<String>)>>,
     arrived: Notify,
 }
 
 impl Chunkserver {
-    /// Takes the part of the leader's answer to a heartbeat that is about access.
+    /// Applies the access settings in the leader's heartbeat answer: the key for checking passes, and any new policy.
     pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
         match update.pass_key[..].try_into() {
             Ok(key) => self.gate.set_pass_check(PassCheck { key, oldest_epoch: update.oldest_pass_epoch }),
-            // The leader has not seen a certificate.
+            // The leader sent no pass key because it has not seen this server's certificate: reconnect with TLS.
             Err(_) if self.gate.has_certificate() && update.policy.is_none() => {
                 self.gate.end_plain_connections()
             }
@@ -53,17 +55,17 @@ impl Chunkserver {
 
 pub(crate) struct CredentialKeeper {
     pub(crate) server: Arc<Chunkserver>,
-    /// Its network shows no certificate.
+    /// For enrolling: connections made through this environment present no certificate of this server.
     pub(crate) environment: Environment,
     pub(crate) masters: Vec<String>,
     pub(crate) invitation: InvitationSource,
     pub(crate) registration: Arc<RegistrationStatus>,
 }
 
-/// Closes the gate of a server that has an invitation but no certificate yet.
+/// If the server has an invitation but no certificate yet, makes it refuse unauthenticated callers from the start.
 pub(crate) async fn close_until_enrolled(gate: &Gate, invitation: &InvitationSource) -> Result<()> {
     if gate.has_certificate() {
-        // A disk may be new.
+        // Write the credentials to every data directory again, because a disk may have been added.
         return gate.save().await.or(Ok(()));
     }
     if invitation.load()?.is_some() {
@@ -73,7 +75,7 @@ pub(crate) async fn close_until_enrolled(gate: &Gate, invitation: &InvitationSou
 }
 
 impl CredentialKeeper {
-    /// Never returns.
+    /// Gets and renews the server's certificates, and stores new access policies. Never returns.
     pub(crate) async fn keep_credentials(mut self) {
         let inbox = &self.server.clone().policy_inbox;
         // Renew at each start: that also shows whether the masters still accept this server.
@@ -93,7 +95,7 @@ impl CredentialKeeper {
             match self.update_credentials(offered, is_due).await {
                 Ok(()) if is_due => renewed_at = Some(now),
                 Ok(()) => {}
-                // Nobody is going to mend an invitation that was typed in.
+                // Don't retry with a refused invitation that was typed in: unlike a file, it can't be corrected.
                 Err(Error::NotLoggedIn { what })
                     if matches!(self.invitation, InvitationSource::Given(_))
                         && !self.server.gate.has_certificate() =>

@@ -1,5 +1,5 @@
-//! A chunkserver that is being stopped tells the leader that it no longer serves reads. Otherwise writes to
-//! its chunks would wait until its fence has run out (docs/protocol.md, Fence).
+//! A chunkserver that is being stopped tells the leader that it no longer serves reads. Otherwise writes to its chunks
+//! would wait until its permission to serve reads has expired (docs/protocol.md, Fence).
 
 use std::time::Duration;
 
@@ -7,12 +7,13 @@ use gfs_proto::pb;
 
 use crate::server::Chunkserver;
 
-/// How long the leader may take to answer. Without an answer, writes wait for the fence, as after a crash.
+/// How long the leader may take to answer. Without an answer, writes wait until this server's permission to serve reads
+/// has expired, as after a crash.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Chunkserver {
-    /// Stops serving reads for good, and tells the leader. Mutations continue until the process ends, because
-    /// they don't depend on fences.
+    /// Stops serving reads for good, and tells the leader. Mutations continue until the process ends, because only
+    /// reads need the leader's validation.
     pub(crate) async fn announce_shutdown(&self) {
         let epoch = self.fence.lock().end_for_shutdown();
         let leader = self.leader.lock().clone();

@@ -104,7 +104,7 @@ impl Chunkserver {
                 }
                 Ok::<_, Error>(())
             });
-            // If the chunk's disk hangs, the leader waits until this server's fence has run out.
+            // If the chunk's disk hangs, the leader waits until this server's permission to serve reads has expired.
             excluded.ok_or_else(|| Error::Busy { what: handle.to_string() })??;
         }
         fault::at("replica::excluded");

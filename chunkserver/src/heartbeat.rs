@@ -109,7 +109,7 @@ pub(crate) async fn run_master_connections(
 /// Which changes of replicas were reported to one master in the current epoch.
 #[derive(Debug, Default)]
 struct ReportProgress {
-    /// The epoch that this master has registered.
+    /// The epoch in which this server has registered at the master.
     epoch: Option<Epoch>,
     /// The number of the last report batch that the master answered.
     reported: u64,
@@ -277,7 +277,7 @@ impl MasterConnection {
                 self.try_share_master_list(MasterList::Partial(vec![leader]));
                 return Err(Error::NotLeader { leader: None });
             }
-            // This server is new, so it has no data of another cluster: the other masters register it.
+            // Not fatal for a new server: it has no data yet, and the other configured masters can register it.
             Err(error @ Error::WrongCluster { .. }) if id == 0 => return Err(Error::unavailable(error)),
             Err(error) => return Err(error),
         };

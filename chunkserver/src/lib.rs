@@ -89,7 +89,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const END_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often commit marks are written, and how often outdated entries are removed from the server's lists.
 const TIDY_PERIOD: Duration = Duration::from_millis(500);
-/// After this many rounds, the server logs how many replicas it has deleted.
+/// The number of deleted replicas is logged once in this many `TIDY_PERIOD`s.
 const LOG_ROUNDS: u32 = 20;
 /// How often the server compares its disks, and the rate at which it moves replicas from full disks to
 /// emptier ones. The rate is low, so that clients are hardly slowed down.

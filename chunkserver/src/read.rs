@@ -46,7 +46,7 @@ impl Chunkserver {
                     let answer = self.links.ask_committed(&primary, chunk.handle, version, ASK_TIMEOUT).await;
                     let answer = answer.map_err(|error| {
                         tracing::debug!(handle = %chunk.handle, %error, "could not ask the primary what is committed");
-                        // A primary that is not validated yet has not failed.
+                        // Don't report a primary that is only waiting for the leader's validation.
                         if !matches!(error, Error::NotValidated { .. }) {
                             self.report_unknown_commit(chunk.handle, version, primary.server);
                         }

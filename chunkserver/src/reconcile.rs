@@ -292,7 +292,7 @@ impl Chunkserver {
         match current_call().caller {
             _ if self.gate.mode() != Mode::Closed => Ok(()),
             Caller::Server(server) => chunk.check_member(server.uuid, version),
-            // The cluster was closed after this call had been let in.
+            // The call was admitted while the cluster was still open, and the cluster has been closed since.
             Caller::Stranger | Caller::Invited(_) | Caller::User(_) => {
                 Err(Error::unavailable(closed_error()))
             }

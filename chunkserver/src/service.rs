@@ -1,4 +1,4 @@
-//! The control service: thin handlers.
+//! The gRPC service for the leader and other chunkservers. Its handlers only pass requests on to `Chunkserver`.
 
 use std::sync::Arc;
 

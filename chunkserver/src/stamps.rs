@@ -1,4 +1,5 @@
-//! Stamps of the data directories, by which the masters recognise an older copy (`store/history.rs`).
+//! Renews the stamps of the data directories. A stamp is a random id with a counter, by which the masters recognise
+//! that a directory was replaced by an older copy (`store/history.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -168,7 +168,7 @@ impl Chunkserver {
         let in_use = uses.iter().filter(|(_, used)| now.since(used.at) < USE_PERIOD);
         let used: Vec<_> = in_use.map(|(handle, used)| (*handle, used.version)).collect();
         drop(uses);
-        // `lease_uses` must be unlocked here: this locks chunks, and chunks come first in the lock order.
+        // `lease_uses` must be unlocked here: the code below locks chunks, which come first in the lock order.
         let extend = rotating_subset(used, ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
             let committed = self.try_committed_as_primary(handle, version);
             pb::LeaseUse {

@@ -23,12 +23,12 @@ pub(crate) use key::{PrivateKey, PublicKey};
 pub(crate) const MAGIC: &str = "age-encryption.org/v1\n";
 const STANZA_START: &str = "-> X25519 ";
 const HEADER_END: &str = "---";
-/// A header for a hundred keys fits, also if they are of other kinds.
+/// Maximum size of a header: enough for a hundred recipients, even with key types other than X25519.
 const HEADER_BYTES_MAX: u64 = 256 << 10;
 const SEGMENT_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
 
-/// The secret from which all keys of one file follow.
+/// The secret from which a file's header MAC key and payload key are derived.
 type FileKey = [u8; 16];
 
 fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
@@ -56,7 +56,7 @@ fn derive_header_key(file_key: &FileKey) -> io::Result<hmac::Key> {
     Ok(key.into())
 }
 
-/// The cipher that seals the file key for `recipient`. `share` is the public half of a key that is used once.
+/// The cipher that encrypts the file key for `recipient`. `share` is the sender's ephemeral public key.
 fn derive_stanza_cipher(shared: &[u8], share: &PublicKey, recipient: &PublicKey) -> io::Result<LessSafeKey> {
     derive_cipher(shared, &[share.bytes(), recipient.bytes()].concat(), "age-encryption.org/v1/X25519")
 }
@@ -75,7 +75,7 @@ fn encode_stanza(file_key: &FileKey, recipient: &PublicKey) -> Result<String> {
     Ok(format!("{STANZA_START}{}\n{}\n", BASE64.encode(once.public_key().bytes()), BASE64.encode(sealed)))
 }
 
-/// The file key, if the two lines are a stanza for this key.
+/// Decrypts the file key from a stanza (one recipient's two header lines). `None` if the stanza is not for `key`.
 fn open_stanza(first_line: &str, second_line: &str, key: &PrivateKey) -> Option<FileKey> {
     let share = PublicKey::from_bytes(&BASE64.decode(first_line.strip_prefix(STANZA_START)?).ok()?)?;
     let cipher = derive_stanza_cipher(&key.shared_secret(&share)?, &share, key.public_key()).ok()?;
@@ -89,7 +89,7 @@ enum Place {
     Last = 1,
 }
 
-/// Seals or opens the segments of one file, in their order.
+/// Encrypts or decrypts the segments of one file, in order.
 struct Segments {
     cipher: LessSafeKey,
     count: u64,
@@ -112,9 +112,9 @@ impl Segments {
 /// Encrypts one file piece by piece.
 pub(crate) struct Encryptor {
     segments: Segments,
-    /// The open segment. It is sealed when it is known whether it is the last one.
+    /// Plaintext of the current segment. It is encrypted only once we know whether it is the last segment.
     plain: Vec<u8>,
-    /// What the next call returns.
+    /// Bytes of the encrypted file that the next `encrypt` or `finish` returns.
     output: Vec<u8>,
 }
 
@@ -129,7 +129,7 @@ impl Encryptor {
         Ok(Self { segments: Segments::new(&file_key, &nonce)?, plain: Vec::new(), output })
     }
 
-    /// Takes the next bytes of the content, and returns the next bytes of the file.
+    /// Takes the next bytes of plaintext, and returns the next bytes of the encrypted file.
     pub(crate) fn encrypt(&mut self, mut bytes: &[u8]) -> Result<Vec<u8>> {
         while !bytes.is_empty() {
             if self.plain.len() == SEGMENT_BYTES {

@@ -152,8 +152,8 @@ impl GatewayFile {
     }
 }
 
-/// The settings file that the flags or `GFS_CONFIG` name. `GFS_CONFIG` is set for all programs, so its file
-/// may be meant for another one.
+/// Reads the settings file that the flags or `GFS_CONFIG` name. `GFS_CONFIG` is set for all programs, so its file may
+/// be meant for another program.
 fn read_settings_file(
     own: Option<&Path>,
     top: &args::TopSettings,
@@ -186,13 +186,13 @@ pub(crate) struct CommandSettings {
     pub(crate) json: bool,
     /// Maximum age of the answers to commands that only read.
     pub(crate) max_age: Duration,
-    /// `None`: the files in which `gfs login` saves tokens.
+    /// The file with the user's token. If `None`, the files in which `gfs login` saves tokens are used.
     pub(crate) token_file: Option<PathBuf>,
 }
 
 impl CommandSettings {
-    /// Merges the flags after the command, the flags before the command, and the settings file. The first one
-    /// that has a setting wins. Without masters, takes those of the last login.
+    /// Merges the flags after the command, the flags before the command, and the settings file. The first one that has
+    /// a setting wins. If none names masters, uses the masters of the last `gfs login`.
     pub(crate) fn merge(top: &args::TopSettings, own: &args::ClientSettings) -> Result<Self> {
         let mut settings = Self::merge_without_login(top, own)?;
         if settings.masters.is_empty() {

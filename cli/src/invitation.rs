@@ -9,11 +9,11 @@ use gfs_proto::access::{Gate, Invitation, InvitationSource, saved_masters};
 use crate::exit::usage_error;
 use crate::{local_path, secret};
 
-/// The value of `--invited` without a file.
+/// The value that `--invited` has if no file is given: the user is asked to paste the invitation.
 const ASK: &str = "-";
 
-/// The source that `--invited` means for the server of these directories. A server with a certificate is not asked
-/// again, so that one command line starts it every time.
+/// Where the server with these data directories gets its invitation. `--invited` without a file prompts for it, unless
+/// the server has a certificate already. So the same command line works for every start.
 pub(crate) fn source(invited: Option<&Path>, data: &[PathBuf]) -> Result<InvitationSource> {
     let Some(path) = invited else { return Ok(InvitationSource::None) };
     if path != Path::new(ASK) {
@@ -32,7 +32,7 @@ pub(crate) fn source(invited: Option<&Path>, data: &[PathBuf]) -> Result<Invitat
     Ok(InvitationSource::Given(Invitation::parse(&text)?))
 }
 
-/// The masters of the invitation, or else of the one with which the server has joined. May be empty.
+/// The masters named in the invitation, or else those saved when the server joined the cluster. May be empty.
 pub(crate) fn masters(source: &InvitationSource, data: &[PathBuf]) -> Result<Vec<String>> {
     let saved = saved_masters(data);
     match source.load() {
@@ -42,7 +42,7 @@ pub(crate) fn masters(source: &InvitationSource, data: &[PathBuf]) -> Result<Vec
     }
 }
 
-/// What to add to the error that no master is known.
+/// Text to append to the error that no master is known: names the missing invitation file, if one was given.
 pub(crate) fn describe_missing_file(source: &InvitationSource) -> String {
     match source {
         InvitationSource::File(path) => format!(", and there is no invitation in {}", path.display()),

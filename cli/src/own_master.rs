@@ -1,4 +1,5 @@
-//! Reaches a cluster through the directory of one of its masters. Whoever can read that is an administrator.
+//! Connects to a cluster with the certificate in a master's data directory. Anybody who can read that directory can act
+//! as an administrator.
 
 use std::io;
 use std::path::Path;
@@ -38,7 +39,7 @@ pub(crate) fn addresses(data: &Path, given: &[String]) -> Result<Vec<String>> {
     })
 }
 
-/// An environment whose network shows the master's certificate; `None` if it has none.
+/// An environment whose connections present the master's certificate; `None` if the master has no certificate.
 pub(crate) fn environment(data: &Path) -> Result<Option<Environment>> {
     let real = Environment::real();
     let gate = Gate::open(&[data.to_owned()], &real)?;
@@ -64,7 +65,8 @@ pub(crate) async fn wait_for_certificate(data: &Path, patience: Duration) -> Res
     }
 }
 
-/// Servers of a prepared cluster fall back to plain connections. On those, a command would count as a stranger.
+/// Refuses connections without TLS. In a prepared cluster, a server's network falls back to plain connections, on which
+/// a command would count as unauthenticated.
 struct OnlyTls(Arc<dyn Net>);
 
 impl Net for OnlyTls {

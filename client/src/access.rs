@@ -201,20 +201,20 @@ pub enum AccessChange {
     Close {
         /// Whether `/metrics` still needs no token.
         open_metrics: bool,
-        /// Also if that locks out servers or clients that the [`AccessStatus`] names.
+        /// Close even if that locks out servers or clients that the [`AccessStatus`] names.
         anyway: bool,
     },
     /// Serves everybody again. Certificates and tokens stay.
     Open,
     /// Whether clients exchange data with chunkservers without TLS.
     PlainData(bool),
-    /// Ends all passes for chunks. Clients that still have the right fetch new ones.
+    /// Revokes all passes (the permits to read or write chunks). Clients that still have access fetch new ones.
     RenewPasses,
-    /// Adds a new authority beside the present one.
+    /// Adds a new certificate authority beside the current one.
     RenewAuthority,
     /// Stops trusting the old authority.
     FinishRenewal {
-        /// Also if that locks out servers or users that the [`AccessStatus`] names.
+        /// Finish even if that locks out servers or users that the [`AccessStatus`] names.
         anyway: bool,
     },
 }
@@ -235,7 +235,7 @@ macro_rules! ask {
 impl Core {
     pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
         match ask!(self.identify(request)) {
-            // Masters that don't know the call are open.
+            // Masters that are too old for this call have no access control: report an open cluster.
             Err(Error::NotUpgraded { .. }) => Ok(pb::IdentifyReply::default()),
             answer => answer,
         }
@@ -315,7 +315,7 @@ impl Core {
             .await
     }
 
-    /// The secret is made here: masters get only its hash, and a repeated request means the same.
+    /// Generates the token on the client: the masters get only its hash, and retrying the request is harmless.
     async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
         let token = Token::generate()?;
         let token_hash = token.hash().to_bytes();

@@ -16,7 +16,7 @@ use crate::entry::Server;
 
 /// How long a location is kept.
 const LOCATION_LIFE: Duration = Duration::from_secs(60);
-/// How long the file of a listed chunk is remembered. It tells where to get new passes.
+/// How long a `ListedChunk` is cached. Its file id is needed to ask the masters for new passes.
 const LISTED_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// After a server has not answered, it is tried last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ pub(crate) struct Lease {
     pub(crate) passes: Passes,
 }
 
-/// A chunk that was shown to the caller as a [`crate::Chunk`], which has no room for passes.
+/// The file and the access passes of a chunk that was returned as a [`crate::Chunk`], which has no fields for them.
 #[derive(Clone, Debug)]
 pub(crate) struct ListedChunk {
     /// The chunk's file, if it is known.

@@ -184,7 +184,7 @@ impl OpenFile {
 impl Drop for DirectoryClaim {
     fn drop(&mut self) {
         let mut claims = self.core.claims.lock();
-        // The directory may have been claimed again since.
+        // If the directory was claimed again meanwhile, leave the newer claim alone.
         let is_this = |state: &watch::Sender<ClaimState>| state.subscribe().same_channel(&self.state);
         if !claims.directories.get(&self.directory).is_some_and(is_this) {
             return;

@@ -34,7 +34,7 @@ pub(crate) async fn connect(
         let stop = stop.clone();
         async move {
             sessions.keep_alive(stop).await;
-            // No clone is left, so no call needs the session.
+            // The client's last clone was dropped, so no call needs the session.
             sessions.close().await;
         }
     };

@@ -73,7 +73,7 @@ impl Core {
         options: &MoveOptions,
         content: &Bytes,
     ) -> Result<Option<Attributes>> {
-        // A file with a reserved id can only be made here.
+        // A file with a reserved id can only be made in one step, so try even if the masters seemed too old.
         let is_older = options.reserved.is_none() && self.drafts_support.is_missing(self.now());
         if is_older || content.len() > self.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize {
             return Ok(None);
@@ -111,7 +111,7 @@ impl Core {
         let draft = self.take_or_request_draft(&at, replication).await?;
         match self.fill_draft(draft, content).await {
             Err(Error::PassRefused { .. }) => {
-                // The spare drafts have passes of the same age.
+                // The spare drafts' passes are just as old, so they would be refused too.
                 self.spare_drafts.drop_all();
                 self.fill_draft(self.take_or_request_draft(&at, replication).await?, content).await
             }
@@ -139,7 +139,7 @@ impl Core {
             self.send_draft(&links, first, others, handle, &payload).await
         };
         if let Err(Error::MemberFailed { server, .. }) = stored {
-            // Another server could not reach this one, or its disk has failed.
+            // This server is unreachable from another server, or its disk has failed.
             self.cache.avoid(server, self.now());
             self.spare_drafts.drop_all();
         }
@@ -165,7 +165,7 @@ impl Core {
         stored
     }
 
-    /// A draft that no file has used, for a file at this address.
+    /// An unused draft for a file at this address: a spare one, or else a new one from a master.
     async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
         // With an explicit replication, a draft suits a file in any directory. Otherwise the directory decides.
         let place = if replication > 0 {

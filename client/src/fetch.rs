@@ -41,7 +41,7 @@ pub(crate) struct AcknowledgedBytes {
 }
 
 impl AcknowledgedBytes {
-    /// What the known end of a file says about the chunk at `index`.
+    /// The acknowledged bytes of chunk `index`, derived from the file's known end; 0 unless the end is in that chunk.
     pub(crate) fn from_end(core: &Core, end: FileEnd, index: ChunkIndex) -> Self {
         let bytes = end.length.saturating_sub(core.chunk_bytes.start_of(index).raw());
         if end.index == index {
@@ -176,7 +176,7 @@ pub(crate) async fn read_piece(
                 core.cache.avoid(replica.id, core.now());
             }
             let took = core.now().since(asked_at);
-            // Time beyond the limit counts as progress: the server was reporting that it still works.
+            // Time beyond the timeout doesn't count against the deadline: the server was sending keepalives.
             backoff.extend_deadline(took.saturating_sub(patience));
             round.add_failure(error, took >= patience);
         }

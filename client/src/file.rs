@@ -126,7 +126,7 @@ impl Core {
         Ok((file, looked.attributes))
     }
     /// Like [`Core::open_at`], but the change counter includes all writes acknowledged before this call. So only later
-    /// writes can break a condition on it.
+    /// writes can fail an `if_unchanged` condition on the returned attributes.
     pub(crate) async fn open_with_exact_version(self: &Arc<Self>, at: &At) -> Result<(OpenFile, Attributes)> {
         let address = Some(at.to_request_address(true)?);
         let request =

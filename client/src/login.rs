@@ -15,9 +15,9 @@ use crate::core::Core;
 use crate::options::Options;
 use crate::tokens::{self, Candidates, TokenSource};
 
-/// How often a client asks for the authorities. Their renewal leaves it days for that.
+/// How often a client asks for the cluster's certificate authorities. A renewal gives clients days to catch up.
 const IDENTIFY_PERIOD: Duration = Duration::from_secs(60);
-/// How long masters that no token names have to show that they belong to the cluster of one.
+/// Timeout of the TLS probe that checks whether masters that no saved token lists belong to a token's cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn connect_and_log_in(
@@ -45,7 +45,7 @@ pub(crate) async fn connect_and_log_in(
     let net = candidates.net(environment.net.clone(), acting_for.as_deref())?;
     if !candidates.are_required && acting_for.is_none() && !is_known_cluster(&net, masters).await {
         match connect(environment, masters, options.clone()).await {
-            // The masters may have been too slow for the probe.
+            // The cluster wants a token after all: the probe may have timed out. Retry with the tokens.
             Err(Error::NotLoggedIn { .. }) => {}
             connected => return connected,
         }
@@ -64,7 +64,8 @@ pub(crate) async fn connect_and_log_in(
     })
 }
 
-/// Whether a master has the authority of a token. Asking without TLS would count as the call of a stranger.
+/// Probes over TLS whether a master is certified by a token's authority. A request without TLS would be recorded as
+/// coming from a client without a token.
 async fn is_known_cluster(net: &TokenNet, masters: &[String]) -> bool {
     let probes: FuturesUnordered<_> = masters.iter().map(|address| net.connect(address)).collect();
     let any = probes.any(|connected| std::future::ready(connected.is_ok()));
@@ -90,7 +91,7 @@ fn file_of(net: &TokenNet, candidates: &Candidates) -> Option<PathBuf> {
 /// The token in use.
 struct Login {
     net: Arc<TokenNet>,
-    /// As it is in its file.
+    /// The token as it is saved in `file`.
     token: Token,
     file: Option<PathBuf>,
     has_warned: bool,
@@ -140,7 +141,7 @@ impl Login {
             Ok(()) => {
                 self.token = new;
                 if lacks_authority {
-                    // The masters list this user as outdated until they hear of it.
+                    // Report the new authority: until then the masters list this user as outdated.
                     self.identify(core).await?;
                 }
             }

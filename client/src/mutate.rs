@@ -91,7 +91,7 @@ pub(crate) struct UnsyncedMutations {
     pub(crate) index: ChunkIndex,
     grant: Grant,
     units: Vec<PendingMutation>,
-    /// How many of the units are acknowledged under `grant`.
+    /// How many of the mutations in `units` are acknowledged under `grant`.
     confirmed: usize,
 }
 
@@ -186,7 +186,7 @@ impl UnsyncedMutations {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            // Time beyond the limit counts as progress: the server was reporting that it still works.
+            // Time beyond the timeout doesn't count against the deadline: the server was sending keepalives.
             backoff.extend_deadline(core.now().since(began).saturating_sub(ATTEMPT_TIMEOUT));
             tracing::debug!(handle = %lease.handle, version = %lease.version, %error, "mutation failed");
             if self.confirmed > reached {
@@ -255,7 +255,7 @@ impl UnsyncedMutations {
         found
     }
 
-    /// Sends, in order, the units that are not acknowledged at the version of this lease.
+    /// Sends, in order, the mutations that are not acknowledged at the version of this lease.
     async fn send_unconfirmed(
         &mut self,
         core: &Core,
@@ -280,7 +280,7 @@ impl UnsyncedMutations {
 }
 
 impl PendingMutation {
-    /// Sends the unit once, to one primary.
+    /// Sends this mutation once, to one primary.
     async fn send(
         &mut self,
         core: &Core,

@@ -55,7 +55,8 @@ impl FileState {
     pub(crate) fn chunk_count(&self) -> u32 {
         self.size.lock().chunks
     }
-    /// Whether the chunk count may be too large: it comes from a lease, which a truncation may have overtaken.
+    /// Whether the chunk count may be too large: it was derived from a lease, and the file may have been truncated
+    /// since.
     pub(crate) fn is_count_uncertain(&self) -> bool {
         self.size.lock().is_count_uncertain
     }

@@ -128,7 +128,7 @@ impl<'a> StorePlan<'a> {
         self.rounds += 1;
         let before = (self.target.clone(), self.moves.clone());
         self.look_up_existing().await?;
-        // Nothing has changed, so the file is missing for another reason, such as a missing directory.
+        // The lookup found the same target, so the error has another cause, such as a missing directory.
         if missing && before == (self.target.clone(), self.moves.clone()) { Err(error) } else { Ok(()) }
     }
 
@@ -161,7 +161,7 @@ impl<'a> StorePlan<'a> {
         let extended =
             if has_attributes { self.core.extended_attributes(&old).await } else { Ok(BTreeMap::new()) };
         let extended = match extended {
-            // The right to replace a file belongs to its directory, and does not include reading it.
+            // A user may replace a file without being allowed to read it: inherit no extended attributes then.
             Err(Error::Denied { .. }) => BTreeMap::new(),
             extended => extended?,
         };

@@ -25,9 +25,9 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 pub enum TokenSource {
     /// Nowhere.
     None,
-    /// The program has it.
+    /// The program passed the token directly.
     Given(Token),
-    /// In this file, whichever masters it names.
+    /// In this file. Its tokens are used even if they list other masters.
     File(PathBuf),
     /// In the files of the user and of the machine.
     Saved(Vec<PathBuf>),
@@ -49,7 +49,7 @@ pub struct Candidates {
     pub tokens: Vec<FoundToken>,
     /// Whether the tokens are meant for these masters. A client then never connects without TLS.
     pub are_required: bool,
-    /// Why usual files could not be used.
+    /// Why default token files could not be used.
     pub problems: Vec<String>,
 }
 
@@ -118,7 +118,8 @@ fn read_named_file(path: &Path) -> Result<Vec<FoundToken>> {
     Ok(tokens)
 }
 
-/// A usual file may be missing, or be meant for other users. That must not stop the clients of an open cluster.
+/// Reads a default token file. It may be missing or belong to other users: neither is an error, because clients of an
+/// open cluster need no token.
 fn read_usual_file(path: &Path, problems: &mut Vec<String>) -> Vec<FoundToken> {
     match read_text(path) {
         Ok(text) => return parse_tokens(path, &text, problems),
@@ -143,7 +144,7 @@ fn parse_line(line: &str) -> Option<Result<Token>> {
     (!text.is_empty()).then(|| Token::parse(text))
 }
 
-/// Notes the first line that is no token in `problems`, without its text: it may be most of one.
+/// Parses a token file. Reports the first invalid line in `problems`, but not its text, which may be most of a secret.
 fn parse_tokens(path: &Path, text: &str, problems: &mut Vec<String>) -> Vec<FoundToken> {
     let mut tokens = Vec::new();
     let mut damaged = None;

@@ -65,8 +65,8 @@ impl UnfinishedFile {
         Ok(Self { core: core.clone(), at: target.sibling(&hidden)?, id: None, is_gone: false })
     }
 
-    /// Creates the file with its replication, and no more readable than it will be. [`Self::publish`] sets the other
-    /// attributes.
+    /// Creates the file with its final replication, and readable by no more users than the finished file.
+    /// [`Self::publish`] sets the other attributes.
     pub(crate) async fn create(&mut self, plan: &mut StorePlan<'_>) -> Result<OpenFile, Error> {
         loop {
             match self.core.create_and_open(&self.at, &plan.moves.changes).await {
@@ -125,7 +125,7 @@ impl Drop for UnfinishedFile {
             return;
         }
         let Ok(runtime) = Handle::try_current() else {
-            // The program is about to end.
+            // Without a runtime the program is about to end, and the file can't be removed.
             warn_of_leftover(&self.at);
             return;
         };
@@ -212,13 +212,13 @@ impl Core {
         }
     }
 
-    /// Uses the older create call for a full path: older masters would refuse the new one, at the cost of a request.
+    /// Creates the temporary file. Prefers the older create call: trying the new one wastes a request on older masters.
     async fn create_and_open(self: &Arc<Self>, at: &At, wanted: &Changes) -> Result<OpenFile, Error> {
         const READ_BY_ALL: u32 = 0o444;
         let replication = wanted.0.replication.unwrap_or(0);
         let mut changes = Changes::new().replication(replication);
         if let Some(mode) = wanted.0.mode.filter(|mode| mode & READ_BY_ALL != READ_BY_ALL) {
-            // The file gets its group at the end, so until then the bits of the group would be for another one.
+            // Owner only: until the file gets its final group, the group bits would apply to the wrong group.
             changes = changes.mode(mode & 0o700);
         } else if let Some(path) = at.full_path() {
             return self.create_file(path, replication).await;

@@ -42,7 +42,7 @@ type CachedKey = (Instant, Option<Arc<Key>>);
 pub(crate) struct KeyCache {
     fs: Gfs,
     root: BucketRoot,
-    /// Whether the gateway has a token. Strangers then learn nothing about the cluster from errors.
+    /// Whether the gateway has a token. If so, errors reveal nothing about the cluster to unauthenticated clients.
     has_token: bool,
     /// Looked-up keys by id. Locked briefly, never across `.await`.
     cache: Arc<Mutex<BTreeMap<String, CachedKey>>>,
@@ -72,7 +72,7 @@ impl KeyCache {
         key.ok_or_else(unknown)
     }
 
-    /// The answer if a key can't be looked up. The client has proved nothing yet.
+    /// The response if a key can't be looked up. The client is not authenticated yet.
     fn lookup_error(&self, error: Error) -> S3Error {
         if failed_with!(error, NotLoggedIn | Denied) {
             return s3_error!(ServiceUnavailable, "the cluster refuses this gateway: it needs a valid token");

@@ -14,7 +14,7 @@ use crate::read::refuse_other_versions;
 use crate::record::RequestId;
 use crate::store::ObjectStore;
 
-/// What serves the requests of one user, or those of all keys without user.
+/// Serves the requests of one user, or those of all access keys that have no user.
 pub(crate) struct Gateway {
     pub(crate) store: ObjectStore,
     pub(crate) metrics: Arc<Metrics>,

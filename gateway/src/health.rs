@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a request may take to arrive.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTIONS: usize = 16;
-/// How long the masters' word on who may read metrics is used without asking again.
+/// How long the masters' answer about who may read metrics is cached.
 const KNOWN_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ impl Visitor {
 }
 
 struct KnownCluster {
-    /// The masters' last answer. It stays while they are silent: metrics matter most then.
+    /// The masters' last answer. It is kept while they are unreachable, when metrics matter most.
     identity: Identity,
     asked: Instant,
 }
@@ -132,7 +132,7 @@ impl Pages {
             cluster.asked = Instant::now();
             match answer {
                 Ok(Ok(identity)) => cluster.identity = identity,
-                // The cluster was closed without this gateway, or its token has ended.
+                // The cluster is closed, and this gateway has no valid token.
                 Ok(Err(error)) if failed_with!(error, NotLoggedIn) => {
                     cluster.identity = Identity::default();
                     cluster.identity.mode = AccessMode::Closed;

@@ -25,7 +25,7 @@ use files::CertificateFiles;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte that every client of TLS sends.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// Pause between two looks at whether the certificate has to be replaced.
+/// How often to check whether the certificate has to be replaced.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 
 /// Where a gateway gets its certificate.
@@ -33,7 +33,7 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 pub enum CertificateSource {
     /// Files in PEM. Both may be the same file.
     Files { chain: PathBuf, key: PathBuf },
-    /// The cluster's authority, for these host names and addresses.
+    /// Issued by the cluster's certificate authority, for these host names and addresses.
     Cluster { names: Vec<String> },
 }
 

@@ -21,8 +21,8 @@ pub const DIRECTORY: &str = "/.gfs/keys";
 /// The extended attribute with a key's secret and rights. Through a mount, only an administrator can read
 /// attributes whose names begin with `trusted.`.
 const RECORD: &str = "trusted.gfs.key";
-/// In place of [`RECORD`] for the key of a user. Older gateways would ignore a user in that record, and serve the key
-/// with their own rights; this one they don't find.
+/// Replaces [`RECORD`] for a key that belongs to a user, so that older gateways don't find the key. They would ignore
+/// its user, and serve it with their own rights.
 const USER_RECORD: &str = "trusted.gfs.key.user";
 /// Letters for ids and secrets. None needs quotes in a shell, and no two look alike.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
@@ -50,7 +50,7 @@ impl fmt::Display for Grant {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct KeyUser {
     pub name: String,
-    /// Keeps the key from passing to another person who gets the same name.
+    /// Prevents a later user with the same name from inheriting the key.
     pub uid: u32,
 }
 
@@ -66,7 +66,7 @@ pub struct Key {
     /// The secret with which requests are signed.
     pub secret: String,
     pub grants: Vec<Grant>,
-    /// With a user, a request also needs this user's rights.
+    /// If set, a request needs this user's permissions as well as the key's grants.
     pub user: Option<KeyUser>,
     pub created: SystemTime,
 }
@@ -119,7 +119,7 @@ pub async fn create(fs: &Gfs, grants: Vec<Grant>) -> Result<Key> {
     store_new_key(fs, grants, None).await
 }
 
-/// Makes a key that has these rights as far as the user has them.
+/// Makes a key that acts for a user. Its rights are `grants`, limited by the user's own permissions.
 pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result<Key> {
     let user = fs.admin().list_users().await?.into_iter().find(|user| user.name == name);
     let user = user.ok_or_else(|| Cause::NotFound { what: format!("user {name:?}") })?;

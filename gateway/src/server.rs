@@ -97,7 +97,7 @@ impl Server {
                 }
             };
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
-                // A client of HTTPS could read the answer only after a handshake, for which there is no room.
+                // An HTTPS client gets no answer: that would need a handshake, and the connection limit is reached.
                 if self.https.is_none() {
                     // This does not block: the answer fits into the kernel's buffer.
                     drop(socket.try_write(TOO_MANY));

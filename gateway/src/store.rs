@@ -30,7 +30,7 @@ pub(crate) struct ObjectStore {
     /// the S3 client would repeat it, and take its own earlier change for that of another client.
     pub(crate) patient: Gfs,
     pub(crate) memory: MemoryPool,
-    /// `None` for keys without user.
+    /// The user for whom this store acts; `None` for access keys without a user.
     pub(crate) acting: Option<Acting>,
 }
 
@@ -305,7 +305,7 @@ impl ObjectStore {
     pub(crate) async fn create_uploads_directory(&self, bucket: &str) -> S3Result<()> {
         self.check_bucket(bucket).await?;
         if self.acting.is_some() {
-            // It was made at the start of this request.
+            // `prepare_upload_of_user` has already made the user's directory.
             return Ok(());
         }
         match self.fs.create_dir(format!("{bucket}/{UPLOADS}")).await {

@@ -22,7 +22,7 @@ pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
 /// How long the ids and groups of a user are taken as unchanged.
 const KNOWN_FOR: Duration = Duration::from_secs(5);
 
-/// Bits of a mode.
+/// An access right. The value is the permission bits that it needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Right {
     Search = 0o1,
@@ -118,7 +118,7 @@ impl UserConnections {
         connecting.get_or_try_init(|| Box::pin(self.connect_user(user))).await.cloned()
     }
 
-    /// The user's gateway, if it is time to ask whether the user has changed.
+    /// Returns the user's gateway if the check for changes to the user is due, and restarts the timer of that check.
     fn take_turn_to_check(&self, user: &KeyUser) -> Option<Arc<Gateway>> {
         let mut connections = self.connections.lock();
         let connection = connections.get_mut(user).filter(|known| known.checked.elapsed() >= KNOWN_FOR)?;
@@ -148,7 +148,7 @@ impl UserConnections {
         Ok(Arc::new(Gateway { store, metrics: self.own.metrics.clone() }))
     }
 
-    /// If all places are taken, closes the connection that has been idle for the longest time.
+    /// Takes one of the `USERS_MAX` connection slots. If none is free, closes the connection that was idle longest.
     fn take_place(&self) -> S3Result<OwnedSemaphorePermit> {
         let mut connections = self.connections.lock();
         if self.places.available_permits() == 0 {

@@ -18,12 +18,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use files::{AuditFiles, Message};
 
-/// Lines in each [`STRANGER_PERIOD`] for callers who have proved nothing. At this rate they need months to fill the log.
+/// Maximum lines per [`STRANGER_PERIOD`] for unauthenticated callers. At this rate they need months to fill the log.
 const STRANGER_LINES_MAX: u32 = 20;
 const STRANGER_PERIOD: Duration = Duration::from_secs(60);
 /// A text is cut after this many characters. Two of the longest paths fit.
 const TEXT_CHARS_MAX: usize = 9000;
-/// Strangers choose parts of error texts, so theirs are cut early.
+/// A lower limit for unauthenticated callers, because they control parts of the error texts.
 const STRANGER_TEXT_CHARS_MAX: usize = 200;
 /// How long a master that stops waits for its last lines.
 const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
@@ -37,13 +37,13 @@ pub struct AuditConfig {
     pub headroom_bytes: u64,
 }
 
-/// When a call gets a line, apart from refusals, which always do.
+/// When a call is written to the audit log. Refused calls always are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Audited {
     Always,
     /// With `--audit-reads`, or if its handler reports a change.
     AsLookup,
-    /// Calls by which clients and servers keep going.
+    /// For routine background calls of clients and servers, such as heartbeats.
     Never,
 }
 
@@ -61,7 +61,7 @@ enum Outcome {
 #[derive(Serialize)]
 struct Line<'a> {
     time: String,
-    /// `null` for strangers and servers.
+    /// `null` for unauthenticated callers and servers.
     user: Option<&'a str>,
     token: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +77,7 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
     index: Option<u64>,
-    /// Lines of strangers that were left out before this one.
+    /// How many lines of unauthenticated callers the rate limit dropped before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<u64>,
 }
@@ -90,7 +90,7 @@ struct StrangerLimit {
 }
 
 impl StrangerLimit {
-    /// `None` if the line must be left out; else how many were left out before it.
+    /// Applies the rate limit: `None` if the line must be dropped, else the number of lines dropped before it.
     fn admit(&mut self, now: Moment) -> Option<u64> {
         if now.since(self.period_began) >= STRANGER_PERIOD {
             (self.period_began, self.written) = (now, 0);
@@ -126,7 +126,7 @@ impl AuditLog {
         self.config.reads
     }
 
-    /// Queues the line of a call that has ended, if it gets one. Never waits. Without `notes`, no handler saw the call.
+    /// Queues the audit line of a finished call, if it needs one. Never waits. `notes` is `None` if no handler ran.
     pub(crate) fn record(
         &self,
         call: &Call,
@@ -141,7 +141,7 @@ impl AuditLog {
         let result = match error {
             None => Outcome::Ok,
             Some(Error::Denied { .. } | Error::NotLoggedIn { .. }) => Outcome::Refused,
-            // Servers are refused with an error that they survive.
+            // Servers are refused with `Unavailable`, because a final error would stop an older chunkserver.
             Some(_) if notes.is_none() && method.is_among_servers() => Outcome::Refused,
             Some(Error::Unavailable { .. } | Error::NotLeader { .. } | Error::Internal { .. })
                 if has_begun_change =>
@@ -155,7 +155,7 @@ impl AuditLog {
         if !(is_change || result == Outcome::Refused || (audited == Audited::AsLookup && self.config.reads)) {
             return;
         }
-        // Before the cluster is closed, strangers can change files. These lines are never left out.
+        // Until the cluster is closed, unauthenticated callers can change files. Never rate-limit those lines.
         let is_limited = matches!(call.caller, Caller::Stranger | Caller::Invited(_))
             && !(is_change && matches!(result, Outcome::Ok | Outcome::Unknown));
         let skipped = if is_limited { self.strangers.lock().admit(self.clock.moment()) } else { Some(0) };
@@ -187,7 +187,7 @@ impl AuditLog {
 
     fn send(&self, line: &Line<'_>) {
         let queue = self.queue.get_or_init(|| {
-            // Alerts see the first loss only if the counter was 0 before.
+            // Publish the counter as 0: otherwise alerts would miss its first increase.
             count_lost_lines(0);
             AuditFiles::new(self.config.directory.clone(), self.config.headroom_bytes).start_writer()
         });

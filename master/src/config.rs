@@ -48,7 +48,7 @@ pub struct MasterConfig {
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
     pub access: AccessConfig,
-    /// Whether lookups get lines in the audit log, too.
+    /// Whether the audit log also records lookups.
     pub audit_reads: bool,
 }
 

@@ -39,7 +39,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const CONNECTIONS_MAX: usize = 64;
 /// Larger requests are ignored: every server also sends small ones.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
-/// The first message of a TLS handshake is shorter.
+/// Size of the buffer for the first message of a TLS handshake; large enough for the whole message.
 const HANDSHAKE_BYTES: usize = 2048;
 /// Size of the head of each gRPC message.
 const HEAD_BYTES: usize = 5;
@@ -49,7 +49,7 @@ const SERVICES: [&str; 3] = ["/gfs.v1.Raft/", "/gfs.v1.Peer/", "/gfs.v1.Registry
 /// A cluster that has a master at the address of this one.
 #[derive(Debug)]
 struct ExistingCluster {
-    /// A closed cluster does not tell its id.
+    /// `None` if the cluster was recognised by a TLS handshake, which doesn't contain the id.
     cluster: Option<ClusterId>,
     /// Describes the server through which the cluster was found.
     server: String,
@@ -100,7 +100,7 @@ pub(crate) async fn check_no_cluster_at_address(
     )))
 }
 
-/// Passes plain connections on. Returns when a server with a certificate calls.
+/// Sends connections without TLS to `connections`. Returns when a server with a certificate calls.
 async fn accept_connections(
     listener: &mut dyn Listener,
     connections: mpsc::Sender<io::Result<Connection>>,

@@ -69,12 +69,12 @@ pub fn has_started(dir: &Path) -> bool {
     read_started_flag(dir).unwrap_or(false)
 }
 
-/// The address at which the master of a data directory has started last. Only commands on its machine use this.
+/// The address at which this directory's master last started. Only `gfs` commands on the same machine use it.
 pub fn last_address(dir: &Path) -> Option<String> {
     Some(fs::read_to_string(dir.join(ADDRESS)).ok()?.trim().to_owned()).filter(|address| !address.is_empty())
 }
 
-/// Saves the [`last_address`]. A master with a full disk must start nevertheless.
+/// Saves the [`last_address`]. A failure is only logged, because a master must start even with a full disk.
 pub(crate) fn save_address(dir: &Path, address: &str) {
     if last_address(dir).as_deref() != Some(address)
         && let Err(error) = fs::write(dir.join(ADDRESS), format!("{address}\n"))

@@ -127,7 +127,7 @@ fn attach_with_fusermount(point: &Path, options: &MountOptions) -> io::Result<Ow
     let (socket, theirs) = UnixStream::pair()?;
     let mut command = Command::new(find_fusermount()?);
     command.arg("-o").arg(options.to_option_words().join(",")).arg("--").arg(point);
-    // The program sends the device through this socket, which it gets as its standard input.
+    // `fusermount` sends the descriptor of `/dev/fuse` through this socket, which it gets as its standard input.
     command.env("_FUSE_COMMFD", "0").stdin(OwnedFd::from(theirs));
     command.stdout(Stdio::null()).stderr(Stdio::piped());
     let child = command.spawn()?;
@@ -149,7 +149,7 @@ fn receive_descriptor(socket: &UnixStream) -> Option<OwnedFd> {
 
 fn helper_error(text: &[u8]) -> io::Error {
     let text = String::from_utf8_lossy(text).trim().to_owned();
-    // The other reasons, such as a missing directory, were checked before.
+    // Assume missing permission: other causes, such as a missing directory, were ruled out before.
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 

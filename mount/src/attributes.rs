@@ -37,7 +37,7 @@ pub(crate) struct KernelView {
     pub(crate) groups: IdSwap,
 }
 
-/// Two ids that change places between the cluster and this host: those of the token and of the user who mounts.
+/// A pair of user or group ids that the mount swaps: the token's id in the cluster, and the mounting user's local id.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct IdSwap {
     pub(crate) cluster: u32,

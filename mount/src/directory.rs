@@ -79,7 +79,7 @@ struct NamePositions {
 #[derive(PartialEq, Eq, Debug)]
 struct ResumePoint {
     after: String,
-    /// Number of names to skip behind those of `passed`.
+    /// Number of further names to skip, after leaving out those in `passed`.
     skipped: usize,
     /// Hashes of names to leave out.
     passed: BTreeSet<u64>,
@@ -103,7 +103,7 @@ impl NamePositions {
         let position = match behind.iter().take(ENTRIES_MAX).position(|known| *known == hash) {
             Some(passed) => position + passed as u64 + 1,
             None if behind.is_empty() => {
-                // After a seek beyond the names that were returned, the hash would get a wrong place.
+                // After a seek beyond the returned names, don't store the hash: it would land at the wrong index.
                 if index == self.hashes.len() && index < HASHES_MAX {
                     self.hashes.push(hash);
                 }

@@ -73,7 +73,7 @@ struct CachedAttributes {
 struct CachedNames {
     /// When a master was asked.
     asked: Instant,
-    /// The answer is at least as new as this moment.
+    /// The listing is at least as new as this moment. `is_free` compares it with the time of a claim.
     current: Instant,
     /// `None` while the answer is awaited.
     entries: Option<BTreeMap<String, Attributes>>,

@@ -61,7 +61,7 @@ pub(crate) fn into_errno(error: Error) -> Errno {
     to_errno(&error)
 }
 
-/// Like [`into_errno`], for the calls that Linux refuses with `EPERM`: those that no mode allows.
+/// Like [`into_errno`], but a denial becomes `EPERM`, as on Linux for calls that need ownership or privileges.
 pub(crate) fn into_errno_of_owner(error: Error) -> Errno {
     if is_denied(&error) { Errno::EPERM } else { to_errno(&error) }
 }

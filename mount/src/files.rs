@@ -25,7 +25,7 @@ use crate::state::AttributeReport;
 use crate::unannounced::{UnannouncedFile, UnannouncedFiles};
 use crate::write_buffer::{WriteBuffer, WriteLimits};
 
-/// The masters hear of a new file after this time, even if a program keeps it open.
+/// A new file is announced to the masters after this time, even if a program keeps it open.
 const ANNOUNCED_AFTER: Duration = Duration::from_millis(500);
 /// Maximum number of files to remember that were written and closed in the last second.
 const CLOSED_MAX: usize = 10_000;
@@ -145,7 +145,7 @@ impl Handle {
         let file = &self.file;
         let end = offset.saturating_add(size.into());
         self.mark_cached_pages_current();
-        // The kernel would have asked for the length before a cached read.
+        // The kernel refreshes the length only before cached reads, so do it here for uncached ones.
         if self.caching == Caching::Bypass && !file.is_current() {
             file.refresh_attributes().await.map_err(into_errno)?;
         }

@@ -212,7 +212,7 @@ impl Inode {
     pub(crate) async fn save_before_stat(&self) {
         let is_new = self.is_unannounced();
         let unsaved = *self.state.lock().unsaved();
-        // The times of a new file without content may change once.
+        // Don't save a new file that has no content yet, although its times may change once when it is saved later.
         let has_times = unsaved.has_changes() && (unsaved.is_written || !is_new);
         if has_times && self.usage.lock().retry.is_none() {
             self.save_or_retry_later().await;
@@ -419,7 +419,7 @@ impl Inode {
         let update = self.state.lock().unsaved().update;
         let announced = content.announce(&update, with_content).await;
         let report = self.finish_announcement(content);
-        // Saving the rest of the content changes the times, so the attributes have to be set again then.
+        // If content is still unsaved, keep the attributes unsaved too: storing the content will change the times.
         if let Some(report) = report.as_ref().filter(|_| content.unsaved_since().is_none()) {
             self.state.lock().mark_saved(report);
         }
@@ -599,7 +599,7 @@ impl Inode {
         let mut usage = self.usage.lock();
         let number = usage.failure.map_or(0, |(number, _)| number) + 1;
         (usage.failure, usage.queued) = (Some((number, error)), None);
-        // The masters still have to know a new file: a program may go on writing it.
+        // If the file is new, keep trying to announce it to the masters: a program may go on writing it.
         let mut state = self.state.lock();
         usage.retry = content.is_unannounced().then(|| SaveRetry::first(state.content_version()));
         state.discard_unsaved();

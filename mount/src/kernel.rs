@@ -55,7 +55,7 @@ const DOTS_END: u64 = 2;
 pub(crate) struct FuseHandler {
     /// Set when the cluster was reached.
     tree: Arc<SetOnce<Arc<Tree>>>,
-    /// How long a call waits for the tree.
+    /// How long a call waits for the first connection to the cluster.
     patience: Duration,
     runtime: Handle,
     /// Open directories. Locked briefly, never across `.await`.
@@ -90,7 +90,7 @@ impl FuseHandler {
             self.runtime.spawn(answer);
         }
     }
-    /// Answers a call when the cluster was reached.
+    /// Waits in the background until the cluster is reached, then answers the call.
     fn answer_when_connected<F>(&self, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -244,7 +244,7 @@ impl Filesystem for FuseHandler {
         }
     }
     fn getattr(&self, _: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
-        // The kernel names a handle only before it reads or seeks. For `fstat` it doesn't.
+        // The kernel passes a handle only before a read or seek, not for `fstat`.
         let is_for_read = handle.is_some();
         self.answer(move |tree| async move {
             reply_attributes(&tree, reply, tree.attributes(tree.view.entry_id(ino), is_for_read).await);
@@ -298,7 +298,8 @@ impl Filesystem for FuseHandler {
             let group = group.map(|group| tree.view.groups.apply(group));
             let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
             reply_attributes(&tree, reply, tree.set_attributes(id, update).await);
-            // The kernel takes a new modification time from this answer without dropping its pages.
+            // The kernel accepts the new modification time in this answer but keeps its cached pages, so drop them
+            // here.
             if let Some(file) = tree.files.find(id) {
                 file.drop_cached_pages();
             }
@@ -474,7 +475,7 @@ impl Filesystem for FuseHandler {
         let opened = to_open_flags(opened.0);
         let is_page = how.contains(WriteFlags::FUSE_WRITE_CACHE);
         let appends = opened.contains(OFlags::APPEND) && !is_page;
-        // After other writes the kernel calls `fsync` itself.
+        // Only direct writes need a sync here for `O_SYNC` and `O_DSYNC`: after others, the kernel calls `fsync`.
         let is_direct = !is_page && opened.intersects(OFlags::APPEND | OFlags::DIRECT);
         let synced = match (opened.contains(OFlags::SYNC), opened.contains(OFlags::DSYNC)) {
             (true, _) => Some(SaveScope::All),

@@ -139,8 +139,8 @@ impl Mount {
         Self::serve(async { tree }, point, options, READY).await
     }
 
-    /// Mounts a directory of a cluster that can't be reached yet. `fs` connects to it, and tries for as long as that
-    /// takes. Until then programs wait, each call at most for `patience`.
+    /// Mounts a directory of a cluster that can't be reached yet. The future `fs` keeps trying until it has connected.
+    /// Until then, each call of a program waits for at most `patience`.
     ///
     /// # Errors
     /// If the operating system refuses the mount.
@@ -289,7 +289,7 @@ impl Mount {
         }
         if let Some(tree) = &tree {
             if saved.is_ok() {
-                // Programs may have written until now.
+                // Save again: programs may have written more since the first save.
                 saved = retry_saving_until_deadline(tree, late).await;
             }
             keep_on_local_disk(tree, saved).await?;
@@ -303,7 +303,7 @@ impl Mount {
         let notifier = self.notifier.clone();
         let view = tree.view;
         let files = tree.files.open_for_writing();
-        // The kernel waits until these pages are taken, so another thread has to ask for them.
+        // Invalidating blocks until this mount has accepted the dirty pages, so run it on another thread.
         let fetching = spawn_blocking(move || {
             for file in files {
                 if let Err(error) = notifier.inval_inode(view.inode(file), 0, 0) {
@@ -318,7 +318,7 @@ impl Mount {
     }
 }
 
-/// Saves everything. Tries again while the cluster can't be reached, until it is too late.
+/// Saves all files. Retries while the cluster can't be reached, until `late` completes.
 async fn retry_saving_until_deadline(
     tree: &Arc<Tree>,
     late: impl Future<Output = ()> + Clone,

@@ -44,8 +44,8 @@ impl MountPoint {
         std::fs::write(format!("/sys/class/bdi/{major}:{minor}/read_ahead_kb"), READ_AHEAD_KIB.to_string())
     }
 
-    /// Makes `umount` run `umount.fuse.gfs`, which waits for closed files. It does so only for mounts that have an entry in
-    /// the table of util-linux: for others it knows no more than the type `fuse`. Only root can add an entry.
+    /// Makes `umount` run `umount.fuse.gfs`, which waits until closed files are saved. That needs an entry in the mount
+    /// table of util-linux, or `umount` sees only the type `fuse`. Only root can add an entry.
     pub(crate) fn register_umount_helper(&self, source: &str) {
         if !rustix::process::geteuid().is_root() {
             return;
@@ -111,7 +111,7 @@ pub(crate) fn prepare_mount_point(
 /// The path of a directory without symbolic links.
 fn resolve_links(point: &Path) -> io::Result<PathBuf> {
     match point.canonicalize() {
-        // A dead mount answers no calls: then only the directory above it can be asked.
+        // A dead mount answers no calls, so resolve only its parent directory.
         Err(error) if error.kind() == io::ErrorKind::NotConnected => {
             let point = std::path::absolute(point)?;
             let (above, name) = point.parent().zip(point.file_name()).ok_or(error)?;
@@ -135,7 +135,7 @@ fn call_with_timeout<T: Send + 'static>(
 
 /// Whether the process of a mount has ended.
 fn is_dead(point: &Path) -> bool {
-    // The kernel may still know the attributes of a dead mount, but it asks the process to open a directory.
+    // Open the directory: `stat` may be answered from the kernel's cache, but an open always goes to the process.
     let answer = call_with_timeout(point, |point| std::fs::read_dir(point).map(drop));
     matches!(answer, Some(Err(error)) if error.kind() == io::ErrorKind::NotConnected)
 }

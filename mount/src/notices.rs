@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::recent::RecentMap;
 
-/// Number of entries to remember. The kernel gets fewer answers than this while one answer is valid.
+/// Number of entries to remember: more than the mount can answer before the kernel's cached attributes expire.
 const ANSWERS_MAX: usize = 100_000;
 /// The kernel applies an answer only when the calling program runs again. On a busy machine that can take this long.
 const DELAY_MAX: Duration = Duration::from_millis(250);

@@ -69,7 +69,8 @@ pub(crate) async fn store_and_remove_kept_changes(fs: Gfs) {
     }
 }
 
-/// Reads a file that no other mount is storing. The lock holds until the first value is dropped.
+/// Locks and reads a file of kept changes; `None` if another mount has locked or removed it. The lock is held until
+/// the returned `LocalFile` is dropped.
 fn lock_and_read(path: &Path) -> io::Result<Option<(LocalFile, Bytes)>> {
     let file = LocalFile::open(path)?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {

@@ -10,17 +10,17 @@ use crate::attributes::{IdSwap, KernelView};
 use crate::errno::KernelResult;
 use crate::update::AttributeUpdate;
 
-/// A host speaks for the users and groups from this id on.
+/// A host token may act for user and group ids from this one up.
 const HOST_ID_MIN: u32 = 1000;
-/// Owner and group of the entries that a host makes for other ids.
+/// Owner and group of the entries that a host token creates for ids that it may not act for.
 const NOBODY: u32 = 65_534;
 
 #[derive(Debug)]
 pub(crate) enum Rights {
-    /// An open cluster, or a token for which modes don't count.
+    /// No restrictions: the cluster is open, or the token is exempt from permission checks.
     Full,
     User(User),
-    /// A host that doesn't speak for root.
+    /// A host token that may not act for root.
     Host(User),
 }
 
@@ -40,7 +40,7 @@ impl Rights {
     pub(crate) fn adjust_view(&self, view: KernelView) -> KernelView {
         match self {
             Self::Full => view,
-            // Root passes the kernel's checks anyway, and may mount for a user with these ids.
+            // Swap ids unless root mounts: root passes the kernel's checks anyway, and may mount for the token's user.
             Self::User(user) if view.owner != 0 => KernelView {
                 owner: 0,
                 group: 0,

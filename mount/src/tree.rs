@@ -195,7 +195,8 @@ impl Tree {
         }
         self.rights.check(&self.attributes(directory, true).await?.entry, Wanted::READ_OK)
     }
-    /// Removes the set-uid and set-gid bits of another user's file. The masters let nobody else write it before that.
+    /// Removes the set-uid and set-gid bits of another user's file. While they are set, the masters refuse writes by
+    /// anyone but the owner.
     async fn clear_set_id_bits_of_other(&self, entry: &mut Attributes) -> KernelResult<()> {
         let mode = without_set_id_bits(entry.mode);
         if mode != entry.mode && !self.rights.owns(entry) {
@@ -277,8 +278,8 @@ impl Tree {
                 let (handle, _) = self.files.open(file, &made, Access::Write);
                 Ok((self.report_to_kernel_entry(made), handle))
             }
-            // Another host has made the file. After this error the kernel looks the name up and opens the file, if the user
-            // may do that. It does not check this for a file that was just created.
+            // Another host has created the file. After `ESTALE` the kernel looks the name up, checks the user's rights
+            // and opens the file. The kernel would skip that check if we reported the file as just created.
             Err(Errno::EEXIST) if !flags.contains(OFlags::EXCL) => {
                 self.directory_cache().record_name_change((directory, utf8_name(new_name)?), None);
                 Err(Errno::ESTALE)
@@ -568,7 +569,7 @@ impl Tree {
         if replace {
             self.hold_if_last_name(target).await?;
         }
-        // Programs set the attributes of a new file before they give it its final name.
+        // Programs set the attributes of a new file before renaming it, so save them before the move.
         if self.files.is_any_closed_unsaved() {
             let moved = match self.directory_cache().entry_with_name(source, Instant::now()) {
                 Some(moved) => moved,
@@ -648,13 +649,13 @@ impl Tree {
         self.directory_cache().record_change(id);
         self.apply_own_change(AttributeReport { entry: changed.map_err(into_errno_of_owner)?, asked }).await
     }
-    /// Does what the masters' checks need before a change of attributes.
+    /// Prepares a change of attributes for the masters' permission checks: clears set-id bits, announces new files.
     async fn prepare_restricted_update(&self, id: EntryId, update: &AttributeUpdate) -> KernelResult<()> {
         if update.length.is_some() {
             let mut entry = self.attributes(id, true).await?.entry;
             self.clear_set_id_bits_of_other(&mut entry).await?;
         }
-        // The new mode of a directory could refuse files that were made there before.
+        // Announce the new files of a directory first: its new mode or owner could make the masters refuse them.
         if update.mode.or(update.owner).or(update.group).is_some() && self.files.find(id).is_none() {
             self.claims.stop_using(id);
             self.files.announce_new_files(Some(id)).await;
@@ -691,7 +692,7 @@ impl Tree {
     pub(crate) async fn extended_names(&self, id: EntryId, is_root: bool) -> KernelResult<Vec<u8>> {
         self.files.announce_file(id).await;
         let all = match self.fs.extended(id).await {
-            // Linux lists names without any right, so `ls -l` expects no refusal.
+            // On Linux, listing attribute names needs no permission, so `ls -l` doesn't expect an error.
             Err(error) if is_denied(&error) => return Ok(Vec::new()),
             all => all.map_err(into_errno)?,
         };

@@ -311,8 +311,8 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Whether every byte under the buffered writes is zero or equals the buffered byte. If not, another host wrote
-    /// there.
+    /// Whether the cluster has only zeros or our own bytes at the offsets of the buffered writes. If not, another host
+    /// wrote there.
     pub(crate) async fn is_free_of_foreign_writes(&self) -> Result<bool> {
         for (offset, data) in self.collected.copy_all() {
             let present = self.file.read_at(offset, data.len() as u64).await?;

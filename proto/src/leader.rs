@@ -36,7 +36,7 @@ const SILENT_PAUSE: Duration = Duration::from_secs(1);
 const BUSY_MAX: u32 = 4;
 /// How long a call is repeated although the masters' disks are full: a new leader knows only its own disk for a moment.
 const FULL_PATIENCE: Duration = Duration::from_secs(1);
-/// How long the other masters are asked after a minority has refused the credentials: it may belong to another cluster.
+/// How long to keep asking after a minority of masters refused the credentials: those may belong to another cluster.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of masters that are remembered.
 const MASTERS_MAX: usize = 64;

@@ -78,7 +78,7 @@ impl std::fmt::Display for Peer {
 #[derive(Clone)]
 pub struct Links {
     shared: Arc<Shared>,
-    /// The passes that calls show: see [`Links::showing`].
+    /// The passes that are sent with calls: see [`Links::showing`].
     passes: Passes,
 }
 
@@ -134,7 +134,7 @@ impl Links {
         Self { shared: Arc::new(shared), passes: Passes::default() }
     }
 
-    /// The same links, for calls about one chunk: each call shows the pass for its server, if there is one.
+    /// The same links, for calls about one chunk: each call carries the pass for its server, if there is one.
     pub fn showing(&self, passes: &Passes) -> Self {
         Self { shared: self.shared.clone(), passes: passes.clone() }
     }

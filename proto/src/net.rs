@@ -47,7 +47,7 @@ pub const WINDOW_BYTES: u32 = 4 << 20;
 const HEADER_BYTES_MAX: u32 = 128 << 10;
 /// Buffer for sending a file where `sendfile` is not available.
 const COPY_BYTES: usize = 256 * 1024;
-/// How many of these buffers are kept. Each read over TLS needs one, and a new one must be cleared first.
+/// Maximum number of copy buffers kept for reuse. Each read over TLS needs one, and a new one has to be zeroed.
 const COPY_BUFFERS_MAX: usize = 16;
 
 static COPY_BUFFERS: parking_lot::Mutex<Vec<Vec<u8>>> = parking_lot::Mutex::new(Vec::new());
@@ -207,7 +207,7 @@ impl Connection {
 
     /// Makes reads fail when `group` is cancelled.
     pub(crate) fn ending_with(self, group: &CancellationToken) -> Self {
-        // A token of its own: the connections of a group would otherwise share a lock at each read.
+        // Use a child token: otherwise all connections of a group would take the same lock at each read.
         Self { end: EndSignal(Some(Box::pin(group.child_token().cancelled_owned()))), ..self }
     }
 

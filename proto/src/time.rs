@@ -39,7 +39,8 @@ impl fmt::Display for UnixMs {
     }
 }
 
-/// A moment on this process's monotonic clock, meaningless in any other process. For fences, leases and deadlines.
+/// A moment on this process's monotonic clock, meaningless in any other process. Used for leases, deadlines, and
+/// the time for which a replica may serve reads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Moment(Duration);
 

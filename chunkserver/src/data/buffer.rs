@@ -27,7 +27,7 @@ pub struct PushBuffer {
     inner: Mutex<Inner>,
 }
 
-/// Data belongs to the chunk for which it was pushed: a pass for another chunk must not reach it.
+/// The key includes the chunk, so that a client with a pass for another chunk can't use or replace the data.
 type Key = (ChunkHandle, DataId);
 
 #[derive(Default)]

@@ -1,4 +1,5 @@
-//! Decides which frames of a connection are served, and ends connections that prove nothing (docs/protocol.md, Passes).
+//! Decides which frames of a connection are served, and ends connections that don't authenticate with a pass or a
+//! certificate (docs/protocol.md, Passes).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,17 +18,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::handler::Handler;
 
-/// Limit on the connections of a closed server that have not proved anything yet. A new one ends the oldest: a
-/// client shows its pass at once, so strangers can't keep it out by waiting.
+/// Limit on unauthenticated connections in a closed cluster. At the limit, a new connection ends the oldest one. Real
+/// clients show their pass at once, so idle unauthenticated connections can't lock them out.
 pub(super) const NEWCOMERS_MAX: usize = 512;
-/// How long a connection of a closed server may stay without a valid pass or certificate.
+/// In a closed cluster, how long a new connection may stay open without a valid pass or certificate.
 pub(super) const UNPROVED_MAX: Duration = Duration::from_secs(6);
 /// How long a connection may stay after its last frame was refused. Its earlier requests have ended by then.
 pub(super) const REFUSED_MAX: Duration = Duration::from_secs(120);
-/// How often both times are checked.
+/// How often `UNPROVED_MAX` and `REFUSED_MAX` are checked.
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
 
-/// The connections that have not proved anything yet, the oldest first.
+/// The connections that have not shown a valid pass or certificate yet, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     next: AtomicU64,
@@ -43,7 +44,7 @@ pub(super) struct Newcomer<'a> {
 }
 
 impl Newcomers {
-    /// Adds a connection, which `end` closes.
+    /// Adds a connection. Cancelling `end` must close that connection.
     pub(super) fn add(&self, end: &CancellationToken) -> Newcomer<'_> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let mut waiting = self.waiting.lock();
@@ -63,17 +64,17 @@ impl Drop for Newcomer<'_> {
     }
 }
 
-/// What the frames of a connection have proved so far.
+/// The authentication state of a connection: `UNPROVED`, `PROVED` or `REFUSED`.
 #[derive(Debug, Default)]
 pub(super) struct Standing(AtomicU8);
 
 const UNPROVED: u8 = 0;
 const PROVED: u8 = 1;
-/// The connection has proved itself once, but its last frame was refused.
+/// The connection has authenticated before, but its last frame was refused.
 const REFUSED: u8 = 2;
 
 impl Standing {
-    /// Returns when the connection has been without rights for too long.
+    /// Returns when the cluster is closed and the connection has lacked a valid pass or certificate for too long.
     pub(super) async fn wait_until_overdue(&self, gate: &Gate) {
         let mut waited = Duration::ZERO;
         loop {
@@ -88,7 +89,7 @@ impl Standing {
     }
 }
 
-/// The checks of one connection.
+/// Checks the greeting and the frames of one connection for a valid pass or certificate.
 pub(super) struct Guard<'a, H> {
     handler: &'a H,
     standing: &'a Standing,
@@ -98,9 +99,9 @@ pub(super) struct Guard<'a, H> {
     is_encrypted: bool,
     challenge: Challenge,
     passes: PassChecker,
-    /// Whether the peer calls itself a chunkserver. That proves nothing.
+    /// Whether the peer's greeting says that it is a chunkserver. The claim is not verified.
     claims_to_be_server: bool,
-    /// Whether the peer wanted another server or cluster, and was not told so.
+    /// Whether the greeting named another server or cluster. The error was withheld from the unauthenticated peer.
     is_misdirected: bool,
 }
 
@@ -142,7 +143,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         if self.certified_peer().is_some() {
             self.mark_proved();
         } else if self.handler.gate().mode() == Mode::Closed {
-            // Guard greeting_tells: a stranger must not learn which server or cluster this is.
+            // Guard greeting_tells: an unauthenticated peer must not learn which server or cluster this is.
             self.is_misdirected = introduction.is_err();
             return match hello.passes && !self.claims_to_be_server {
                 true => Ok(pb::HelloMeta { challenge, ..Default::default() }),
@@ -172,8 +173,8 @@ impl<'a, H: Handler> Guard<'a, H> {
         })
     }
 
-    /// Checks a frame before its payload is read. The inner error answers the frame; the outer one ends the
-    /// connection.
+    /// Checks a frame before its payload is read. An inner error is sent as the answer to the frame. An outer error
+    /// ends the connection.
     pub(super) fn check(&mut self, frame: &Frame) -> io::Result<Result<()>> {
         let mode = self.handler.gate().mode();
         if mode != Mode::Closed {
@@ -187,7 +188,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         }
         let Head { handle, version, .. } = frame.head;
         match (sender_of(frame.head.kind), self.certified_peer()) {
-            // Its key was revoked, or the cluster was closed, since the greeting.
+            // Since the greeting, the peer's key was revoked or the cluster was closed.
             (_, None) if self.claims_to_be_server => Err(io::ErrorKind::PermissionDenied.into()),
             (Sender::Anybody | Sender::Nobody, _) => Err(io::ErrorKind::InvalidInput.into()),
             (Sender::Member, Some(server)) => Ok(self.handler.check_member(server, handle, version)),
@@ -213,8 +214,8 @@ impl<'a, H: Handler> Guard<'a, H> {
         check.is_some_and(|check| self.passes.admits(frame, &check.key, check.oldest_epoch))
     }
 
-    /// While the cluster serves everybody: notes whom closing it would lock out. A client with an old pass would
-    /// get a new one, and the masters know which chunkservers lack certificates.
+    /// In a prepared cluster, records clients that show no pass: closing the cluster would lock them out. Skips clients
+    /// with an old pass, which would get a new one, and chunkservers, which the masters track themselves.
     fn note_credentials(&mut self, frame: &Frame) {
         if self.has_valid_pass(frame) {
             self.mark_proved();

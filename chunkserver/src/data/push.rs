@@ -16,7 +16,7 @@ use super::buffer::Reservation;
 
 /// Data is received, checked and forwarded in pieces of this size (chosen by measurement).
 const PIECE_BYTES: u32 = 256 * 1024;
-/// Buffer for a payload that is thrown away. Small, because strangers can send such payloads.
+/// Buffer for a payload that is thrown away. Small, because unauthenticated peers can send such payloads.
 const DISCARD_BYTES: usize = 16 * 1024;
 /// If the first piece of a push takes longer than this, the push is forwarded only when it is complete.
 const PIECE_QUICK: Duration = Duration::from_millis(250);

@@ -93,7 +93,7 @@ impl<H> std::fmt::Debug for DataPlane<H> {
 
 /// State shared by the requests of one connection.
 struct PeerState {
-    /// Whether the peer is a chunkserver. The [`Guard`] of a closed server serves none without a certificate.
+    /// Whether the peer says that it is a chunkserver. In a closed cluster, the [`Guard`] then requires a certificate.
     is_member: bool,
     signs: Arc<RequestTracker>,
     answers: mpsc::Sender<Answer>,

@@ -38,7 +38,7 @@ pub(super) struct RequestTracker {
     blocking_request: AtomicU64,
 }
 
-/// The value of `RequestTracker::blocking_request` while the connection is read.
+/// The value of `RequestTracker::blocking_request` when no request blocks the reading task.
 const NO_REQUEST: u64 = u64::MAX;
 
 /// A request that waits for a chunk. Its permits are kept here, because its thread may hang on a disk for ever.

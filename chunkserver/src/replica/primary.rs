@@ -86,7 +86,7 @@ pub(crate) struct Primary {
     us: ServerId,
     /// Members that failed, in the order of their failures.
     failed: Vec<FailedMember>,
-    /// Whether `take_failure_error_once` has returned the verdict.
+    /// Whether `take_failure_error_once` has already returned its error.
     verdict_taken: bool,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct AppliedMutation {
     pub(crate) after: ChunkPosition,
 }
 
-/// What is known about content that was found on the disk or adopted.
+/// Whether content that was found on the disk or adopted is known to be committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CommitState {
     /// All of the content is committed.

@@ -31,7 +31,7 @@ pub(crate) struct HeartbeatAnswer {
 pub(crate) struct ChunkValidation {
     /// The change that added the replica to the reports. Only answers that cover it validate the replica.
     pub(crate) first_change: ChangeNumber,
-    /// Answers to heartbeats sent up to this moment are void for this chunk.
+    /// Answers to heartbeats sent up to this moment don't validate this chunk.
     pub(crate) void_until: Option<Moment>,
     /// The newest pending version that left this server out.
     pub(crate) excluded: ChunkVersion,
@@ -82,28 +82,28 @@ impl Fence {
         self.epoch
     }
 
-    /// Applies a heartbeat answer. Returns false if the answer is void.
+    /// Applies a heartbeat answer. Returns false if the answer is ignored.
     pub(crate) fn apply_heartbeat_answer(&mut self, answer: HeartbeatAnswer, now: Moment) -> bool {
         // Guard left_and_validated: the leader assumes that this server has stopped serving reads, so no
         // answer may validate chunks again.
         if self.is_shut_down {
             return false;
         }
-        // Guard answer_without_quorum: a master sets `leader` only if it has confirmed its leadership since
-        // the heartbeat arrived. Other answers, and those of deposed leaders, are void.
+        // Guard answer_without_quorum: a master sets `leader` only if it has confirmed its leadership since the
+        // heartbeat arrived. Ignore answers without `leader`, and answers of deposed leaders.
         if !answer.leader || answer.term < self.term {
             return false;
         }
-        // Guard no_epoch: an answer to a heartbeat of an earlier epoch is void.
+        // Guard no_epoch: ignore an answer to a heartbeat of an earlier epoch.
         if answer.epoch != self.epoch {
             return false;
         }
         self.term = answer.term;
-        // When a validation runs out, its epoch ends, and all answers of that epoch are void.
+        // When a validation expires, its epoch ends. Ignore all further answers of that epoch.
         if self.answer.as_ref().is_some_and(|known| now >= known.sent.plus(VALIDITY)) {
             return false;
         }
-        // Guard late_answer_validates: an answer is void if a newer heartbeat has been answered already.
+        // Guard late_answer_validates: ignore an answer if a newer heartbeat has been answered already.
         if self.answer.as_ref().is_some_and(|known| known.sent >= answer.sent) {
             return false;
         }
@@ -148,7 +148,7 @@ impl Fence {
             // Guard server_fence_only: the answer must cover this chunk and must not deny it.
             && validation.first_change <= answer.reported
             && !answer.denied.contains(&handle)
-            // Guard exclusion_forgotten: after an exclusion, answers to older heartbeats are void for this chunk.
+            // Guard exclusion_forgotten: answers to heartbeats sent before an exclusion don't validate this chunk.
             && validation.void_until.is_none_or(|void| answer.sent > void)
             // After an exclusion, no answer validates the chunk until a later grant has this server as a member.
             && version > validation.excluded

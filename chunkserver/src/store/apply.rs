@@ -130,8 +130,8 @@ fn check_mutation(chunk: &Chunk, state: &State, mutation: &Mutation, limit: u32)
         if let RequestStatus::Known(outcome) = meta.content.requests.status(*request) {
             return Err(Error::DuplicateRequest { handle, offset: outcome.offset, length: outcome.length });
         }
-        // A mutation adds one or two entries to the list. A list that is longer than the maximum would be
-        // refused when it is read from the disk.
+        // A mutation adds one or two entries to the chunk's list of requests. A list that is longer than the maximum
+        // would be refused when it is read from the disk.
         if meta.content.requests.len() + 2 > REQUESTS_MAX {
             return Err(Error::Busy { what: "the chunk's list of request outcomes" });
         }

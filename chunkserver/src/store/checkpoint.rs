@@ -19,7 +19,7 @@ const CHANGES_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CheckpointKind {
-    /// Not the last checkpoint: the store continues.
+    /// The store stays open after the checkpoint.
     Periodic,
     /// The store is being closed: nothing follows in the log.
     Final,

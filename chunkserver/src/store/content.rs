@@ -26,7 +26,7 @@ pub struct ReplicaState {
     pub commit_mark: Option<Serial>,
     /// The chunk takes no more appends.
     pub sealed: bool,
-    /// The replica may lack content: it serves nothing and is no base until it adopts.
+    /// The replica may lack content. Until it adopts, it serves nothing and can't be a base member of a grant.
     pub partial: bool,
     /// A checksum did not match.
     pub corrupt: bool,

@@ -48,7 +48,7 @@ pub(crate) struct Disk {
     pub(crate) failure: FirstFailure,
     /// Whether the disk hangs: it completes nothing although calls are waiting (`hang.rs`).
     pub(crate) hangs: AtomicBool,
-    /// Makes short calls for async tasks.
+    /// Runs short disk calls of async tasks, and moves other tasks off the thread if the disk was slow lately.
     pub(crate) quick: AdaptiveDiskCalls,
     pub(crate) log: Log,
     pub(crate) work: Arc<WorkQueue>,

@@ -98,7 +98,7 @@ pub(crate) enum Record {
     Change(Change),
     /// Record type 4: the file was synced and has all mutations up to `through`.
     Synced { handle: ChunkHandle, through: Serial, promised: bool },
-    /// Record type 5: the commit mark and the mark as corrupt, which are written lazily.
+    /// Record type 5: the commit mark and the `corrupt` flag, which are written lazily.
     Mark { handle: ChunkHandle, adopted: ChunkVersion, commit_mark: Option<Serial>, corrupt: bool },
     /// Record type 6: the replica was deleted.
     Delete { handle: ChunkHandle },

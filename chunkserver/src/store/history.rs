@@ -33,8 +33,8 @@ const RANDOM_BYTES: usize = 12;
 pub(crate) struct History {
     /// The stamps, the newest last.
     stamps: Vec<Uuid>,
-    /// Replicas that have to be compared with other members, as pairs of chunk and adopted version. An entry
-    /// is void when its replica adopts another version.
+    /// Replicas that have to be compared with other members, as pairs of chunk and adopted version. An entry no longer
+    /// applies once its replica has adopted another version.
     restored: Vec<(u64, u64)>,
 }
 

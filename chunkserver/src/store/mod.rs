@@ -122,7 +122,7 @@ impl Store {
         let mut result = Ok(());
         for (disk, threads) in std::mem::take(&mut *self.inner.threads.lock()) {
             if disk.is_hanging() {
-                // Its threads would never end. The next start recovers it as after a crash.
+                // Don't wait for the threads of a hanging disk. The next start recovers the disk as after a crash.
                 result = result.and(disk.check_responds());
                 continue;
             }
@@ -417,7 +417,7 @@ impl Store {
         })
     }
 
-    /// The next chunk in the order of handles, or the first one after the last.
+    /// The next chunk in the order of handles. Wraps around after the last chunk.
     fn next_chunk(&self, handle: ChunkHandle) -> Option<ChunkHandle> {
         let first_from = |start| {
             let first = |disk: &Arc<Disk>| Some(*disk.chunks.read().range((start, Unbounded)).next()?.0);

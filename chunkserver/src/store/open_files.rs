@@ -254,7 +254,7 @@ impl File for TrackedFile {
         self.sync(|file| file.sync_all())
     }
     fn start_writeback(&self, offset: u64, bytes: u64) {
-        // Only the unsynced bytes: the others would be dropped from the page cache, and readers may need them.
+        // Write back only unsynced bytes: synced ones would be dropped from the page cache, and readers may need them.
         let from = offset.max(self.from.load(Ordering::Relaxed));
         let to = offset.saturating_add(bytes).min(self.to.load(Ordering::Relaxed));
         if from < to {

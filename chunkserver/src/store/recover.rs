@@ -294,8 +294,8 @@ fn replay_record(
     sequence: u64,
     record: Record,
 ) -> Option<()> {
-    // A record is ignored if a table includes it. If there is no such chunk, the chunk was deleted later, and a
-    // table was written after that.
+    // Ignore a record that a table already includes. Also ignore a record of an unknown chunk: that chunk was deleted
+    // later, and a table was written after the deletion.
     let is_behind = |chunk: &&mut ReplayedChunk| chunk.as_of < sequence;
     match record {
         Record::Full { handle, meta } => {

@@ -1,5 +1,5 @@
-//! Copies a chunk's file before lent blocks of it change: readers of the old file keep the old bytes (guard
-//! `sent_and_overwritten`, docs/decisions/0022).
+//! Copies a chunk's file before overwriting blocks that may still be being sent from it (*lent* blocks). Readers of the
+//! old file keep the old bytes (guard `sent_and_overwritten`, docs/decisions/0022).
 
 use std::io;
 use std::path::Path;

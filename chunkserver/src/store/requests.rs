@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, RequestId};
 
-/// A reserved client id, whose entry holds the file and index for which the chunk was copied. They are stored as a fake
-/// request, so that they reach every replica with the content and older releases keep them.
+/// A reserved client id. Its entry holds the file and chunk index for which the chunk was copied. Storing these as a
+/// fake request makes them reach every replica with the content, and makes older releases keep them.
 pub(crate) const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
 
 /// Where the data of a request is in the chunk.

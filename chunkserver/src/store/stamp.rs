@@ -1,5 +1,5 @@
-//! Stamps of the directories, by which the masters recognise older copies (`history.rs`), and what happens to
-//! the replicas of such a copy.
+//! Reports and renews the stamps of the data directories: ids by which the masters recognise an older copy of a
+//! directory (`history.rs`). Marks the replicas in such a copy as restored.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

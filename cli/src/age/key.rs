@@ -36,7 +36,7 @@ impl fmt::Display for PublicKey {
     }
 }
 
-/// It has no `Debug`, so that it can't get into a log.
+/// A private X25519 key. Has no `Debug`, so that it can't get into a log.
 pub(crate) struct PrivateKey {
     secret: x25519::SecretKey,
     public: PublicKey,
@@ -60,7 +60,7 @@ impl PrivateKey {
     pub(crate) fn public_key(&self) -> &PublicKey {
         &self.public
     }
-    /// `None` for the few public keys that give the same result with every private key.
+    /// The X25519 shared secret. `None` for a low-order public key, which gives the same result with every private key.
     pub(super) fn shared_secret(&self, other: &PublicKey) -> Option<[u8; 32]> {
         other.0.dh(&self.secret).ok().map(|shared| *shared)
     }

@@ -18,7 +18,7 @@ use crate::config::CommandSettings;
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
 use crate::{local_path, own_master, secret};
 
-/// Letters in a line of PEM (RFC 7468).
+/// Characters per line of PEM (RFC 7468).
 const PEM_LINE: usize = 64;
 
 pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
@@ -80,7 +80,7 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
         other => return Err(usage_error(format!("{other:?} has no command"))),
     };
     if *change == AccessChange::RenewAuthority {
-        // A new connection adds the authority to the operator's own token file.
+        // Connect once more: connecting adds the new certificate authority to the operator's token file.
         session.settings.connect().await?.close().await;
     }
     session.print(&value, || text.to_owned())
@@ -118,7 +118,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     }
     let servers: Vec<ServerId> = status.servers.iter().map(|server| ServerId::from_raw(server.id)).collect();
     prepare_with_proof(&session, &data, &servers).await?;
-    // From now on, its calls would count as those of a stranger.
+    // This session has no credentials, so from now on its calls would count as unauthenticated.
     drop(session);
 
     let name = login::name_of_this_login();
@@ -161,7 +161,8 @@ async fn confirm_servers(status: &ClusterStatusReply) -> Result<()> {
         .into())
 }
 
-/// A file in the master's directory proves that the caller is its operator, and no stranger.
+/// Prepares the cluster for closing. The caller proves that it is the operator by creating a file in the master's data
+/// directory.
 async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]) -> Result<()> {
     let proof = gfs_proto::access::random_secret()?;
     let path = gfs_proto::access::proof_path(data, &proof);
@@ -180,7 +181,7 @@ async fn print_status(session: &Session, _: &Plain) -> Result<()> {
     session.print(&status_as_json(&status), || status_as_text(&status))
 }
 
-/// One line on whom the cluster lets in, with the next step.
+/// Describes in one line who may use the cluster, and the next step towards closing it.
 #[expect(clippy::wildcard_enum_match_arm, reason = "later modes are no less closed")]
 pub(crate) fn describe_mode(mode: AccessMode) -> &'static str {
     match mode {

@@ -62,7 +62,7 @@ impl TemporaryFile {
 
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        // Fails after a rename, when nothing is left to remove.
+        // Ignore the error: after a rename, there is no file left to remove.
         std::fs::remove_file(&self.0).ok();
     }
 }

@@ -14,9 +14,9 @@ use crate::cmd::{print_json, print_line};
 use crate::exit::usage_error;
 use crate::settings_file::decode_utf8_or_utf16;
 
-/// The public keys of backups, unless `--encrypt-to` names others.
+/// The file with the public keys to which backups are encrypted, unless `--encrypt-to` is given.
 pub(super) const PUBLIC_KEYS_FILE: &str = "/etc/gfs/backup.pub";
-/// A file with a hundred keys and their comments fits.
+/// Maximum size of a key file: enough for a hundred keys with comments.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 const KEYS_MAX: usize = 100;
 
@@ -96,7 +96,7 @@ fn read_public_keys(file: &Path) -> Result<Vec<PublicKey>> {
     read_key_lines(file)?.iter().map(parse).collect()
 }
 
-/// Keeps a private key that was typed in the place of a file out of error messages.
+/// Refuses a private key given instead of a file name, so that no later error message prints the key.
 fn refuse_secret_in_flag(text: &str) -> Result<()> {
     if text.trim().to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
         return Err(usage_error("a private key belongs into a file: other users can see the command line"));
@@ -104,10 +104,10 @@ fn refuse_secret_in_flag(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The keys that the values of `--encrypt-to` name. Without values, those of `default`, if that file exists.
+/// The public keys that `--encrypt-to` names. Without that flag, the keys in the file `default`, if it exists.
 pub(super) fn find_public_keys(given: &[String], default: &Path) -> Result<Vec<PublicKey>> {
     if given.is_empty() {
-        // A user who may not look into the directory has put no key there.
+        // Treat an inaccessible directory like a missing file: this user can't have put a key there.
         let is_missing = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::PermissionDenied);
         let is_absent = default.symlink_metadata().is_err_and(|error| is_missing(error.kind()));
         return if is_absent { Ok(Vec::new()) } else { read_public_keys(default) };

@@ -105,7 +105,7 @@ pub(crate) fn as_json(details: &ClusterDetails) -> Value {
         "files": status.files,
         "directories": status.directories,
         "trash_entries": details.trash_entries,
-        // Null until the leader has added them up.
+        // Null until the leader has added up the sizes of the entries in the trash.
         "trash_bytes": details.trash_bytes,
         "date_ahead_ms": to_millis(details.date_ahead),
         "chunks": status.chunks,

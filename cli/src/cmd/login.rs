@@ -15,7 +15,7 @@ use crate::exit::{self, ErrorWithAdvice, usage_error};
 use crate::users::NameCache;
 use crate::{local_path, own_master, secret};
 
-/// How long a master that has just started may take to get its certificate. That of an open cluster never gets one.
+/// How long to wait for a newly started master to get its certificate. In an open cluster, it never gets one.
 const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(2);
 
 pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
@@ -61,7 +61,8 @@ pub(crate) fn save_token(file: &Path, token: &Token) -> Result<()> {
     tokens::save(file, token).with_context(|| format!("can't save the token in {}", file.display()))
 }
 
-/// `USER@MACHINE`: the logins of other operators and machines stay valid, and the audit log tells them apart.
+/// The user name for this login: `USER@MACHINE`. With separate names, a login does not replace the tokens of other
+/// operators or machines, and the audit log tells them apart.
 pub(crate) fn name_of_this_login() -> String {
     let user = NameCache::default().user_name(Some(rustix::process::getuid().as_raw())).to_owned();
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -72,7 +73,8 @@ pub(crate) fn name_of_this_login() -> String {
     format!("{}@{}", plain(&user), plain(&machine))
 }
 
-/// Makes an administrator with the certificate of the master in `data`, and returns its token.
+/// Creates or replaces an administrator, and returns its token. Authenticates with the certificate of the master in
+/// `data`.
 pub(crate) async fn make_administrator(
     data: &Path,
     masters: &[String],

@@ -79,7 +79,8 @@ pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow:
     }
 }
 
-/// The ways in which the command may reach the masters: with its tokens, and without unless they are required.
+/// The networks over which to try the masters: one with the user's tokens, if there are any, and a plain one, unless
+/// tokens are required.
 fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
     let plain = Environment::real().net;
     let candidates = settings.token_source().candidates(&settings.masters).unwrap_or_default();
@@ -88,7 +89,7 @@ fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
     with_tokens.into_iter().chain((!candidates.are_required).then_some(plain)).collect()
 }
 
-/// Asks each master for the current leader. The reply is `None` if a master doesn't answer in any of these ways.
+/// Asks each master for the current leader. The reply is `None` if a master answers over none of `nets`.
 async fn ask_each_for_leader(
     nets: &[Arc<dyn Net>],
     masters: &[String],

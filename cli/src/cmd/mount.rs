@@ -58,7 +58,7 @@ pub(crate) async fn run(top: &TopSettings, args: args::Mount) -> Result<()> {
     }
     let has_settings = [&settings.masters, &top.masters].iter().any(|masters| !masters.is_empty())
         || settings.config.as_ref().or(top.config.as_ref()).is_some();
-    // A user who has logged in means that cluster, like in all other commands.
+    // As in all other commands, the cluster that the user has logged in to wins over the machine's settings file.
     let has_login = || !is_for_mount && config::CommandSettings::merge(top, &settings).is_ok();
     if !has_settings && Path::new(MACHINE_SETTINGS).exists() && !has_login() {
         settings = ClientSettings { config: Some(MACHINE_SETTINGS.into()), ..settings };
@@ -141,7 +141,7 @@ async fn serve_then_save_and_unmount(mut mount: Mount, mut stop: StopSignal) -> 
     stopped
 }
 
-/// The error if the user has written the local directory first.
+/// The error if the user has swapped the arguments, and given the mount point before the cluster's directory.
 fn swapped_arguments_error(directory: &str, point: &Path) -> anyhow::Error {
     let what = format!("{directory}: not found in the cluster");
     let step = format!("the directory of the cluster comes first: gfs mount {} {directory}", point.display());

@@ -30,7 +30,8 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
 }
 
 pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunkserver) -> Result<()> {
-    // The chunkserver makes its directories itself: if the disk of one of them is broken, it starts without it.
+    // Don't create the data directories here: the chunkserver does, and starts without a directory whose disk is
+    // broken.
     let (config, listen) = config::chunkserver_settings(top, flags)?;
     let environment = Environment::real();
     let listener = bind_listener(&environment, &listen).await?;

@@ -16,7 +16,7 @@ pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
     let target = &*normalize_path(&args.target);
     let bar = match session.json {
         true => ProgressBar::hidden(),
-        // Hidden, too, if the standard error is no terminal.
+        // The spinner hides itself if stderr is not a terminal.
         false => ProgressBar::new_spinner(),
     };
     let shown = bar.clone();

@@ -14,7 +14,7 @@ const COLUMNS: usize = 5;
 
 /// Lines to print, with aligned columns.
 pub(crate) struct EntryTable {
-    /// The columns, if they are wanted, and the rest of the line.
+    /// For each line: the columns of the long format, if that is used, and the rest of the line.
     lines: Vec<(Option<[String; COLUMNS]>, String)>,
     /// The width of each column: the length of its longest text so far.
     widths: [usize; COLUMNS],

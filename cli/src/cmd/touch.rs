@@ -43,7 +43,7 @@ pub(crate) async fn run(session: &Session, args: &Touch) -> Result<()> {
     .await
 }
 
-/// The times of access and modification that were asked for; `None` for the present.
+/// The requested access and modification times; `None` means the current time.
 async fn requested_times(session: &Session, args: &Touch) -> Result<Option<(SystemTime, SystemTime)>> {
     if let Some(path) = &args.reference {
         let entry = session.fs.attributes(normalize_path(path)).await?;

@@ -38,7 +38,8 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
     session.print(&value, || token.to_text())
 }
 
-/// Ids that no flag gives are those of the account with this name. Other kinds than plain users are root by default.
+/// Builds the user to add. For a plain user, ids that no flag gives come from the local account of the same name. For
+/// other kinds of users, the default is root.
 fn describe_new_user(args: &UserAdd) -> Result<User> {
     let kinds = [
         (args.admin, UserKind::Admin),
@@ -86,8 +87,8 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
 }
 
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
-    // The keys go first: administrators may remove themselves, and a later user with this name must not inherit them.
-    // Only administrators get the list, so a caller who can't remove the user leaves the keys alone.
+    // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do it first, because
+    // administrators may remove themselves. Only administrators may list users, so other callers fail before this.
     if session.fs.admin().list_users().await?.iter().any(|user| user.name == args.name) {
         gfs_gateway::keys::remove_of_user(&session.fs, &args.name).await?;
     }

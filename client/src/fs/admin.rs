@@ -115,8 +115,8 @@ impl Admin {
         backup() -> Backup, fails "`Unsupported`.";
         /// Whom the cluster lets in, and who still comes without credentials.
         access_status() -> AccessStatus, fails "`Unsupported`.";
-        /// A certificate for HTTPS at these host names and addresses, and then that of its authority, in DER. The key is a
-        /// point of P-256, not compressed. Gateways may call this, too.
+        /// Issues an HTTPS certificate for these host names and addresses. Returns it and its authority's certificate,
+        /// in DER. `public_key` is an uncompressed P-256 point. Gateways may call this, too.
         certify_https(public_key: &[u8], names: &[String]) -> Vec<Vec<u8>>,
             fails "`InvalidInput` for a bad name, or if the cluster has no keys; `Unsupported`.";
         /// All users, by name.
@@ -173,9 +173,9 @@ impl Admin {
             fails "`InvalidInput` if the cluster has no keys, or somebody would be locked out; `Unsupported`.";
         /// Makes a user, and returns its token. The cluster keeps only a hash of it.
         add_user(user: &User) -> Token, fails "`AlreadyExists`; `InvalidInput` for a bad name; `Unsupported`.";
-        /// Makes a user in place of any with this name, whose token ends. Returns the new token.
+        /// Makes a user, replacing any user with this name and revoking the old token. Returns the new token.
         replace_user(user: &User) -> Token, fails "`InvalidInput` for a bad name; `Unsupported`.";
-        /// Removes a user. Its token ends, and its files stay.
+        /// Removes a user and revokes its token. The user's files stay.
         remove_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
         /// An invitation for masters and shadows, and how long it lasts.
         invite_master() -> (Invitation, Duration), fails "`InvalidInput` if the cluster has no keys; `Unsupported`.";

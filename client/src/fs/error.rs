@@ -166,8 +166,8 @@ impl Error {
         error.0.may_have_happened = may_have_happened;
         error
     }
-    /// The last error before the client gave up. The texts must match, because the watch may have the error of an earlier
-    /// step from which the call has recovered.
+    /// The last error before the client gave up. Its text must match the one in the timeout error, because `watch` may
+    /// hold the error of an earlier step from which the call has recovered.
     fn last_reason(&self, watch: &Watch) -> Option<Cause> {
         match &self.0.cause {
             ErrorSource::Cluster(Cause::DeadlineExceeded { last, .. }) => {
@@ -205,7 +205,7 @@ fn leaves_outcome_unknown(error: &Cause) -> bool {
             | Cause::Unavailable { .. }
             | Cause::Internal { .. }
             | Cause::Newer { .. }
-            // The token may have ended between two attempts.
+            // The token may have been revoked between two attempts.
             | Cause::NotLoggedIn { .. }
     )
 }

@@ -101,7 +101,7 @@ impl File {
                 None => file.len().await?,
             };
             match read_range(&file.core, &file.state, 0..end).await {
-                // Another client has truncated the file. If it is deleted, asking for its length fails.
+                // Another client has truncated the file: retry. If the file was deleted instead, `len` fails next.
                 Err(Cause::NotFound { .. }) => file.state.forget_end(),
                 read => return read,
             }

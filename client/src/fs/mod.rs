@@ -92,7 +92,7 @@ pub use gfs_proto::id::EntryId;
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.
 #[derive(Clone, Debug)]
 pub struct Gfs {
-    /// Only its `core` is used here. [`Gfs::client`] needs a whole `Client` to return a reference to.
+    /// Only `client.core` is used. The whole `Client` is stored so that [`Gfs::client`] can return a reference.
     client: Client,
 }
 
@@ -117,7 +117,7 @@ impl Gfs {
     pub fn chunk_bytes(&self) -> ChunkBytes {
         self.core().chunk_bytes
     }
-    /// Who this client is for the masters, and whether the cluster is closed. Older masters are open.
+    /// This client's identity at the masters, and whether the cluster is closed. Older masters count as open.
     ///
     /// # Errors
     /// [`PermissionDenied`](ErrorKind::PermissionDenied) if the token has ended.

@@ -26,7 +26,7 @@ pub struct Reader {
 }
 
 enum ReaderState {
-    /// The end of the range may depend on the length of the file, which is not known yet.
+    /// Not started: holds the requested range, whose end may depend on the file's still unknown length.
     New((Bound<u64>, Bound<u64>)),
     Begun(Box<Inner>),
 }

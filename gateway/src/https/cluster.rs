@@ -7,9 +7,9 @@ use gfs_proto::access::certificate::PrivateKey;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
 
-/// A certificate lasts 30 days, so a failed renewal has weeks to be noticed.
+/// Age at which the certificate is renewed. It lasts 30 days, which leaves weeks to notice a failed renewal.
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// Pause between two questions whether the cluster has another authority, and after a failure.
+/// How often to check whether the cluster's authority has changed. Also the retry delay after a failure.
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) struct ClusterCertificates {

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tokio::io::AsyncReadExt;
 
-/// A chain has some KiB.
+/// Size limit of a PEM file. A real certificate chain has only a few KiB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl CertificateFiles {
         self.parse().map(Some)
     }
 
-    /// The errors of the parser are dropped, because they quote the file.
+    /// Parses the chain and the key. Drops the parser's errors, because they quote the file, which may hold the key.
     fn parse(&self) -> Result<CertifiedKey, Cause> {
         let contents = self.seen.as_ref().map_err(Clone::clone)?;
         let chain = CertificateDer::pem_slice_iter(contents.chain.as_bytes()).collect::<Result<Vec<_>, _>>();

@@ -11,11 +11,11 @@ use gfs_proto::{Error, Result, pb};
 
 use super::Access;
 
-/// An invitation in the file is valid for at least 18 more hours.
+/// Age at which the invitations are rewritten, so that one in a file is always valid for at least 18 more hours.
 const RENEW_AFTER: Duration = Duration::from_secs(6 * 3600);
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(10);
-/// After a failure, which is logged.
+/// Pause after a failure to write the invitations, so that the warning does not flood the log.
 const PAUSE: Duration = Duration::from_secs(10);
 
 impl Access {

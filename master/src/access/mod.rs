@@ -24,19 +24,19 @@ use crate::state::{View, read};
 
 pub(crate) use start::open_gate;
 
-/// How often the dates of the own certificates are checked.
+/// How often this master checks the validity dates of its certificates.
 const DATES_PERIOD: Duration = Duration::from_secs(2);
 /// The cache of users is emptied when it has this many. Also the longest list of outdated users.
 const USERS_MAX: usize = 4096;
 
-/// What an operator says about access when a master starts.
+/// The access control options with which a master is started.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccessConfig {
     /// Whether a new cluster is closed (bootstrap only).
     pub closed: bool,
-    /// For joining a cluster that has keys.
+    /// Where to get the invitation for joining a cluster that has keys.
     pub invitation: InvitationSource,
-    /// Where to keep a fresh invitation for chunkservers; one for masters gets `.master` after its name.
+    /// The file in which to keep a fresh invitation for chunkservers. The one for masters goes to `<file>.master`.
     pub invite_file: Option<PathBuf>,
 }
 
@@ -49,22 +49,22 @@ pub(crate) struct Access {
     /// Set at the start, except in simulations.
     pub(crate) audit: std::sync::OnceLock<crate::audit::AuditLog>,
     cache: Mutex<Cache>,
-    /// Held while the gate follows the state. Contains the time of the last check of the dates.
+    /// Held during `follow_state`. Contains when the certificates' validity dates were last checked.
     following: tokio::sync::Mutex<Option<Moment>>,
     /// The last report of each chunkserver; only the leader gets them.
     pub(crate) reports: Mutex<BTreeMap<ServerId, (pb::AccessReport, Moment)>>,
-    /// The epoch of passes, and when this master first saw it.
+    /// The current epoch of chunk passes (raising it revokes older passes), and when this master first saw it.
     pass_epoch: Mutex<(u64, Moment)>,
     /// Users who came with a token that lacks the newest authority.
     outdated_users: Mutex<BTreeSet<String>>,
 }
 
-/// What was read from the state, so that most calls read nothing. It is checked after each log entry.
+/// Settings and users cached from the replicated state. Cleared when an applied log entry has changed the settings.
 #[derive(Default)]
 struct Cache {
     applied: Option<LogIndex>,
     settings: Option<Arc<AccessSettings>>,
-    /// By token, and by the user that its holder acts for.
+    /// Users by token hash and, if the token's holder acts for another user, by that user's name.
     users: HashMap<(Fingerprint, Option<Arc<str>>), Arc<User>>,
 }
 
@@ -134,12 +134,13 @@ impl Access {
         Ok(self.current_cache()?.settings.clone())
     }
 
-    /// Gives the gate the policy of the state, and new certificates if it needs them.
+    /// Updates the gate's policy from the replicated state, and signs new certificates if the gate needs them.
     pub(crate) async fn follow_state(&self) -> Result<()> {
         let mut checked_at = self.following.lock().await;
         let Some(settings) = self.settings()? else { return Ok(()) };
         let serial = self.gate.policy().serial;
-        // Guard policy_goes_back: the state of a master that has just joined or started is older than its gate.
+        // Guard policy_goes_back: just after a join or a start, the replicated state can be older than the gate's
+        // policy.
         if settings.serial.raw() < serial {
             return Ok(());
         }
@@ -165,7 +166,7 @@ impl Access {
         } else {
             self.gate.set_policy(policy).await
         };
-        // The state has all of it, so the next start makes it again.
+        // A failed save is not fatal: the next start rebuilds the credentials from the replicated state.
         saved
             .inspect_err(|error| tracing::warn!(%error, "could not save the credentials of this master"))
             .or(Ok(()))
@@ -181,7 +182,7 @@ impl Access {
         now.since(seen.1)
     }
 
-    /// Who has shown this credential.
+    /// Identifies the caller who has presented this credential.
     pub(crate) async fn authenticate(&self, credential: &Credential) -> Result<Caller> {
         let Credential::Secret { hash, acting_for } = credential else {
             return self.gate.identify(credential);
@@ -189,7 +190,8 @@ impl Access {
         if let Some(caller) = self.look_up_secret(*hash, acting_for.as_ref())? {
             return Ok(caller);
         }
-        // The secret may be newer than this master's state. The caller is not known, so the error names no leader.
+        // The secret may be newer than this master's state: catch up, then look again. The caller is not
+        // authenticated, so the error does not reveal the leader.
         if Box::pin(self.node.read_index()).await.is_err() {
             return Err(Error::unavailable("this master can't check the token: it has no leader"));
         }
@@ -234,7 +236,7 @@ impl Access {
         Ok(Some(Caller::User(cache.users.entry(key).or_insert(Arc::new(user)).clone())))
     }
 
-    /// Records whether a user's saved token would outlive the renewal of the authority.
+    /// Records whether a user's saved token lacks the newest authority, and so would stop working after the renewal.
     pub(crate) fn note_saved_authorities(&self, user: &str, saved: &[Fingerprint]) {
         let mut outdated = self.outdated_users.lock();
         if self
@@ -277,7 +279,7 @@ impl Access {
     }
 }
 
-/// The user that a gateway is when it acts for `wanted`.
+/// The identity with which a gateway (`holder`) acts for the user `wanted`.
 fn act_for(holder: &User, wanted: User) -> Result<User> {
     let denied = |why: &str| {
         Err(Error::Denied { what: format!("{} can't act for {}: {why}", holder.name, wanted.name) })

@@ -1,4 +1,4 @@
-//! Opens the gate of a master, and fetches its first certificate if it has an invitation.
+//! Sets up a master's `Gate` (its access control), and fetches its first certificate if it has an invitation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +52,8 @@ pub(crate) async fn open_gate(
         access::enroll(&gate, environment, &applicant, Some(&invitation), &invitation.authorities).await
     };
     if !is_new {
-        // This master may have missed the closing, or a renewal of the authority. An old invitation must not stop it.
+        // The cluster may have been closed, or its authority renewed, while this master was down. An outdated
+        // invitation must not prevent the start.
         if let Ok(Some(invitation)) = source.load()
             && let Err(error) = enroll(invitation).await
         {

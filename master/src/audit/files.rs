@@ -16,17 +16,17 @@ const FILE_BYTES_MAX: u64 = 100 << 20;
 const QUEUE_LINES_MAX: usize = 16 * 1024;
 /// Pause after a write, so that a busy master wakes the thread and opens the file once for many lines.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
-/// Longer than any line.
+/// How many bytes at the end of a file are searched for the last line break. More than any line has.
 const TAIL_BYTES: u64 = 256 << 10;
 
 pub(super) enum Message {
-    /// With its line break.
+    /// A line to write, including its line break.
     Line(String),
     /// Answered when the earlier lines are written.
     Flush(oneshot::Sender<()>),
 }
 
-/// Keeps nothing between two writes, so operators can move or delete the files at any time.
+/// Writes the audit files. Keeps no state between writes, so operators can move or delete the files at any time.
 #[derive(Clone, Debug)]
 pub(super) struct AuditFiles {
     directory: PathBuf,
@@ -90,7 +90,7 @@ impl AuditFiles {
         file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
     }
 
-    /// Stops at twice the master's headroom, so that the log is never the reason why changes are refused.
+    /// Fails if less than twice the master's headroom is free, so that the audit log never causes refused changes.
     fn check_room(&self) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.directory)?;
         let headroom = self.headroom_bytes.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
@@ -117,7 +117,7 @@ impl AuditFiles {
         self.directory.join(format!("{number:010}.jsonl"))
     }
 
-    /// In ascending order. Files with other names are the operator's.
+    /// The numbers of the audit files, in ascending order. Files with other names are ignored.
     fn file_numbers(&self) -> io::Result<Vec<u64>> {
         let number_of = |path: &Path| {
             let number = path.file_stem()?.to_str()?.parse().ok()?;
@@ -132,7 +132,7 @@ impl AuditFiles {
     }
 }
 
-/// Removes what a crash has left of a line, because `jq` would stop there. Returns the new length of the file.
+/// Removes a partial last line left by a crash, because `jq` would stop there. Returns the file's new length.
 fn cut_torn_line(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
     let mut last = [b'\n'];

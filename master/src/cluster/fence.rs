@@ -1,5 +1,5 @@
-//! Fences (protocol.md, Fence): decides which replicas a server may serve, and computes when an excluded
-//! server has certainly stopped serving.
+//! Decides which replicas a server may serve, and computes when an excluded server has certainly stopped serving.
+//! The wait until that moment is called a fence (protocol.md, Fence).
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::state::Chunk;
 // ours.
 pub(crate) const FENCE: Duration = VALIDITY.saturating_add(Duration::from_millis(300));
 
-/// The time for which this master leads: one term.
+/// A reign: one Raft term in which this master is the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Reign {
     pub(crate) term: Term,

@@ -214,7 +214,7 @@ impl Cluster {
         self.update_chunk(handle, read::chunk(view, handle).ok().as_ref(), now);
     }
 
-    /// Updates what is known of one chunk: which servers may serve it, and whether it is weak. `chunk` is
+    /// Updates what is known of one chunk: which servers may serve it, and whether it lacks replicas. `chunk` is
     /// what the state says now.
     pub(crate) fn update_chunk(&mut self, handle: ChunkHandle, chunk: Option<&Chunk>, now: Moment) {
         let newest = chunk.map(|chunk| self.version_newer_than_state(chunk)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Finds silent servers and weak chunks, in steps of limited size.
+//! Finds silent servers and weak chunks (those with too few live replicas), in steps of limited size.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Chunks with too few live replicas, in the order of their repair, and chunks with too many.
+//! Tracks weak chunks (those with too few live replicas) in the order of their repair, and chunks with too many.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -95,8 +95,8 @@ impl Cluster {
         &self.counted.weak
     }
 
-    /// Whether no server has restarted or fallen silent within `lost_after`. Then repair need not wait for one to
-    /// return: a disk was lost, or a file's replication was raised.
+    /// Whether no server has restarted or fallen silent within `lost_after`. If so, repair need not wait for a server
+    /// to return: replicas are missing because a disk was lost, or a file's replication was raised.
     fn expects_no_server_back(&self, lost_after: Duration, now: Moment) -> bool {
         self.servers.values().all(|server| {
             let since = if server.is_alive(now) { server.registered } else { server.last_heard };

@@ -30,7 +30,7 @@ impl OperatorDecisions {
     /// Returns whether the chosen replica is an older one, from before the last confirmed grant.
     ///
     /// Asks the servers again, because their reports may be old. After this check, a replica can only become
-    /// whole at a new version, which makes the decision void.
+    /// whole at a new version, and the operator's decision does not apply to that version.
     pub(crate) async fn check_decision_and_is_older(
         &self,
         reign: &Reign,
@@ -108,7 +108,7 @@ impl OperatorDecisions {
                     return Ok(());
                 }
                 if chunk.version != version {
-                    // Another grant was prepared meanwhile, so the decision is void.
+                    // Another grant was prepared meanwhile, so the operator's decision no longer applies.
                     return Err(Error::bad_argument(format!(
                         "{handle} got version {} before the decision was carried out: check the chunk again",
                         chunk.version

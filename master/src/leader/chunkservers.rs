@@ -10,7 +10,7 @@ use gfs_proto::{Result, pb};
 use super::seams::{Orders, Reply, ServerAddress, SoftState};
 use crate::cluster::Reign;
 
-/// Sends orders by the id of a server. Adds the server's address, and the head of the order.
+/// Sends orders to chunkservers by id. Looks up the address, and adds the order's header: cluster, term and server id.
 pub(crate) struct Chunkservers {
     orders: Arc<dyn Orders>,
     soft: Arc<SoftState>,
@@ -50,7 +50,7 @@ impl Chunkservers {
         self.orders.reconcile(self.soft.address_of(primary), request)
     }
 
-    /// Also used to check whether a server is still the active primary: in that case the order changes nothing.
+    /// Activates a primary. This changes nothing if it is active already, so callers also use the order as a check.
     pub(super) fn activate_primary(
         &self,
         reign: &Reign,

@@ -355,7 +355,7 @@ impl GrantDriver {
     }
 
     /// Grant steps 3 and 4: the primary answers when every member has adopted the content. Returns the points
-    /// at which older replicas have this content.
+    /// (version and mutation count) at which an older replica has the same content.
     async fn reconcile_members(
         &self,
         reign: &Reign,
@@ -391,8 +391,8 @@ impl GrantDriver {
         Ok(if pending.writer { 0 } else { rate })
     }
 
-    /// Grant step 5. `sources` lists the points at which older replicas have the content of this grant. If
-    /// there are any, replicas that the grant leaves out stay current until a client gets the lease.
+    /// Grant step 5. `sources` is the result of `reconcile_members`. If it is not empty, replicas that the grant
+    /// leaves out stay current until a client gets the lease.
     async fn confirm_grant(
         &self,
         handle: ChunkHandle,

@@ -55,7 +55,7 @@ const WRITES_PERIOD: Duration = Duration::from_secs(1);
 const FILES_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of chunks to which one step applies the changed replication of their files.
 const GOALS_MAX: u32 = 1000;
-/// How often later copies of lost chunks are looked for.
+/// How often the leader looks for copies that can replace lost chunks, after a restore from a backup (`lost.rs`).
 const LOST_PERIOD: Duration = Duration::from_secs(3);
 /// How often the leader measures the next batch of trash entries. The total tells operators the size of the trash.
 const TRASH_PERIOD: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ pub(crate) fn lease_extension_threshold() -> Duration {
 
 type FailureReports = BTreeMap<(ChunkHandle, ChunkVersion, ServerId), BTreeSet<ServerId>>;
 
-/// Runs the ticks of a leader, and those of them that need no part of their own.
+/// Runs the leader's periodic tasks, and implements those that are too small for a module of their own.
 pub(crate) struct Duties {
     log: Arc<dyn Log>,
     soft: Arc<SoftState>,
@@ -137,7 +137,8 @@ impl Duties {
         }
     }
 
-    /// Queues a report for a check. If the list is full, the next heartbeat reports it again.
+    /// Queues a report that a member has failed, to be checked later. If the queue is full, the next heartbeat
+    /// repeats the report.
     pub(crate) fn add_failure_report(
         &self,
         reporter: ServerId,
@@ -151,7 +152,7 @@ impl Duties {
         }
     }
 
-    /// Works until the reign is over.
+    /// Runs the periodic tasks until this master's term as leader is over.
     pub(super) async fn run(self: Arc<Self>, node: Node, reign: Reign) {
         self.begin_reign();
         let (duties, parts, node, reign) = (&*self, &*self.parts, &node, &reign);

@@ -1,5 +1,5 @@
 //! Before a grant is confirmed, members that it leaves out must have stopped serving reads: each has
-//! acknowledged its exclusion, or its fence has run out.
+//! acknowledged its exclusion, or its permission to serve, given with a heartbeat answer, has expired (the fence).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Stops a revocation between its two commits, so that nobody can read or write the chunk during a truncation.
+//! Pauses the grant that revokes a lease between its two commits (prepare and confirm), so that nobody can read or
+//! write the chunk during a truncation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The closed gates, by chunk.
+/// The gate of each frozen chunk. The chunk's revocation waits there until the gate opens.
 #[derive(Default)]
 pub(super) struct FreezeGates(Mutex<BTreeMap<ChunkHandle, Arc<FreezeGate>>>);
 

@@ -135,7 +135,7 @@ impl Grants {
     /// If a chunk is a copy, raises the version of the original chunk. Readers with a cached location then
     /// get an error instead of old bytes (guards *copy_without_bump*, *bump_before_map*; trap T15).
     ///
-    /// A failure counts only if the grant is for a `writer`: the state would refuse that grant.
+    /// Errors are ignored unless `writer` is set: the state refuses a grant for writing until the version is raised.
     async fn raise_version_of_original(
         self: &Arc<Self>,
         reign: &Reign,

@@ -161,7 +161,7 @@ impl Leases {
         Err(Rejected::NoSuchEntry { entry: file }.into())
     }
 
-    /// Ends the use of older replicas. Must come before a client gets a lease, because the client may write.
+    /// Makes the replicas of former members stale. Must come before a client gets a lease, because it may write.
     // Guard told_before_forgotten: otherwise an older replica could replace one that has acknowledged writes.
     async fn invalidate_older_replicas(&self, leased: &ClientLease) -> Result<()> {
         let ClientLease { handle, version, .. } = *leased;

@@ -38,7 +38,7 @@ const LAST_CHUNKS: u32 = 64;
 struct WriteReports {
     /// The reports of primaries since the last tick.
     waiting: BTreeMap<ChunkHandle, WriteReport>,
-    /// The last point that this leader has recorded for each chunk.
+    /// For each chunk: the version and mutation count that this leader has recorded last.
     recorded: BTreeMap<ChunkHandle, Point>,
     /// Where the next search for ended leases starts.
     searched: ChunkHandle,
@@ -67,7 +67,7 @@ impl Lengths {
         *self.reports.lock() = WriteReports::default();
     }
 
-    /// The length of a chunk's committed content, and its point. Clients may be writing the chunk.
+    /// The length, version and mutation count of a chunk's committed content. Clients may be writing the chunk.
     ///
     /// If the primary has failed or restarted, only a new grant can tell what is committed. This call starts that
     /// grant. Otherwise a client that only asks for the length would wait for the end of the lease.
@@ -108,8 +108,8 @@ impl Lengths {
         Ok(WriteReport { handle, point, length })
     }
 
-    /// The final length of a chunk that no client writes any more, and its point. `None` if only a new grant
-    /// can tell, because the last mutation may be on some replicas only.
+    /// The final length, version and mutation count of a chunk that no client writes any more. `None` if only a new
+    /// grant can tell, because the last mutation may be on some replicas only.
     async fn ask_final_length(&self, reign: &Reign, chunk: &Chunk) -> Result<Option<WriteReport>> {
         if chunk.confirmed == ChunkVersion::NONE {
             return self.ask_committed_length(reign, chunk).await.map(Some);
@@ -210,7 +210,8 @@ impl Lengths {
         }
     }
 
-    /// A chunk's committed length and point; `None` if the point is still `recorded`, or the chunk is gone.
+    /// A chunk's committed length and point (version and mutation count). `None` if the point still equals
+    /// `recorded`, or the chunk is gone.
     async fn fetch_length_if_changed(
         &self,
         reign: &Reign,

@@ -88,7 +88,7 @@ impl Leader {
     pub(crate) fn duties(&self) -> &Duties {
         &self.duties
     }
-    /// The current reign; [`Error::NotLeader`] if this master does not lead.
+    /// This master's current term as leader; [`Error::NotLeader`] if it does not lead.
     pub(crate) fn require_leadership(&self) -> Result<Reign> {
         self.reign.borrow().clone().ok_or_else(|| self.not_leader_error())
     }

@@ -21,7 +21,7 @@ use crate::state::{Chunk, Point, read};
 /// Maximum number of chunks for which the origin of unconfirmed content is kept.
 const ORIGINS_MAX: usize = 10_000;
 
-/// Finds older replicas that have all data, and tracks what such a replica must have reached.
+/// Finds older replicas that have all data. Tracks the points (version and mutation count) that prove this.
 pub(super) struct OlderReplicas {
     context: Arc<Context>,
     /// By chunk: the last version that the members have adopted, and the points at which older replicas have
@@ -34,8 +34,8 @@ impl OlderReplicas {
         Self { context, origins: Mutex::default() }
     }
 
-    /// The points from which the members of a grant took their content. An older replica that has reached one of these
-    /// points has all of this content. Empty if the primary has an older release, which does not report the points.
+    /// Records and returns the points from which the members of a grant took their content. An older replica that has
+    /// reached one of them has all of this content. Empty if the primary's release is too old to report points.
     pub(super) fn record_sources(
         &self,
         handle: ChunkHandle,

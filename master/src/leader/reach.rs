@@ -23,7 +23,7 @@ pub(super) async fn probe_server_addresses(context: &Context, reign: &Reign) -> 
             Err(
                 error @ (Error::Unavailable { .. } | Error::WrongServer { .. } | Error::WrongCluster { .. }),
             ) => Err(error.to_string()),
-            // Any other refusal is an answer, too.
+            // Any other error comes from the right server, so the address works.
             Ok(()) | Err(_) => Ok(()),
         };
         context.soft.with(|cluster, _, _| cluster.record_probe(target.server, &target.address, answer));

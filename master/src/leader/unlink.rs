@@ -35,7 +35,7 @@ impl Unlinks {
         Self { context, grants, writers, waited: Mutex::default() }
     }
 
-    /// Another leader may have given leases to clients since the waits began, so they start again.
+    /// Restarts the deletions' waits for leases to end: another leader may have given out leases meanwhile.
     pub(super) fn begin_reign(&self) {
         self.waited.lock().clear();
     }

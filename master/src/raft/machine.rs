@@ -23,7 +23,7 @@ use crate::state::{self, Overlay, Proposal};
 const BATCH_ENTRIES_MAX: usize = 256;
 /// A batch that takes longer than this has probably waited for the disk.
 const BRIEF: Duration = Duration::from_millis(5);
-/// After such a batch, this many further batches are expected to wait too.
+/// After a batch has taken longer than `BRIEF`, this many further batches are expected to wait for the disk too.
 const CAREFUL_BATCHES: u32 = 100;
 /// Maximum number of messages queued in [`Notifiers::touched`]. A receiver that falls further behind gets `Lagged`.
 const TOUCHED_MAX: usize = 8192;

@@ -128,7 +128,7 @@ pub(super) struct DeletableDir {
     pub(super) path: PathBuf,
     /// Whether to delete the directory on drop, because its content was replaced, or never finished.
     delete_on_drop: AtomicBool,
-    /// What the directory holds, for the log.
+    /// Describes the directory's content in log messages.
     pub(super) content: &'static str,
 }
 

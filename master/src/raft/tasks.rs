@@ -36,7 +36,7 @@ fn leadership_from_metrics(metrics: &Metrics, restart: &IdSkipState) -> Leadersh
     Leadership { leader, term, leading: is_leader(metrics) }
 }
 
-/// Whether the full metrics were sent after this change.
+/// Whether openraft's full `metrics` already show the role, leader, vote and membership of `change`.
 fn includes_change(metrics: &Metrics, change: &RaftServerMetrics<TypeConfig>) -> bool {
     (metrics.state, metrics.current_leader, &metrics.vote)
         == (change.state, change.current_leader, &change.vote)

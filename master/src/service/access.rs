@@ -22,7 +22,7 @@ use crate::state::access::{
 use crate::state::{Command, read};
 
 const NAME_BYTES_MAX: usize = 64;
-/// Every session of a user stores them.
+/// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.
 const GROUPS_MAX: usize = 256;
 const PAGE_USERS: usize = 1000;
 
@@ -72,7 +72,7 @@ impl pb::access_server::Access for Service {
         let was_open = self.access.gate.mode() == Mode::Open;
         let address = request.extensions().get::<Origin>().and_then(|origin| origin.address);
         let rev = self.prepare_access(request.into_inner()).await?;
-        // Calls of an open cluster are not recorded, but this one is the beginning of the audit log.
+        // An open cluster audits no calls, so record this one here: it is the first line of the audit log.
         if was_open {
             let subject =
                 Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
@@ -139,7 +139,8 @@ impl pb::access_server::Access for Service {
                 );
                 return Err(Error::NotLoggedIn { what }.into());
             }
-            // Refuse strangers of a closed cluster at once: the later errors name the cluster and its leader.
+            // A closed cluster refuses callers without credentials at once: later errors would reveal the cluster
+            // and its leader.
             _ if role == Role::Master
                 || !call.is_encrypted
                 || self.access.settings()?.is_none_or(|found| found.is_closed) =>
@@ -156,7 +157,7 @@ impl pb::access_server::Access for Service {
         let (uuid, key) = parse_applicant(&request)?;
         let own = ServerIdentity { role: Role::Chunkserver, uuid, key: key.fingerprint() };
         if current_call().caller != Caller::Server(own) {
-            // A cluster that is not closed lets plain connections get here. The next one will have TLS.
+            // Until the cluster is closed, a server may call without TLS. It retries, and its next connection uses TLS.
             return Err(Error::unavailable("a renewal needs the certificate of the same key").into());
         }
         Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
@@ -170,7 +171,7 @@ impl pb::access_server::Access for Service {
         let key = PublicKey::parse(&request.get_ref().public_key)?;
         let names = parse_https_names(&request.get_ref().names).map_err(Error::bad_argument)?;
         note_change(format_args!("sign a certificate for HTTPS at {}", names.join(", ")));
-        // The oldest authority: during a renewal, S3 clients may not have the new one yet.
+        // Sign with the oldest authority: during a renewal, S3 clients may not trust the new one yet.
         let authority = settings.authorities.first().ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
         let own = authority.sign_for_https(&key, &names, self.environment.clock.wall())?;
         Ok(Response::new(pb::CertifyHttpsReply { chain: vec![own, authority.certificate.clone().into()] }))
@@ -194,7 +195,8 @@ impl pb::access_server::Access for Service {
 }
 
 impl Service {
-    /// The newest settings, on the leader. Asks the table again, because the gate may be a moment behind the state.
+    /// On the leader: the newest access settings; fails if the cluster has no keys. Checks again that the caller may
+    /// call `method`, because the first check may have used slightly older settings.
     pub(super) async fn require_keys(&self, method: Method) -> Result<Arc<AccessSettings>> {
         self.leader.require_leadership()?;
         self.catch_up_with_leader().await?;
@@ -203,7 +205,7 @@ impl Service {
         Ok(settings)
     }
 
-    /// Returns when the change is in effect on this master.
+    /// Commits a change of access, and waits until it is in effect on this master.
     pub(super) async fn change_access(&self, change: AccessChange) -> Result<u64> {
         let text = change.to_string();
         let is_routine = matches!(change, AccessChange::RaisePassEpoch { by: 1 });
@@ -212,7 +214,7 @@ impl Service {
             tracing::info!(change = text, by = %current_call().caller, "access changed");
         }
         self.node.until_applied(gfs_proto::id::LogIndex::from_raw(rev)).await?;
-        // The change may end the connection of this call, and with it this task.
+        // Use a separate task: the change may close this call's connection, which would cancel the call.
         let access = self.access.clone();
         tokio::spawn(async move { access.follow_state().await }).await.map_err(Error::internal)??;
         Ok(rev)
@@ -248,7 +250,8 @@ impl Service {
         }
         let view = self.node.view();
         let settings = access::settings(&view)?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
-        // Check in the state that gives the authorities: a key that was revoked before a renewal must not outlive it.
+        // Read revoked keys and authorities from the same view: otherwise a key that was revoked before a renewal
+        // could get a certificate from the new authority.
         if access::revoked_keys(&view)?.contains(&key.fingerprint()) {
             return Err(Error::from(&AccessRefusal::Revoked {}));
         }
@@ -259,13 +262,13 @@ impl Service {
         Ok(pb::CertifyReply { chain, policy })
     }
 
-    /// Refuses a chunkserver that speaks for another one. Returns whether the caller has shown a certificate.
+    /// Refuses a caller with another chunkserver's certificate. Returns whether the caller has that of `server`.
     pub(super) fn check_caller_is_server(&self, server: ServerId) -> Result<bool> {
         let Caller::Server(caller) = current_call().caller else { return Ok(false) };
         match read::server(&self.node.view(), server)? {
             Some(row) if row.uuid == caller.uuid => Ok(true),
             Some(_) => Err(other_server_error()),
-            // The server registers again, or this master catches up.
+            // Unknown id: this resolves when the server registers again, or when this master catches up with the log.
             None => Ok(false),
         }
     }

@@ -1,5 +1,5 @@
-//! What the audit log says about the calls of each service. Handlers add notes to their call, and the call gets its
-//! line when it ends. Calls of an open cluster have no notes, so nothing is formatted for them.
+//! What the audit log says about the calls of each service. Handlers add notes to their call, and one line is written
+//! when the call ends. An open cluster takes no notes, so nothing is formatted for its calls.
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
@@ -163,7 +163,7 @@ pub(super) fn note_index(index: LogIndex) {
     with_call_notes(|notes| notes.index.store(index.raw(), Ordering::Relaxed));
 }
 
-/// The first subject of a call counts: later ones are steps of it.
+/// Notes what the call does. Only the first note is kept: later ones describe steps of the same operation.
 fn note_subject(subject: impl FnOnce() -> Subject) {
     with_call_notes(|notes| {
         notes.subject.get_or_init(subject);
@@ -188,7 +188,8 @@ impl Service {
         }
     }
 
-    /// Notes a command that is about to be proposed. A master that does not lead will only refer to the leader.
+    /// Notes a command that is about to be proposed. It counts as a change only on the leader: other masters just
+    /// redirect the caller.
     pub(super) fn note_command(&self, command: &Command) {
         note_subject(|| {
             let NamedEntries { path, target } = named_entries(command);
@@ -209,7 +210,7 @@ impl Service {
         });
     }
 
-    /// Notes what a lookup asks for, if lookups get lines.
+    /// Notes what a lookup asks for, if the audit log records lookups.
     pub(super) fn note_lookup(&self, verb: &str, at: impl FnOnce() -> Address) {
         if self.access.audit.get().is_some_and(AuditLog::has_reads) {
             note_subject(|| {

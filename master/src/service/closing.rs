@@ -1,4 +1,5 @@
-//! Closes a running cluster, renews its authority, and tells beforehand who would be locked out by either.
+//! Closes a running cluster to callers without credentials, and renews its certificate authority. Before either
+//! change, reports which servers and clients it would lock out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,9 +20,9 @@ use crate::state::command::ACCESS_LEVEL;
 
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
-/// A pass is valid for two to three of these.
+/// Length of an epoch of passes (clients' permits for chunkservers). A pass is valid for two to three epochs.
 const PASS_EPOCH: Duration = Duration::from_secs(120);
-/// Longest list of strangers in a status.
+/// Maximum number of strangers (callers without credentials) that a status lists.
 const STRANGERS_MAX: usize = 1000;
 const PROOF_BYTES_MIN: usize = 16;
 
@@ -50,7 +51,8 @@ impl Service {
             let request = request.clone();
             async move { master.access().find_proof(request).await }
         };
-        // Guard prepare_by_stranger: whoever prepares a cluster decides which servers get certificates.
+        // Guard prepare_by_stranger: the caller must prove that it can write to a master's data directory, because
+        // preparing a cluster decides which servers get certificates.
         let is_proved = request.proof.len() >= PROOF_BYTES_MIN
             && (proof_path(&self.access.dir, &request.proof).exists()
                 || self
@@ -107,7 +109,7 @@ impl Service {
                     Err("it has no key, or a revoked one: start it with an invitation, or forget it")
                 }
                 Some((report, _)) => Ok(report),
-                // A server that is off keeps the certificate that it has fetched.
+                // The server is down, but has enrolled before: assume that it still has its certificate.
                 None if keys.is_some_and(|keys| !keys.is_empty()) && !is_renewing => Ok(pb::AccessReport {
                     certified_by: newest.iter().map(Fingerprint::to_bytes).collect(),
                     ..Default::default()
@@ -130,7 +132,7 @@ impl Service {
         })
     }
 
-    /// The change that an operator asks for, unless it would lock somebody out by surprise.
+    /// Converts an operator's request to a change. Refuses to lock out servers or clients, unless `anyway` is set.
     pub(super) async fn check_access_change(&self, request: pb::ChangeAccessRequest) -> Result<AccessChange> {
         let settings = self.access.settings()?;
         let check = async |locked_out: &(dyn Fn(pb::AccessStatusReply) -> Vec<String> + Sync)| {
@@ -180,8 +182,8 @@ impl Service {
         })
     }
 
-    /// Follows the state. On the leader, also begins the next epoch of passes, and ends a renewal of the authority that
-    /// is a month old.
+    /// Puts the state's access settings into effect on this master. On the leader, also begins the next epoch of
+    /// passes, and ends a renewal of the authority that is a month old.
     pub(crate) async fn tick_access(&self) -> Result<()> {
         self.access.follow_state().await?;
         let Some(settings) = self.access.settings()? else { return Ok(()) };
@@ -243,7 +245,8 @@ impl StatusBuilder {
             stranger.age_ms = stranger.age_ms.saturating_add(age_ms);
             if let Some(known) = self.strangers.remove(&stranger.address) {
                 let calls = known.calls.saturating_add(stranger.calls);
-                // A machine that has also used files must not pass for one that only reads metrics.
+                // Prefer the report of a call other than `/metrics`: a machine that also uses files must not look
+                // as if it only read metrics.
                 let rank = |seen: &pb::Stranger| (seen.last_call == "/metrics", seen.age_ms);
                 stranger = pb::Stranger { calls, ..std::cmp::min_by_key(known, stranger, rank) };
             }

@@ -354,7 +354,7 @@ impl Service {
         };
         let view = self.caller_view();
         let mut file = attributes::describe_entry(&view, &entry).map_err(Error::from)?;
-        // The answer may have another of the file's names, in a directory that is closed to the caller.
+        // Hide the name if it is a hard link in a directory that the caller may not search.
         if entry.more.further_names > 0 && reach::check_main_name(&view, &entry).is_err() {
             (file.name, file.parent) = (String::new(), 0);
         }

@@ -1,4 +1,5 @@
-//! Adds passes to the answers that name chunkservers to a client (docs/protocol.md, Passes).
+//! Adds passes to the answers that name chunkservers to a client. A pass shows a chunkserver that the client may read
+//! or write a chunk (docs/protocol.md, Passes).
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use super::Service;
 use crate::state::rights::{self, DataUse};
 
-/// A handle that is in no range of drafts, because ranges end before their last number.
+/// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
 
 /// The issuer for the root key that was used last. Locked for single operations only.
@@ -41,7 +42,8 @@ impl CallersPasses {
 }
 
 impl Service {
-    /// `None` for a stranger: it needs no passes while it is served, and must have none when the cluster closes.
+    /// Returns `None` for a caller without credentials. Such a caller needs no passes until the cluster is closed, and
+    /// must not hold any afterwards.
     fn callers_passes(&self) -> Result<Option<CallersPasses>> {
         let user = match current_call().caller {
             Caller::Stranger | Caller::Invited(_) => return Ok(None),
@@ -63,7 +65,7 @@ impl Service {
         Ok(Some(CallersPasses { issuer, epoch: settings.pass_epoch, transport, user }))
     }
 
-    /// For chunks that the caller may read.
+    /// Adds read passes to these chunks. The caller must have the right to read them.
     pub(super) fn with_read_passes(
         &self,
         mut chunks: Vec<pb::ChunkLocation>,
@@ -79,7 +81,7 @@ impl Service {
         Ok(chunks)
     }
 
-    /// For an administrator, who may read any chunk.
+    /// Issues read passes for all replicas of a chunk. Only for administrators, who may read any chunk.
     pub(super) fn passes_to_inspect(
         &self,
         chunk: &pb::CheckedChunk,
@@ -90,7 +92,8 @@ impl Service {
         Ok(passes.issue(Right::Read, chunk.handle, version, &servers))
     }
 
-    /// For a chunk of a file that the caller may write. Clients also read at the servers of a lease.
+    /// Adds write passes to a lease; the caller must have the right to write the file. If the caller may also read
+    /// the file, the passes allow that too, because clients also read from the servers of a lease.
     pub(super) fn with_write_passes(&self, mut lease: pb::Lease, file: EntryId) -> Result<pb::Lease> {
         if let Some(passes) = self.callers_passes()? {
             let may_read = rights::check_file(&self.caller_view(), file, DataUse::Read).is_ok();
@@ -114,8 +117,9 @@ impl Service {
         Ok(drafts)
     }
 
-    /// The handle of a draft if it was given to the caller, else one that no draft has. The state then refuses the
-    /// command, unless it has an answer to the same request from before the root key changed.
+    /// Returns `handle` if the receipt shows that this draft was given to the caller. Otherwise returns `NO_DRAFT`, so
+    /// that the state refuses the command. A repeated request still gets its stored answer, even if a new root key
+    /// has made its receipt invalid.
     // Guard draft_of_another: handles can be guessed, and whoever publishes a draft can read it.
     pub(super) fn handle_if_given_to_caller(
         &self,

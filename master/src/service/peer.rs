@@ -23,7 +23,7 @@ impl pb::peer_server::Peer for Service {
             );
             return Err(Error::NotUpgraded { what }.into());
         }
-        // A new master would get the keys.
+        // Refuse a new master without credentials: by joining, it would get the cluster's keys.
         if request.cluster.is_empty()
             && current_call().caller == Caller::Stranger
             && self.access.settings()?.is_some()

@@ -134,8 +134,8 @@ impl pb::registry_server::Registry for Service {
         // session that is missing in this state has ended.
         let lookup = |view: &ReadView| {
             let mut expired = Vec::new();
-            // A writer can name any id. If that of a future session counted as expired, the chunkserver would
-            // refuse the session's writes.
+            // Skip ids that were not given out yet, because a writer can send any id. If such an id counted as
+            // expired, the chunkserver would refuse the writes of the session that gets it later.
             let newest = read::first_id_after_skip(view)?.saturating_add(view.applied().raw());
             for client in request.clients.iter().filter(|client| **client <= newest) {
                 match read::session(view, ClientId::from_raw(*client)) {

@@ -1,5 +1,5 @@
-//! Connects the caller of a handler with the checks of the state (docs/permissions.md). Lookups get the caller from
-//! their view, commands from their session.
+//! Tells the state's permission checks who is calling (docs/permissions.md). Lookups get the caller from their view,
+//! commands from their session.
 
 use std::collections::HashMap;
 
@@ -21,7 +21,8 @@ use crate::state::{Command, Proposal, Rejected, apply, read};
 /// Maximum number of pairs of a token and a directory to remember: about 3 MiB.
 const SEARCHED_MAX: usize = 100_000;
 
-/// For a token and a directory, the epoch at which the token could search the directory.
+/// Caches that a token may search a directory. An entry is valid only while its value equals the state's directory
+/// epoch, which rises when the mode, owner, group or place of any directory changes.
 #[derive(Debug, Default)]
 pub(super) struct SearchedDirectories(RwLock<HashMap<(u64, EntryId), u64>>);
 
@@ -38,7 +39,8 @@ impl SearchCache for SearchedDirectories {
     }
 }
 
-/// The caller, if owners and modes decide what it may do. The table of RPCs has refused those who may do nothing.
+/// The user whose rights are checked against owners and modes; `None` if the caller is exempt from these checks.
+/// Callers that may not use the RPC at all were refused earlier.
 fn calling_actor() -> Option<Actor> {
     let Caller::User(user) = current_call().caller else { return None };
     let kind = match user.kind {
@@ -50,7 +52,8 @@ fn calling_actor() -> Option<Actor> {
     Some(Actor { token: user.id, kind, uid: user.uid, gid: user.gid, groups: user.groups.clone() })
 }
 
-/// The command that opens a session for the caller. A cluster that has users knows both commands.
+/// The command that opens a session for the caller. No version check is needed: if a cluster has users, its masters
+/// know `OpenUserSession`.
 pub(super) fn open_session_command(nonce: [u8; 16]) -> Command {
     match calling_actor() {
         Some(actor) => Command::OpenUserSession { nonce, actor },
@@ -83,8 +86,9 @@ impl Service {
         if is_callers() { Ok(()) } else { Err(Error::SessionExpired { client }) }
     }
 
-    /// The file whose leases the leader would end before a command, or `None` if the caller's command will be refused
-    /// or was answered before. The log decides in any case; this only keeps users from disturbing the writers of others.
+    /// Returns `file`, whose leases must end before `command`; `None` if a dry run shows that the command will be
+    /// refused or was answered before. The real check comes when the command is applied. This one only keeps a user
+    /// without the right from ending other users' leases.
     pub(super) async fn file_if_command_is_allowed(
         &self,
         file: Option<EntryId>,
@@ -114,8 +118,8 @@ impl Service {
         Ok(file.filter(|_| would_succeed()))
     }
 
-    /// Checks a truncation before the leader freezes and copies chunks. Call it after catching up with the log. Returns
-    /// the first answer to a repeated request whose caller has lost its right since.
+    /// Checks the caller's rights before the leader freezes and copies chunks. Catch up with the log first. If the
+    /// request is a repeat and the caller has lost the right since, returns the stored answer.
     pub(super) async fn check_truncation(
         &self,
         truncation: Truncation,

@@ -14,14 +14,15 @@ use crate::state::table::{Table, View};
 
 /// How long an invitation is valid.
 pub const INVITATION_LIFETIME: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
-/// A further invitation ends the oldest.
+/// Maximum number of valid invitations. At the limit, a new invitation replaces the oldest.
 const INVITATIONS_MAX: usize = 256;
-/// Every server keeps these two lists, and gets them again after each change.
+/// Limits of the lists of revoked keys and of monitors. Every server stores both, and gets them after each change.
 const REVOKED_MAX: usize = 4096;
 const MONITORS_MAX: usize = 64;
-/// A server has several keys only if the masters were restored from a backup that lacks its last one.
+/// Maximum number of keys of a chunkserver. It has several only if the masters were restored from a backup that lacks
+/// its latest key.
 const KEYS_MAX: usize = 4;
-/// Passes of this many epochs are valid.
+/// Passes are valid if they were issued in one of the last `PASS_EPOCHS` epochs, including the current one.
 pub const PASS_EPOCHS: u64 = 3;
 
 /// Bytes that `Debug` does not show.
@@ -95,17 +96,17 @@ impl Encodable for User {
 }
 
 record! {
-    /// An open cluster lacks this row.
+    /// The cluster's keys and access settings. The row is missing until the cluster gets keys.
     pub struct AccessSettings {
-        /// The last change of anything about access, except for the epoch of passes.
+        /// Log index of the last change of access. New epochs of passes and new invitations don't count.
         serial: LogIndex,
         is_closed: bool,
         open_metrics: bool,
         plain_data: bool,
-        /// The newest last.
+        /// The certificate authorities, the newest last.
         authorities: Vec<Authority>,
         newest_authority_at: UnixMs,
-        /// The keys with which chunkservers check passes follow from this.
+        /// The root secret from which the chunkservers' keys for checking passes are derived.
         pass_root: SecretBytes,
         pass_epoch: u64,
     }
@@ -153,15 +154,15 @@ tagged! {
         4 RaisePassEpoch {
             by: u64,
         }
-        /// Does nothing while an earlier renewal is unfinished.
+        /// Begins a renewal of the certificate authority. Does nothing while an earlier renewal is unfinished.
         5 AddAuthority {
             authority: Authority,
         }
-        /// Does nothing if there is only one authority.
+        /// Finishes a renewal of the certificate authority. Does nothing if there is only one authority.
         6 DropOldAuthority {
             pass_root: SecretBytes,
         }
-        /// The id in `user` is ignored.
+        /// Adds or replaces a user. The id in `user` is ignored: the state assigns one.
         7 PutUser {
             user: User,
             token: Fingerprint,
@@ -351,7 +352,8 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         AccessChange::AddAuthority { authority } if settings.authorities.len() < AUTHORITIES_MAX => {
             settings.authorities.push(authority.clone());
             settings.newest_authority_at = change.now();
-            // These keys will get no certificate of the new authority, so the list can forget them at the end.
+            // Remember how many keys are revoked so far. They get no certificate from the new authority, so
+            // `DropOldAuthority` can remove them from the list.
             change.put_system_row(
                 system::REVOKED_EARLIER.to_vec(),
                 &(revoked_keys(change.view())?.len() as u64),
@@ -386,7 +388,8 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
             change.remove_system_row(key_of(system::SERVER_KEYS, &uuid.bytes()));
         }
     }
-    // Servers write their policy to disk whenever its serial changes, and these two come by themselves.
+    // Servers write their policy to disk whenever the serial changes. So keep the serial for these two changes, which
+    // masters also make automatically.
     if !matches!(wanted, AccessChange::RaisePassEpoch { .. } | AccessChange::Invite { .. }) {
         settings.serial = change.index();
     }
@@ -490,7 +493,7 @@ pub fn check_key(
     Err(refusal.into())
 }
 
-/// Each user has one token, each token one user, and the list of monitors has the tokens of those.
+/// Checks that users and tokens match one to one, and that the list of monitors has exactly the monitors' tokens.
 pub(crate) fn check_invariants(view: &dyn View) -> Result<(), String> {
     let check = || -> Result<bool, Rejected> {
         let users = users(view, "", usize::MAX)?;

@@ -14,9 +14,9 @@ pub(crate) const SET_UID: u32 = 0o4000;
 pub(crate) const SET_GID: u32 = 0o2000;
 pub(crate) const STICKY: u32 = 0o1000;
 pub(crate) const GROUP_EXECUTES: u32 = 0o010;
-/// A host speaks for the users and groups from this id on. Lower ids belong to the system.
+/// A host may act as any user or group with this id or a higher one. Lower ids belong to system accounts.
 const HOST_ID_MIN: u32 = 1000;
-/// Owner and group of the entries that a host makes for ids that it doesn't speak for.
+/// Owner and group of new entries that a host makes for an id that it may not act as.
 const NOBODY: u32 = 65_534;
 
 record! {
@@ -27,7 +27,7 @@ record! {
         kind: ActorKind,
         uid: u32,
         gid: u32,
-        /// Further groups of a user. For a host: the groups of the system that it also speaks for.
+        /// Supplementary groups of a user. For a host: the system groups that it may also act as.
         groups: Vec<u32>,
     }
 }
@@ -38,7 +38,7 @@ tagged! {
         1 User {}
         /// A machine with many users, whose kernel keeps them apart. It may do what any of them may do.
         2 Host {}
-        /// A host that also speaks for root.
+        /// A host that may also act as root.
         3 HostWithRoot {}
     }
 }
@@ -103,7 +103,7 @@ impl Actor {
         let allows = |shift: u32| (entry.mode() >> shift) & wanted == wanted;
         let is_member = || self.is_in_group(entry.group_or_root());
         match self.kind {
-            // Only the first class that fits counts, even if a later one allows more.
+            // As in POSIX, only the first match of owner, group and others counts, even if a later one allows more.
             ActorKind::User {} if self.owns(entry) => allows(6),
             ActorKind::User {} if is_member() => allows(3),
             ActorKind::User {} => allows(0),

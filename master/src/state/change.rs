@@ -366,7 +366,7 @@ impl<'a> Change<'a> {
     pub(crate) fn put_decision_count(&mut self, handle: ChunkHandle, decisions: u64) {
         self.overlay.put(Table::System, system::decision_count_key(handle), encode(&decisions));
     }
-    /// Sets the points that identify up-to-date replicas of a chunk's former members.
+    /// Sets the points (version and mutation count) at which replicas of a chunk's former members are up to date.
     pub(crate) fn put_or_remove_older_points(&mut self, handle: ChunkHandle, older: &Vec<Point>) {
         if older.is_empty() {
             self.remove_system_row(system::older_points_key(handle));

@@ -14,8 +14,8 @@ use crate::state::table::{Table, View};
 
 /// Maximum number of ids that one command reserves.
 pub const IDS_MAX: u32 = 1 << 16;
-/// Number of ranges of reserved ids that a user's session remembers. Clients use the newest range, and make its files
-/// known within a second.
+/// Number of ranges of reserved ids that a user's session remembers. Older ranges are not needed: clients use the
+/// newest range, and tell the masters of new files within a second.
 const RANGES_MAX: usize = 64;
 
 /// The session that has claimed a directory. The session may have ended since.
@@ -34,8 +34,8 @@ pub(crate) fn check_not_claimed(change: &Change<'_>, directory: EntryId) -> Resu
     }
 }
 
-/// Refuses to change the mode or owner of a directory that another user's session has claimed: the files that it has
-/// made there could be refused later.
+/// Refuses to change the mode or owner of a directory that another user's session has claimed. Otherwise the masters
+/// could later refuse files that this session's client has already made there.
 pub(crate) fn check_not_claimed_by_actor(change: &Change<'_>, directory: EntryId) -> Result<(), Rejected> {
     match check_not_claimed(change, directory) {
         Err(Rejected::Claimed { client, .. })

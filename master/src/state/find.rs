@@ -113,7 +113,7 @@ impl Search<'_> {
             Some(path) => Some(path.names().get(depth as usize)?.clone()),
             None => None,
         };
-        // A name that the caller knows needs no listing.
+        // A pattern without wildcards names one entry, so the actor needs no right to list the directory.
         let wanted =
             || if pattern.as_ref().and_then(Pattern::literal).is_some() { SEARCH } else { READ | SEARCH };
         if view.actor().is_some_and(|actor| !actor.may(entry, wanted())) {
@@ -143,7 +143,7 @@ impl Search<'_> {
                 return Ok(stack);
             };
             let directory = level.directory;
-            // The caller chooses `after`, so it may lead where the search never went.
+            // `after` comes from the caller, so it may name a path that the search would not enter.
             let is_skipped = level.pattern.as_ref().is_some_and(|pattern| !pattern.matches(name));
             stack.push(level);
             if view.actor().is_some() && (is_skipped || reach::is_reserved(directory, name)) {

@@ -16,7 +16,7 @@
 //!             0d                                    AccessSettings: mode and keys, unless the cluster is open
 //!             0d 01                                 list of SHA-256: revoked keys of chunkservers
 //!             0d 02                                 list of SHA-256: tokens of monitors
-//!             0d 03                                 number of keys that were revoked before the new authority came
+//!             0d 03                                 number of keys that were revoked before the newest CA was added
 //!             10 server(8)                          Server
 //!             11 master(8)                          Master
 //!             20 uuid(16)                           id of the server with this identity
@@ -288,7 +288,7 @@ record! {
         after: String,
         /// Names and chunks copied so far.
         rows: u64,
-        /// The user who has asked for the snapshot. The session may end before the build.
+        /// The user who asked for the snapshot. Stored here because the user's session may end before the build does.
         owner: Ownership,
     }
 }
@@ -331,7 +331,7 @@ record! {
 }
 
 sparse! {
-    /// An operator's plans with a chunkserver: drain and maintenance.
+    /// The drain and maintenance settings that an operator has made for a chunkserver.
     #[derive(Copy)]
     pub struct ServerPlans {
         /// The server is being drained: it gets no new replicas, and its replicas move to other servers.
@@ -362,8 +362,8 @@ record! {
     pub struct DataDirectory {
         /// Identity of the directory. A copy of the directory has the same identity.
         uuid: Uuid,
-        /// The newest stamp that the server has written into the directory: random bytes and a counter. A
-        /// directory without this stamp was restored from an older copy.
+        /// The newest marker that the server has written into the directory: random bytes and a counter. A
+        /// directory without this marker was restored from an older copy.
         stamp: Uuid,
         path: String,
         /// Whether the directory was on another disk than `/`.
@@ -442,7 +442,7 @@ pub(crate) mod system {
     pub(crate) const REVOKED_EARLIER: [u8; 2] = [0x0d, 0x03];
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
 
-    // The first byte of each kind of longer keys. The next byte value ends its range.
+    // The first byte of each kind of multi-byte key. The keys of a kind end before the next byte value.
     pub(crate) const SERVERS: u8 = 0x10;
     pub(crate) const MASTERS: u8 = 0x11;
     pub(crate) const SESSION_ENDS: u8 = 0x23;

@@ -58,7 +58,7 @@ pub(crate) fn release_file(
         Ok(entry) if entry.more.held => change.remove_file_holder(file, client),
         // The file is already collected, or was never held.
         Ok(_) | Err(Rejected::NoSuchEntry { .. }) => {}
-        // A user learns nothing about an id that it has guessed.
+        // Don't reveal to a user that a guessed id exists.
         Err(Rejected::NotAFile { .. }) if change.view().actor().is_some() => {}
         Err(rejected) => return Err(rejected),
     }

@@ -17,8 +17,8 @@ use crate::state::snapshot;
 use crate::state::table::View;
 use crate::state::writes;
 
-/// Maximum number of points that are kept to recognise up-to-date replicas of a chunk's former members. Each grant
-/// since the last write adds a point, so this is enough unless the chunk's servers come and go many times.
+/// Maximum number of points (version and mutation count) kept to recognise up-to-date replicas of former members.
+/// Each grant since the last write adds one, so this is enough unless the chunk's servers come and go many times.
 pub const POINTS_MAX: usize = 16;
 
 /// Maximum number of leases that one command extends.
@@ -141,8 +141,8 @@ fn check_and_return_base(chunk: &Chunk, grant: &GrantRequest<'_>) -> Result<Vec<
     Ok(grant.base.to_vec())
 }
 
-/// Second commit of a grant. `sources` are the points that identify replicas of former members with the same content. A
-/// grant for a client has no sources: the client may write at once, and then these replicas are outdated.
+/// Second commit of a grant. A former member's replica at one of the `sources` (version and mutation count) has the
+/// same content. A grant for a client has no sources: the client may write at once, which outdates those replicas.
 pub(crate) fn confirm_grant(
     change: &mut Change<'_>,
     handle: ChunkHandle,
@@ -151,7 +151,7 @@ pub(crate) fn confirm_grant(
     sources: &[Point],
 ) -> Result<Applied, Rejected> {
     let mut chunk = read::chunk(change.view(), handle)?;
-    // Guard confirm_not_cas: this grant is void if a later grant was prepared, even if all members have
+    // Guard confirm_not_cas: refuse this grant if a later grant was prepared, even if all members have
     // adopted the content.
     check_version(&chunk, version)?;
     let Some(pending) = chunk.pending.take() else {
@@ -242,8 +242,8 @@ pub(crate) fn check_members(
     }
     for &server in members {
         let Some(row) = read::server(view, server)? else { return broken };
-        // Guard drained_joins: the leader may have chosen this server before it told an operator that the
-        // server can be removed.
+        // Guard drained_joins: the leader may have chosen this server before the drain, and may since have told an
+        // operator that the server can be removed.
         if row.plans.drains && !has_it(&server) {
             return Err(Rejected::Draining { server });
         }

@@ -419,7 +419,8 @@ pub(crate) fn move_entry(
     Ok(MovedEntry { slot: to, entry, replaced })
 }
 
-/// Checks the rights for a move, also for one that changes nothing: the leader ends leases before it.
+/// Checks the rights for a move, even one that changes nothing: the leader ends the file's leases before an allowed
+/// move, and a user without rights must not be able to cause that.
 fn check_rights_to_move(
     view: &dyn View,
     from: &NameSlot,

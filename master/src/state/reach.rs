@@ -19,7 +19,7 @@ const NAMES_TRIED: usize = 8;
 /// Sticky, and writable by others.
 const SHARED_DIRECTORY: u32 = STICKY | 0o002;
 
-/// Remembers the directories that a token can search, from the root on. Only lookups use it, never a command.
+/// Caches the directories that a token can search, with all their ancestors. Only lookups use the cache, not commands.
 pub trait SearchCache {
     /// Whether the token could search the directory when [`directory_epoch`] had this value.
     fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
@@ -59,7 +59,8 @@ pub(crate) fn check_link(view: &dyn View, directory: &Entry, link: &Entry) -> Re
     if is_shared && view.actor().is_some_and(is_foreign) { Err(Denial::ForeignLink {}) } else { Ok(()) }
 }
 
-/// An entry by its id, if the actor can reach it. A file with several names gets one that the actor can reach.
+/// Looks up an entry by its id, if the actor can reach it. A file with several names is returned under a name that the
+/// actor can reach.
 pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
     let entry = read::entry(view, id)?;
     let Some(actor) = view.actor() else { return Ok(entry) };
@@ -101,11 +102,11 @@ pub(crate) fn may_use_deleted(actor: &Actor, trashed: &TrashRecord, entry: &Entr
     actor.owns(entry) && top.is_some_and(|top| !is_reserved(EntryId::ROOT, top))
 }
 
-/// What lies between the root and an entry, the best case first.
+/// Whether the actor can reach an entry from the root, and if not, why. Ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
     Open,
-    /// A directory that the actor can't search.
+    /// The actor can't search a directory above the entry.
     Closed,
     /// The entry is in the trash of another user.
     Deleted,

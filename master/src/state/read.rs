@@ -261,7 +261,7 @@ pub fn list_entries(
     rights::check_list(view, &directory, at)?;
     let (from, until) = names.key_range(directory.id);
     let rows = |limit| {
-        // The root has one name that actors don't see.
+        // Actors don't see `.gfs` in the root, so read one more row there.
         let hidden = usize::from(directory.id == EntryId::ROOT && view.actor().is_some());
         let mut rows = view.scan(Table::Name, &from, &until, limit + hidden);
         rows.retain(|row| hidden == 0 || !is_hidden_name(view, directory.id, row));
@@ -405,7 +405,8 @@ pub fn accepted_replica(view: &dyn View, handle: ChunkHandle) -> Result<Option<A
     row(view, Table::System, &system::accepted_replica_key(handle))
 }
 
-/// Points that identify up-to-date replicas of a chunk's former members. Empty once a client may write the chunk.
+/// The points (version and mutation count) at which a replica of a former member is still up to date. Empty once a
+/// client may write the chunk.
 pub fn older_points(view: &dyn View, handle: ChunkHandle) -> Result<Vec<Point>, Rejected> {
     Ok(row(view, Table::System, &system::older_points_key(handle))?.unwrap_or_default())
 }

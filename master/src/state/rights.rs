@@ -64,7 +64,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Add { .. }
                 | Command::Claim { .. }
                 | Command::Unclaim { .. }
-                // The leader writes the report, after it has checked that the caller may write the file.
+                // The leader builds this report itself, after checking that the caller may write the file.
                 | Command::NoteWrites { .. }
         )
     })
@@ -89,7 +89,7 @@ pub fn check_data(view: &dyn View, file: &Entry, wanted: DataUse) -> Result<(), 
         DataUse::Read if !actor.may(file, READ) => Denial::Read {},
         DataUse::Hold if !actor.may(file, READ) && !actor.may(file, WRITE) => Denial::Read {},
         DataUse::Write if !actor.may(file, WRITE) => Denial::Write {},
-        // Writes go to chunkservers, which can't remove these bits. The writer has to do that first.
+        // Chunkservers handle writes and can't clear the set-uid and set-gid bits, so the writer must clear them first.
         DataUse::Write if without_set_id_bits(file.mode()) != file.mode() => Denial::SetId {},
         DataUse::Read | DataUse::Write | DataUse::Hold => return Ok(()),
     };
@@ -103,7 +103,7 @@ pub fn file_for(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<Entry, 
         return Err(Rejected::NotAFile { entry: id });
     }
     check_data(view, &file, wanted)?;
-    // Commands store the result, so it must have the name of its row.
+    // Commands store the result, so return the file under the name in its own row, not under another hard link.
     if view.actor().is_some() && file.more.further_names > 0 { read::entry(view, id) } else { Ok(file) }
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn check_new_parent(view: &dyn View, moved: &Entry, what: impl Displa
     require(view, what, Denial::Write {}, |actor| !moved.is_directory() || actor.may(moved, WRITE))
 }
 
-/// One command can't check all entries of a tree, so only the owner of the top may remove or copy it.
+/// One command can't check all entries of a tree, so only the owner of its top directory may remove or copy the tree.
 pub(crate) fn check_whole_tree(view: &dyn View, top: &Entry, what: impl Display) -> Result<(), Rejected> {
     require(view, what, Denial::Tree {}, |actor| actor.owns(top))
 }
@@ -213,8 +213,8 @@ pub(crate) fn initial_changes<'a>(
     Ok(Cow::Owned(changes))
 }
 
-/// The attributes that a move gives to a file that was stored under a temporary name. They follow the rules of a new
-/// entry, so that a user can replace the file of another one.
+/// The attributes that a move gives to a file that was stored under a temporary name. The rules for a new entry apply,
+/// so that a user can replace another user's file.
 pub(crate) fn changes_of_move<'a>(
     view: &dyn View,
     entry: &Entry,
@@ -251,7 +251,7 @@ fn with_allowed_ids(actor: &Actor, changes: &Changes, fallback: OwnerAndGroup) -
     Changes { owner: Some(owner), group: Some(group), mode, ..changes.clone() }
 }
 
-/// Checks a change of an entry's attributes. Returns it with the mode that Linux would leave.
+/// Checks a change of an entry's attributes. Returns the change, with the mode adjusted as Linux would adjust it.
 pub(crate) fn allowed_changes<'a>(
     view: &dyn View,
     entry: &Entry,
@@ -341,7 +341,7 @@ pub(crate) fn check_set_extended(
     what: impl Display,
 ) -> Result<(), Rejected> {
     require(view, &what, Denial::Reserved {}, |actor| {
-        // The mode of a link or special file says nothing about who may store data in it.
+        // The mode of a link or special file doesn't say who may set its attributes, so only root may.
         !is_reserved_attribute(actor, name) && (entry.is_file() || entry.is_directory() || actor.has_root())
     })?;
     let is_sticky = entry.is_directory() && entry.mode() & STICKY != 0;

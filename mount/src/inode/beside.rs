@@ -36,7 +36,7 @@ impl Inode {
             file.report_length().await
         };
         if let Err(error) = stored.await {
-            // The next attempt makes another file.
+            // Remove the incomplete file: the next attempt creates a new one.
             let removed = shared.fs.remove(made.id).forever().await;
             if let Err(error) = removed {
                 tracing::debug!(%other, %error, "can't remove an incomplete file");

@@ -20,16 +20,16 @@ use crate::id::Uuid;
 use crate::time::UnixMs;
 use crate::{Error, Result};
 
-/// Every server has this name, and the name of its kind below it. No real host can have them (RFC 2606).
+/// Every server's certificate has this name and a subdomain for its kind. RFC 2606 keeps real hosts from using them.
 pub const DOMAIN: &str = "gfs.invalid";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// For this long, a stolen key can deceive clients.
+/// How long a certificate is valid, and so how long a stolen key can deceive clients.
 pub const LIFETIME: Duration = DAY.saturating_mul(30);
-/// A certificate is renewed when it has less time left, so that a fault of the renewal has time to be noticed.
+/// A certificate is renewed when it has less than this time left, so that operators have time to notice a failure.
 pub const RENEW_BEFORE: Duration = DAY.saturating_mul(20);
-/// The old authority and the new one.
+/// Maximum number of authorities: the old one and the new one, during a renewal.
 pub const AUTHORITIES_MAX: usize = 2;
-/// A point of P-256 that is not compressed.
+/// Size of a public key: an uncompressed P-256 point.
 const PUBLIC_KEY_BYTES: usize = 65;
 
 fn signing_error(error: impl fmt::Display) -> Error {
@@ -84,7 +84,7 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// A cluster's certificate authority. Its certificate never ends.
+/// A cluster's certificate authority. Its certificate never expires.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Authority {
     /// In DER.
@@ -99,7 +99,7 @@ impl Authority {
         Ok(Self { certificate: certificate.der().to_vec(), key })
     }
 
-    /// Must stay as it is: certificates name their authority by these values.
+    /// The parameters of an authority's certificate. Don't change them: signed certificates name their issuer by them.
     fn params_of(key: &PrivateKey) -> Result<CertificateParams> {
         let mut params = params_with_name(&format!("gfs authority {:?}", key.public_key()?.fingerprint()));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -113,8 +113,8 @@ impl Authority {
         Fingerprint::of(&self.certificate)
     }
 
-    /// A certificate for HTTPS at these host names and addresses. Its holder can't pass for a server of the cluster,
-    /// whatever the names are: it lacks the purpose of a TLS client.
+    /// Signs a certificate for HTTPS at these host names and addresses. Whatever the names are, its holder can't
+    /// pose as a server of the cluster, because the certificate lacks the `ClientAuth` key usage.
     pub fn sign_for_https(&self, key: &PublicKey, names: &[String], now: UnixMs) -> Result<Bytes> {
         self.sign(key, names.to_vec(), vec![ExtendedKeyUsagePurpose::ServerAuth], now)
     }
@@ -169,7 +169,7 @@ pub fn sign_chain(
     Ok(chain)
 }
 
-/// Why a chain proves nothing.
+/// Why a certificate chain is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Untrusted {
     /// No trusted authority has signed it.
@@ -178,8 +178,8 @@ pub enum Untrusted {
     Date,
 }
 
-/// Checks a chain whose first key the peer has proved to hold. Without `now`, dates don't count: servers must find
-/// each other after a year off.
+/// Checks a chain; the peer has proved that it holds the key of the first certificate. Without `now`, expiry is
+/// ignored: servers must still connect to each other after being switched off for a year.
 pub fn verify_chain(
     chain: &[impl AsRef<[u8]>],
     trusted: &[Fingerprint],

@@ -1,4 +1,4 @@
-//! A server asks the masters for certificates: the first ones with an invitation, later ones with those that it has.
+//! Fetches a server's certificates from the masters: first with an invitation, later with its current certificates.
 
 use std::io;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ impl InvitationSource {
         };
         let unusable =
             |why: &str| Error::bad_argument(format!("the invitation in {}: {why}", path.display()));
-        // Zero bytes and the mark of the byte order remain of the UTF-16 that PowerShell writes.
+        // PowerShell writes UTF-16: drop the zero bytes and the byte order mark.
         let text: String = match std::fs::read(path) {
             Ok(bytes) => bytes.into_iter().filter(u8::is_ascii_graphic).map(char::from).collect(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -54,7 +54,7 @@ impl InvitationSource {
 pub struct Applicant {
     pub role: Role,
     pub uuid: Uuid,
-    /// Empty if the server has never been a member.
+    /// The cluster's id; empty if the server has never been a member.
     pub cluster: String,
     pub masters: Vec<String>,
 }
@@ -70,8 +70,8 @@ impl Applicant {
     }
 }
 
-/// Fetches certificates for a new key from masters of these authorities. Without an invitation, `gfs access prepare`
-/// must have listed the server.
+/// Fetches certificates for a new key, from masters that one of the `trusted` authorities has certified. Without an
+/// invitation, `gfs access prepare` must have listed the server.
 pub async fn enroll(
     gate: &Gate,
     environment: &Environment,

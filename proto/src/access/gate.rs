@@ -22,10 +22,10 @@ use crate::net::{Connection, Listener, Net};
 use crate::time::{Clock, UnixMs};
 use crate::{Environment, Error, Result, pb};
 
-/// How long the credentials wait for a disk. Another disk of the server may have them by then.
+/// How long to wait for one disk when saving the credentials. The save still succeeds if another disk has them.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whom a server lets in: the fields of [`pb::AccessPolicy`].
+/// The server's access policy: the fields of [`pb::AccessPolicy`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Policy {
     pub serial: u64,
@@ -64,7 +64,7 @@ impl std::fmt::Debug for PassCheck {
     }
 }
 
-/// One for each server. Without a policy it lets everybody in, and touches no disk.
+/// A server's credentials and access policy. Without a policy, the gate admits everybody and writes nothing to disk.
 pub struct Gate {
     dirs: Vec<PathBuf>,
     clock: Arc<dyn Clock>,
@@ -81,7 +81,7 @@ struct Current {
     saved: pb::SavedCredentials,
     policy: Arc<Policy>,
     tls: Option<ServerTls>,
-    /// Each of these ends a group of connections, and is replaced then.
+    /// Cancelling one of these tokens closes its group of connections. A new token then takes its place.
     plain_accepted: CancellationToken,
     plain_opened: CancellationToken,
     encrypted: CancellationToken,
@@ -133,7 +133,7 @@ impl Gate {
         Some(PrivateKey(self.current().saved.key.to_vec())).filter(|key| !key.0.is_empty())
     }
 
-    /// Whether the certificates end soon, are not valid today, or are not those of the policy's authorities.
+    /// Whether the certificates expire soon, are not valid today, or were not signed by the policy's authorities.
     pub fn needs_new_certificates(&self, now: UnixMs) -> bool {
         let Current { saved, policy, .. } = &*self.current();
         let is_valid_at =
@@ -141,7 +141,7 @@ impl Gate {
         self.certified_by() != policy.authorities || !is_valid_at(now) || !is_valid_at(now.plus(RENEW_BEFORE))
     }
 
-    /// On a chunkserver, from the leader's last answer.
+    /// What a chunkserver needs to check passes, as the leader last sent it.
     pub fn pass_check(&self) -> Option<PassCheck> {
         *self.pass_check.read()
     }
@@ -171,7 +171,7 @@ impl Gate {
         .await
     }
 
-    /// The key to ask a certificate for. It is saved first, so that a repeated request shows the same key.
+    /// The key for which to request a certificate. It is saved first, so that a repeated request uses the same key.
     pub(super) async fn key_for_enrolment(&self, masters: &[String]) -> Result<PrivateKey> {
         let known = self.current().saved.next_key.to_vec();
         let key = if known.is_empty() { PrivateKey::generate()? } else { PrivateKey(known) };
@@ -185,7 +185,8 @@ impl Gate {
         Ok(key)
     }
 
-    /// A change takes effect even if it can't be saved: a full disk must not keep a server open.
+    /// Changes and saves the credentials. The change applies even if saving fails: a full disk must not keep a server
+    /// open to everybody.
     async fn change(&self, change: impl FnOnce(&mut pb::SavedCredentials)) -> Result<()> {
         let _turn = self.changing.lock().await;
         let old = self.current();
@@ -199,7 +200,7 @@ impl Gate {
         self.save_unlocked().await
     }
 
-    /// Writes the credentials to each data directory, as for a disk that is new. One disk is enough to succeed.
+    /// Writes the credentials to each data directory, for example after a disk was added. Succeeds if one write does.
     pub async fn save(&self) -> Result<()> {
         let _turn = self.changing.lock().await;
         self.save_unlocked().await
@@ -232,7 +233,7 @@ impl Gate {
         }
     }
 
-    /// Makes these the credentials, and ends the connections that would not be made now.
+    /// Switches to these credentials, and closes the connections that they no longer allow.
     fn switch_to(&self, saved: pb::SavedCredentials) -> Result<()> {
         let policy = saved.policy.as_ref().map_or_else(|| self.policy(), |policy| Arc::new(policy.into()));
         let key = PrivateKey(saved.key.to_vec());
@@ -259,7 +260,7 @@ impl Gate {
         Ok(())
     }
 
-    /// Lets nobody in until there is a policy. That is not saved: the server may start without an invitation next time.
+    /// Refuses everybody until a policy arrives. This is not saved: the next start may be without an invitation.
     pub fn close_until_certified(&self) {
         Arc::make_mut(&mut self.current.write()).policy =
             Arc::new(Policy { mode: Mode::Closed, ..Policy::default() });
@@ -285,7 +286,7 @@ impl Gate {
         Ok((connection.ending_with(&current.encrypted), first))
     }
 
-    /// Who has shown this credential, as far as any server can tell: a token makes a stranger here.
+    /// Identifies a caller by its certificate. Only masters can look up tokens, so a token counts as a stranger here.
     pub fn identify(&self, credential: &Credential) -> Result<Caller> {
         match credential {
             Credential::Server(server) if self.current.read().policy.revoked.contains(&server.key) => {
@@ -314,7 +315,7 @@ impl Gate {
         }
     }
 
-    /// The network on which this server shows its certificate.
+    /// Wraps `inner` so that the connections that this server opens present its certificate.
     pub fn net(self: &Arc<Self>, inner: Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(ServerNet { gate: self.clone(), inner })
     }

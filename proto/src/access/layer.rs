@@ -39,7 +39,7 @@ pub struct Subject {
 #[derive(Debug, Default)]
 pub struct CallNotes {
     pub subject: OnceLock<Subject>,
-    /// The log index that has decided the call, or 0.
+    /// The log index at which the call's result was decided, or 0.
     pub index: AtomicU64,
 }
 
@@ -90,7 +90,7 @@ pub trait Authenticator: Send + Sync + 'static {
         Box::pin(std::future::ready(self.gate().identify(credential)))
     }
 
-    /// Learns how each call has ended, also if it was refused here: it has no notes then. Not called in an open cluster.
+    /// Called with the result of each call, except in an open cluster. A call refused by the access check has no notes.
     fn record_call(&self, _call: &Call, _method: Method, _notes: Option<&CallNotes>, _error: Option<&Error>) {
     }
 }

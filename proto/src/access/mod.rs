@@ -1,7 +1,7 @@
 //! Who may use a cluster (docs/security.md, decision 0034).
 //!
-//! A connection shows a [`Credential`] once, in or right behind its TLS handshake. At each call the server finds
-//! out what it is worth now, a [`Caller`], and asks the [`table`] whether this caller may make the call.
+//! A connection presents a [`Credential`] once, during or right after its TLS handshake. At each call the server
+//! resolves the credential to a [`Caller`] again, and asks the [`table`] whether this caller may make the call.
 
 pub mod certificate;
 mod certify;
@@ -122,7 +122,7 @@ pub struct ServerIdentity {
     pub key: Fingerprint,
 }
 
-/// What the other side of a connection has shown.
+/// The credential that the other side of a connection has presented.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Credential {
     #[default]
@@ -139,7 +139,7 @@ pub enum Credential {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UserKind {
-    /// Owners and modes decide what it may do.
+    /// A normal user: the owners and modes of files decide what it may do.
     User,
     Admin,
     /// A machine whose mount serves many users.
@@ -176,14 +176,14 @@ impl From<UserKind> for pb::UserKind {
 /// The holder of a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct User {
-    /// Never used twice, and new with each token.
+    /// The id of the token. Each new token gets a new id; ids are never reused.
     pub id: u64,
     pub name: String,
     pub kind: UserKind,
     pub uid: u32,
     pub gid: u32,
     pub groups: Vec<u32>,
-    /// Whether a host also speaks for root and the other ids below 1000.
+    /// Whether a host token may also act for root and the other ids below 1000.
     pub root: bool,
 }
 
@@ -203,7 +203,7 @@ impl From<User> for pb::UserRecord {
 /// Who makes a call.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Caller {
-    /// Has shown nothing. While the cluster is not closed, a stranger has all rights to files.
+    /// Has presented no credential. While the cluster is not closed, a stranger has all rights to files.
     #[default]
     Stranger,
     /// Has shown an invitation for a server of this kind.
@@ -223,7 +223,7 @@ impl fmt::Display for Caller {
     }
 }
 
-/// The one answer of a closed cluster to clients without credentials.
+/// The error with which a closed cluster answers every call of a client without credentials.
 pub fn closed_error() -> Error {
     let what = "this cluster is closed: ask its administrator for a token, then run `gfs login`";
     Error::NotLoggedIn { what: what.to_owned() }

@@ -49,7 +49,7 @@ impl Right {
 pub struct Terms {
     pub epoch: u64,
     pub handle: ChunkHandle,
-    /// The version that the masters named. A later one may belong to another file: that of a snapshot.
+    /// The version that the masters named. The pass covers no later version, which may belong to a snapshot's file.
     pub version: ChunkVersion,
     pub right: Right,
 }
@@ -123,7 +123,7 @@ fn is_same_secret(ours: &[u8], theirs: &[u8]) -> bool {
 #[derive(Debug)]
 pub struct Pass {
     message: pb::Pass,
-    /// The encoded `PassMeta` for the connection that was used last. Locked for single operations only.
+    /// The encoded `PassMeta` for the connection that was used last. The lock is held only briefly.
     last_shown: Mutex<Option<(Challenge, Bytes)>>,
 }
 

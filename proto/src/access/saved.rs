@@ -29,7 +29,8 @@ fn decode(bytes: &[u8]) -> Option<pb::SavedCredentials> {
     Message::decode(bytes.strip_prefix(HEAD).filter(|_| crc32fast::hash(bytes).to_be_bytes() == *crc)?).ok()
 }
 
-/// The newest copy; empty if no directory has one. Fails if the only copies can't be read: the server would start open.
+/// Loads the newest copy of the credentials; empty if no directory has one. Fails if there are copies but none can be
+/// read, because the server would otherwise start without access control.
 pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
     let mut copies = Vec::new();
     let mut failure = None;
@@ -42,7 +43,7 @@ pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
             }
             Ok(None) => "it is damaged: remove its directory, and start a chunkserver with a new invitation"
                 .to_owned(),
-            // A disk that fails as a whole is for the store to report.
+            // Skip a disk that has failed entirely: the server's store reports that.
             Err(error) if error.kind() == io::ErrorKind::NotFound || !tls.exists() => continue,
             Err(error) => error.to_string(),
         };
@@ -54,7 +55,7 @@ pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
     }
 }
 
-/// Blocks on the disk.
+/// Writes the credentials to one data directory. Blocks on the disk.
 pub(super) fn store(dir: &Path, saved: &pb::SavedCredentials) -> io::Result<()> {
     let tls = dir.join(DIRECTORY);
     match fs::DirBuilder::new().mode(0o700).create(&tls) {
@@ -74,7 +75,7 @@ pub fn forget_credentials(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The masters of the invitation with which the server of these directories has joined; none if it had none.
+/// The masters' addresses from the invitation with which this server joined; empty if it joined without one.
 pub fn saved_masters(dirs: &[PathBuf]) -> Vec<String> {
     load(dirs).map(|saved| saved.masters).unwrap_or_default()
 }

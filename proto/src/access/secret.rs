@@ -12,7 +12,7 @@ use crate::{Error, Result, pb};
 
 const TOKEN_PREFIX: &str = "gfs-token-";
 const INVITATION_PREFIX: &str = "gfs-invitation-";
-/// Enough for the addresses of 64 masters.
+/// Maximum length of a token or invitation: enough for the addresses of 64 masters.
 const TEXT_BYTES_MAX: usize = 32 * 1024;
 
 /// 256 bits from the operating system. Secrets never come from the [`Environment`](crate::Environment), which tests seed.
@@ -30,9 +30,9 @@ macro_rules! secret_text {
         #[derive(Clone, PartialEq, Eq)]
         pub struct $name {
             pub(super) secret: [u8; 32],
-            /// The addresses of the masters when it was made.
+            /// The addresses that the masters had when the secret was made.
             pub masters: Vec<String>,
-            /// Its secret is only shown to a master with a certificate from one of these.
+            /// The secret is sent only to a master with a certificate from one of these authorities.
             pub authorities: Vec<Fingerprint>,
         }
 
@@ -41,12 +41,12 @@ macro_rules! secret_text {
             pub fn generate() -> Result<Self> {
                 Ok(Self { secret: random_secret()?, masters: Vec::new(), authorities: Vec::new() })
             }
-            /// The same secret for the cluster that has answered with this contact.
+            /// The same secret, with the masters and authorities of `contact`.
             pub fn with_contact(self, contact: &pb::ClusterContact) -> Self {
                 let authorities = contact.authorities.iter().map(|der| Fingerprint::of(der)).collect();
                 Self { masters: contact.masters.clone(), authorities, ..self }
             }
-            /// All that the masters keep of it.
+            /// The hash of the secret. The masters store only this hash.
             pub fn hash(&self) -> Fingerprint {
                 Fingerprint::of(&self.secret)
             }
@@ -55,7 +55,8 @@ macro_rules! secret_text {
                 let (secret, found) = decode(text, $prefix, $word)?;
                 Ok(Self { secret, authorities: Fingerprint::from_wire(&found.authorities), masters: found.masters })
             }
-            /// The text with the secret in it. It is no `Display`, so that it gets into no log by mistake.
+            /// The text form, which contains the secret. `Display` is not implemented, so that it isn't logged by
+            /// mistake.
             pub fn to_text(&self) -> String {
                 let authorities = self.authorities.iter().map(Fingerprint::to_bytes).collect();
                 let secret = self.secret.to_vec().into();
@@ -85,7 +86,7 @@ fn encode(prefix: &str, secret: &pb::Secret) -> String {
     format!("{prefix}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// Errors never repeat the text: it may be a secret of another kind.
+/// Parses a token or invitation. Errors never quote the text, which may be a secret of another kind.
 fn decode(text: &str, prefix: &str, word: &str) -> Result<([u8; 32], pb::Secret)> {
     let is_added = |letter: &char| letter.is_whitespace() || matches!(letter, '\u{feff}' | '"' | '\'' | '`');
     let text: String = text.chars().filter(|letter| !is_added(letter)).take(TEXT_BYTES_MAX).collect();

@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::pb;
 use crate::time::Moment;
 
-/// Further machines replace the one that has been silent for the longest time.
+/// Maximum number of machines on the list. A further one replaces the machine that has been silent the longest.
 const MACHINES_MAX: usize = 256;
-/// A client that runs once a day is still on the list.
+/// How long a silent machine stays on the list: long enough for a client that runs once a day.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Default)]

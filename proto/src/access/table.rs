@@ -8,7 +8,7 @@ include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Allowed {
-    /// The handler asks for a proof of its own.
+    /// No credential is needed here: the call's handler checks the caller itself.
     Everybody,
     /// All tokens, and all servers.
     Members,
@@ -17,9 +17,9 @@ pub enum Allowed {
     /// All tokens but those of monitors. Owners and modes decide the rest.
     FileUsers,
     Admins,
-    /// Administrators, and no stranger as soon as the cluster has keys: the call would give the keys away.
+    /// Administrators. Strangers are refused as soon as the cluster has keys, because the call would reveal the keys.
     KeyHolders,
-    /// Gateways and administrators, and no stranger as soon as the cluster has keys.
+    /// Gateways and administrators. Strangers are refused as soon as the cluster has keys.
     Gateways,
     Masters,
     Chunkservers,
@@ -176,7 +176,7 @@ impl Method {
                 what: "this needs the token of a gateway: `gfs user add NAME --gateway` makes one".to_owned(),
             }),
             Mode::Open | Mode::Prepared => Ok(()),
-            // Any error that is final would end a chunkserver of an older release.
+            // Return a retryable error: any other would make a chunkserver of an older release exit.
             Mode::Closed if self.is_among_servers() => Err(Error::unavailable(
                 "this cluster is closed: make an invitation with `gfs invite`, and start this server with --invited",
             )),

@@ -26,15 +26,15 @@ use crate::net::{Connection, Listener, Net, Stream};
 use crate::time::{Clock, SystemClock, UnixMs};
 use crate::{Error, Result, pb};
 
-/// The protocol in which a [`pb::Preface`] follows the handshake. Monitoring systems speak plain HTTP inside of TLS.
+/// The ALPN name for connections that send a [`pb::Preface`] after the handshake. Monitoring systems use HTTPS instead.
 const PROTOCOL: &[u8] = b"gfs/1";
-/// The name that servers ask for. Clients ask for [`DOMAIN`].
+/// The TLS server name (SNI) that a server sends when it connects to another. Clients send [`DOMAIN`].
 const NAME_AMONG_SERVERS: &str = "server.gfs.invalid";
 /// The first byte of a TLS connection.
 pub(super) const HANDSHAKE: u8 = 0x16;
-/// Long enough for a busy server to which a thousand clients return at once.
+/// Time limit of a handshake: long enough for a busy server to which a thousand clients reconnect at once.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Enough for a secret and a user's name.
+/// Maximum size of a preface: enough for a secret and a user's name.
 const PREFACE_BYTES_MAX: u16 = 512;
 /// Encrypted bytes that a connection may keep before it writes them to its socket.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -244,15 +244,15 @@ pub struct TokenNet {
     inner: Arc<dyn Net>,
     connector: Connector,
     acting_for: String,
-    /// Without a clock, the dates of certificates don't count.
+    /// Without a clock, the validity dates of certificates are not checked.
     clock: Option<Arc<dyn Clock>>,
-    /// After the first connection, only the token of that cluster is left.
+    /// The candidate logins. After the first connection, only the login for the cluster that was reached remains.
     logins: Mutex<Vec<Login>>,
 }
 
 #[derive(Clone)]
 struct Login {
-    /// `None` shows nothing to the masters.
+    /// With `None`, no token is sent to the masters.
     token: Option<Token>,
     trusted: Vec<Fingerprint>,
 }

@@ -61,7 +61,8 @@ impl Error {
         let text = self.to_string();
         let retry = self.retry();
         let error = if let Self::Newer { .. } = self { Value::Null } else { serde_json::to_value(self)? };
-        // Release 5ff9131 prints a bad argument at once, and would call a refusal an internal error.
+        // Send a refusal as `BadArgument`, which release 5ff9131 prints at once. The default mapping would make it an
+        // internal error.
         let nearest = if matches!(self, Self::NotLoggedIn { .. } | Self::Denied { .. }) {
             Self::BadArgument { what: elide_middle(&text) }
         } else {

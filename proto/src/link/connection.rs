@@ -37,7 +37,7 @@ pub(super) struct Link {
     queue: mpsc::Sender<OutgoingFrame>,
     slots: Arc<Semaphore>,
     next_request: AtomicU64,
-    /// `None` if the peer knows no passes.
+    /// The challenge from the peer's greeting; `None` if the peer's release doesn't support passes.
     challenge: Option<Challenge>,
     shared: Arc<Shared>,
 }

@@ -42,7 +42,7 @@ async fn connect(net: &dyn Net, address: &str, route: Route) -> io::Result<Conne
     match route {
         None | Some(pb::Transport::Tls) => net.connect(address).await,
         Some(pb::Transport::Plain) => net.connect_plain(address).await,
-        // Whoever forces this fallback gains nothing: the cluster still serves strangers.
+        // An attacker who forces this fallback gains nothing: the cluster still serves callers without credentials.
         Some(pb::Transport::Either) => match net.connect(address).await {
             Ok(connection) => Ok(connection),
             Err(_) => net.connect_plain(address).await,
@@ -56,7 +56,7 @@ fn check_greeting(answer: &Frame, peer: &Peer, ours: Option<ClusterId>) -> Resul
     }
     let theirs: pb::HelloMeta = answer.meta()?;
     if theirs.cluster.is_empty() && Challenge::from_greeting(&theirs).is_some() {
-        // A closed server does not say who it is. If it is not the expected one, it refuses the passes.
+        // A server of a closed cluster doesn't identify itself. If it is the wrong server, it will refuse our passes.
         return Ok(pb::HelloMeta { signs_of_life: true, drafts: true, ..theirs });
     }
     if let Some(ours) = ours

@@ -39,7 +39,7 @@ struct Machine {
     directories: BTreeSet<PathBuf>,
     locks: BTreeSet<PathBuf>,
     boot: u64,
-    /// Number of the process. A process can't use files that an earlier one has opened.
+    /// Identifies the current simulated process. A process can't use file handles that an earlier one has opened.
     process: u64,
     capacity_bytes: u64,
     /// Quota: writes beyond it fail, but the free space does not show it.

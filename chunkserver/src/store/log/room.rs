@@ -31,7 +31,7 @@ impl Log {
             return Err(Error::Busy { what: "the log, which is too small for this record," });
         }
         let mut queue = self.shared.queue.lock();
-        // Ignore earlier refusals: there may be space again.
+        // Only failures to make room after this point count: space may have been freed since earlier ones.
         let refusals = queue.refusals;
         if !self.reserve_or_request_room(&mut queue, cost, refusals)? {
             // This thread has to wait now, so move other tasks off it first.

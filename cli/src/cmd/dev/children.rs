@@ -72,7 +72,7 @@ impl ServerProcesses {
             .env(parent::VARIABLE, std::process::id().to_string())
             .env_remove("GFS_MASTERS")
             .env_remove("GFS_CONFIG")
-            // For the gateway. An empty value counts as unset.
+            // The gateway needs the cluster's token file, if there is one. An empty value counts as unset.
             .env(
                 gfs_client::tokens::FILE_VARIABLE,
                 Some(closed::token_file(dir)).filter(|file| file.exists()).unwrap_or_default(),

@@ -26,14 +26,14 @@ pub(super) fn master_invitation(dir: &Path) -> PathBuf {
     dir.join("invitation.master")
 }
 
-/// A connection with the token in `dir`. Without one it uses none: the user's tokens are for other clusters.
+/// Connects with the token in `dir`, or else without any token: the user's saved tokens are for other clusters.
 pub(super) fn connect(dir: &Path, masters: &[String], patience: Duration) -> Connect {
     let connect = Gfs::connect(masters).patience(patience).environment(&gfs_proto::Environment::real());
     let file = token_file(dir);
     if file.exists() { connect.token_file(file) } else { connect }
 }
 
-/// Connects. If the cluster wants a token and `DIR/token` is missing or has ended, makes a new one first.
+/// Connects. If the cluster requires a token and `DIR/token` is missing or refused, makes a new token first.
 pub(super) async fn log_in(dir: &Path, plan: &ClusterPlan) -> Result<Gfs> {
     let masters = plan.master_addresses();
     if !plan.closed || token_file(dir).exists() {

@@ -26,7 +26,7 @@ pub(crate) struct ClusterPlan {
     pub(crate) chunkservers: u16,
     pub(crate) port: u16,
     pub(crate) chunk_bytes: u64,
-    /// Left out for an open cluster: older releases refuse the field.
+    /// Whether the cluster requires tokens and certificates. Not saved if false: older releases refuse the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) closed: bool,
 }

@@ -157,7 +157,7 @@ impl ProblemCounts {
         Err(error_with_advice(code, self.describe(), step))
     }
 
-    /// The next step and the exit code; `None` if no replica is missing or damaged.
+    /// Advice for the operator, and the exit code; `None` if no replica is missing or damaged.
     fn advice(&self) -> Option<(String, u8)> {
         let Self { below_goal, away, waiting, lost, damaged, without_space, without_servers, .. } = *self;
         let advice = |step: &str, code| Some((step.to_owned(), code));

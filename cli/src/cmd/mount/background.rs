@@ -24,7 +24,7 @@ use crate::parent;
 use crate::signal::StopSignal;
 use crate::syslog::SystemLog;
 
-/// The flags of the three processes.
+/// The flags that select a process's role: started by the user, keeper, or serving the mount (`--detached`).
 const BACKGROUND: &str = "--background";
 const KEEPER: &str = "--keeper";
 const DETACHED: &str = "--detached";
@@ -33,7 +33,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Exit code of a process after a panic.
 const PANICKED: i32 = 101;
-/// Number of lines that are shown if the cluster can't be mounted.
+/// Maximum number of stderr lines of the serving process that are shown if mounting fails.
 const LINES_MAX: usize = 20;
 
 /// Starts a keeper, and returns when the cluster is mounted.
@@ -117,7 +117,7 @@ pub(super) async fn keep_mounted(point: &Path, are_paths_absolute: bool) -> Resu
         }
         let at = point.to_owned();
         if server.is_mounted && !tokio::task::spawn_blocking(move || gfs_mount::has_dead_mount(&at)).await? {
-            // Somebody has unmounted it after the process was killed.
+            // Somebody unmounted the file system after the serving process was killed: don't mount it again.
             return Ok(());
         }
         let line = format!(

@@ -50,7 +50,7 @@ pub struct Records {
     ready: Option<Record>,
     /// When the directory was last listed.
     listed: Option<Moment>,
-    /// How far files without further records were read.
+    /// The position up to which each file was scanned when it had no more records.
     scanned: BTreeMap<EntryId, u64>,
     /// Files that are deleted, or were moved away and can't change any more.
     gone: BTreeSet<EntryId>,

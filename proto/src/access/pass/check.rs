@@ -10,7 +10,7 @@ use super::{
 use crate::frame::{Frame, Kind};
 use crate::pb;
 
-/// Limit on the passes that a connection remembers. Beyond it, all are checked again when they next come.
+/// Maximum number of verified passes that a connection caches. When the cache is full, it is cleared.
 pub(super) const REMEMBERED_MAX: usize = 256;
 
 /// Who may send a kind of frame to a chunkserver.
@@ -24,7 +24,7 @@ pub enum Sender {
     HolderOrChunkserver(&'static [Right]),
     /// A chunkserver that is a member of the chunk's grant.
     Member,
-    /// Nobody: it is an answer.
+    /// Nobody: frames of this kind are answers, not requests.
     Nobody,
 }
 
@@ -68,7 +68,7 @@ impl PassChecker {
         Self { challenge, key: [0; 32], genuine: HashSet::new() }
     }
 
-    /// Whether the frame shows anything as a pass, valid or not.
+    /// Whether the frame carries a pass, valid or not.
     pub fn is_pass_shown(frame: &Frame) -> bool {
         frame.meta::<pb::PassMeta>().is_ok_and(|meta| !meta.pass.is_empty())
     }
@@ -78,7 +78,7 @@ impl PassChecker {
         let Ok(pb::PassMeta { pass }) = frame.meta() else { return false };
         let Ok(shown) = pass.as_ref().try_into() else { return false };
         let Some((terms, peers)) = Terms::decode(&pass[..TERMS_BYTES]) else { return false };
-        // The proof comes first, so that the time of a refusal tells a stranger nothing about the epoch.
+        // Check the proof first, so that the timing of a refusal tells a stranger nothing about the epoch.
         self.verify_and_remember(shown, key) && terms.epoch >= oldest_epoch && allows(&terms, &peers, frame)
     }
 

@@ -11,14 +11,14 @@ use crate::access::server_pass_key;
 use crate::id::{ChunkHandle, ServerId};
 use crate::pb;
 
-/// Limit on the keys of chunkservers that are kept ready. Beyond it, all are computed again.
+/// Maximum number of cached chunkserver keys. When the cache is full, it is cleared.
 const KEYS_MAX: usize = 4096;
 
 /// Makes the passes of one root key.
 pub struct PassIssuer {
     root: Vec<u8>,
     receipts: hmac::Key,
-    /// Halves the work for a pass. Locked for single operations only.
+    /// Cached chunkserver keys, which halve the work of making a pass. The lock is held only briefly.
     server_keys: Mutex<BTreeMap<u64, hmac::Key>>,
 }
 
