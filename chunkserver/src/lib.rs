@@ -180,7 +180,7 @@ async fn serve(
     tasks.spawn(async move { keeping.await.unwrap_or_default() });
     tasks.spawn(heartbeat::run_master_connections(server.clone(), info, config.masters, stop.clone()));
     tasks.spawn(run_cleanup(server.clone(), data.clone(), stop.clone()));
-    tasks.spawn(run_commit_marks(server.clone(), stop.clone()));
+    tasks.spawn(run_commit_tracking(server.clone(), stop.clone()));
     tasks.spawn(stuck::watch_disks(server.clone(), stop.clone()));
     tasks.spawn(run_scrubber(server.clone(), stop.clone()));
     tasks.spawn(run_disk_balancer(server.clone(), stop.clone()));
@@ -305,7 +305,7 @@ async fn run_cleanup(
     }
 }
 
-async fn run_commit_marks(server: Arc<Chunkserver>, stop: CancellationToken) {
+async fn run_commit_tracking(server: Arc<Chunkserver>, stop: CancellationToken) {
     let mut round = 0;
     while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
         round += 1;

@@ -18,7 +18,7 @@ use crate::replica::{
     ApplyTurn, ChunkPosition, Decision, FailedMember, OrderedMutation, Outcome, Request, StoredRequest,
 };
 use crate::server::Chunkserver;
-use crate::store::{Durability, Mutation, FILE_POSITION_CLIENT, RequestStatus, Ticket};
+use crate::store::{Durability, FILE_POSITION_CLIENT, Mutation, RequestStatus, Ticket};
 use crate::trace;
 
 /// How long a member may be silent during a mutation before it counts as failed. A member of an older release
@@ -453,7 +453,8 @@ fn to_replica_request(request: &WriteRequest) -> Result<Request> {
     if !is_sync && request.length == 0 {
         return Err(Error::bad_argument("the mutation has no data"));
     }
-    if !is_sync && (request.request == RequestId::default() || request.request.client == FILE_POSITION_CLIENT) {
+    if !is_sync && (request.request == RequestId::default() || request.request.client == FILE_POSITION_CLIENT)
+    {
         return Err(Error::bad_argument("the mutation has no request id"));
     }
     let WriteRequest { kind, offset, length, .. } = *request;

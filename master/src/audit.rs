@@ -142,7 +142,7 @@ impl AuditLog {
             None => Outcome::Ok,
             Some(Error::Denied { .. } | Error::NotLoggedIn { .. }) => Outcome::Refused,
             // Servers are refused with `Unavailable`, because a final error would stop an older chunkserver.
-            Some(_) if notes.is_none() && method.is_among_servers() => Outcome::Refused,
+            Some(_) if notes.is_none() && method.is_only_for_servers() => Outcome::Refused,
             Some(Error::Unavailable { .. } | Error::NotLeader { .. } | Error::Internal { .. })
                 if has_begun_change =>
             {

@@ -16,7 +16,8 @@ use crate::claims::Claims;
 use crate::directory::OpenDirectory;
 use crate::directory_cache::{CachedLookup, DirectoryCache, NAMES_MAX};
 use crate::errno::{
-    KernelResult, into_errno, into_errno_of_owner, is_denied, is_not_found, is_too_large, cause_of_refusal, to_errno,
+    KernelResult, cause_of_refusal, into_errno, into_errno_of_owner, is_denied, is_not_found, is_too_large,
+    to_errno,
 };
 use crate::files::{Access, Caching, OpenFiles};
 use crate::inode::{Inode, truncate};

@@ -55,7 +55,7 @@ impl Unlinks {
             Ok(Err(_)) | Err(_) => self.chunks_in_use(reign, file)?,
         };
         // No client ever got a lease on a chunk that was never confirmed.
-        let Some(handle) = left.iter().copied().find(|handle| self.was_confirmed(*handle)) else {
+        let Some(handle) = left.iter().copied().find(|handle| self.has_confirmed_version(*handle)) else {
             self.waited.lock().remove(&file);
             return Ok(block);
         };
@@ -63,7 +63,7 @@ impl Unlinks {
         if has_ended { Ok(block) } else { Err(Error::GrantPending { handle }) }
     }
 
-    fn was_confirmed(&self, handle: ChunkHandle) -> bool {
+    fn has_confirmed_version(&self, handle: ChunkHandle) -> bool {
         self.context.chunk(handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
     }
 

@@ -35,7 +35,7 @@ impl pb::drafts_server::Drafts for Service {
         let request = request.into_inner();
         self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
         let at = attributes::parse_address(request.target.as_ref())?;
-        let handle = self.handle_if_given_to_caller(request.handle, &request.servers, &request.receipt)?;
+        let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let length = request.length;
         let changes = attributes::parse_changes(request.changes);
@@ -67,7 +67,7 @@ impl pb::drafts_server::Drafts for Service {
     async fn publish_into(&self, request: Request<pb::PublishIntoRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
         self.leader.require_leadership()?;
-        let handle = self.handle_if_given_to_caller(request.handle, &request.servers, &request.receipt)?;
+        let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
         let command = Command::PublishInto {
             file: EntryId::from_raw(request.file),

@@ -121,7 +121,7 @@ impl Service {
     /// that the state refuses the command. A repeated request still gets its stored answer, even if a new root key
     /// has made its receipt invalid.
     // Guard draft_of_another: handles can be guessed, and whoever publishes a draft can read it.
-    pub(super) fn handle_if_given_to_caller(
+    pub(super) fn verified_handle_or_dummy(
         &self,
         handle: u64,
         servers: &[u64],

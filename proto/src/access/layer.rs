@@ -118,7 +118,7 @@ async fn check_request(server: Arc<dyn Authenticator>, request: Request, next: N
     let mut call =
         Call { caller: Caller::Stranger, address: origin.address, is_encrypted: origin.is_encrypted };
     let admitted = server.authenticate(&origin.credential).await.and_then(|caller| {
-        if caller == Caller::Stranger && !method.is_among_servers() {
+        if caller == Caller::Stranger && !method.is_only_for_servers() {
             server.gate().note_stranger(origin.address, method.name());
         }
         call.caller = caller;

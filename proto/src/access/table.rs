@@ -132,7 +132,7 @@ impl Method {
     }
 
     /// Whether only servers make this call.
-    pub fn is_among_servers(self) -> bool {
+    pub fn is_only_for_servers(self) -> bool {
         matches!(self.allowed(), Allowed::Everybody | Allowed::Masters | Allowed::Chunkservers)
     }
 
@@ -177,7 +177,7 @@ impl Method {
             }),
             Mode::Open | Mode::Prepared => Ok(()),
             // Return a retryable error: any other would make a chunkserver of an older release exit.
-            Mode::Closed if self.is_among_servers() => Err(Error::unavailable(
+            Mode::Closed if self.is_only_for_servers() => Err(Error::unavailable(
                 "this cluster is closed: make an invitation with `gfs invite`, and start this server with --invited",
             )),
             Mode::Closed => Err(closed_error()),
