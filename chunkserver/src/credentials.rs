@@ -17,6 +17,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Minimum time between two renewals of expiring certificates. If the machine's clock is wrong, even a new certificate
 /// looks due for renewal.
 const RENEW_PAUSE: Duration = Duration::from_secs(600);
+/// Pause after the masters have refused the key or the invitation. Each refusal is a line in their audit log.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 /// How often a failure is logged.
 const REMINDER: Duration = Duration::from_secs(30);
 
@@ -107,7 +109,8 @@ impl CredentialKeeper {
                         tracing::warn!(%error, "could not fetch a certificate");
                         warned_at = Some(now);
                     }
-                    tokio::time::sleep(PERIOD).await;
+                    let is_refused = matches!(error, Error::NotLoggedIn { .. });
+                    tokio::time::sleep(if is_refused { REFUSED_PAUSE } else { PERIOD }).await;
                     continue;
                 }
             }

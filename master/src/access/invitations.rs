@@ -19,17 +19,18 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(10);
 
 impl Access {
-    /// Never returns. Writes the files again when they are old, and when masters or authorities have changed.
+    /// Never returns. Writes the files again when they are old, when masters or authorities have changed, and
+    /// when a revocation has ended them.
     pub(crate) async fn keep_invitations(&self, path: &Path) {
         let mut written = None;
         loop {
             let settings = self.settings().ok().flatten();
-            let contact = self.contact(settings.as_deref());
+            let contact = (self.contact(settings.as_deref()), self.gate.policy().revoked.len());
             let now = self.environment.clock.moment();
             let is_fresh =
                 written.as_ref().is_some_and(|(known, at)| *known == contact && now.since(*at) < RENEW_AFTER);
             if settings.is_some() && self.gate.has_certificate() && !is_fresh {
-                match self.write_invitations(path, &contact.masters).await {
+                match self.write_invitations(path, &contact.0.masters).await {
                     Ok(()) => written = Some((contact, now)),
                     Err(error) => {
                         tracing::warn!(path = %path.display(), %error, "could not write the invitations");

@@ -181,6 +181,7 @@ tagged! {
             key: Fingerprint,
             proof: KeyProof,
         }
+        /// Also ends all invitations for chunkservers.
         11 Revoke {
             uuid: Uuid,
         }
@@ -386,6 +387,10 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
             }
             change.put_system_row(system::REVOKED.to_vec(), &revoked);
             change.remove_system_row(key_of(system::SERVER_KEYS, &uuid.bytes()));
+            // The server may still have its invitation, and would come back with a new key.
+            for (key, _) in invitations(change.view())?.into_iter().filter(|(_, row)| !row.for_masters) {
+                change.remove_system_row(key);
+            }
         }
     }
     // Servers write their policy to disk whenever the serial changes. So keep the serial for these two changes, which
@@ -433,17 +438,17 @@ fn remove_user(change: &mut Change<'_>, row: &UserRow) -> Result<(), Rejected> {
     Ok(())
 }
 
+/// All invitations with the keys of their rows.
+fn invitations(view: &dyn View) -> Result<Vec<(Vec<u8>, InvitationRow)>, Rejected> {
+    let rows = view.scan(Table::System, &[system::INVITATIONS], &[system::INVITATIONS + 1], usize::MAX);
+    rows.into_iter().map(|(key, row)| Ok((key, decode(&row).map_err(|_| Rejected::Damaged {})?))).collect()
+}
+
 fn invite(change: &mut Change<'_>, secret: Fingerprint, for_masters: bool) -> Result<(), Rejected> {
-    let mut known = Vec::new();
-    for (key, row) in
-        change.view().scan(Table::System, &[system::INVITATIONS], &[system::INVITATIONS + 1], usize::MAX)
-    {
-        let row: InvitationRow = decode(&row).map_err(|_| Rejected::Damaged {})?;
-        known.push((row.expires_at, key));
-    }
-    known.sort();
-    for (age, (expires_at, key)) in known.into_iter().rev().enumerate() {
-        if expires_at <= change.now() || age + 1 >= INVITATIONS_MAX {
+    let mut known = invitations(change.view())?;
+    known.sort_by_key(|(_, row)| row.expires_at);
+    for (age, (key, row)) in known.into_iter().rev().enumerate() {
+        if row.expires_at <= change.now() || age + 1 >= INVITATIONS_MAX {
             change.remove_system_row(key);
         }
     }

@@ -89,7 +89,9 @@ fn invitation_replaces_a_key_only_after_its_revocation() {
         Err(AccessRefusal::HasOtherKey {}.into()),
         "guard invited_impostor"
     );
+    apply(&mut world, AccessChange::Invite { secret: hash(7), for_masters: false }).unwrap();
     apply(&mut world, AccessChange::Revoke { uuid: OTHER }).unwrap();
+    assert_eq!(access::invitation(&world.memory, hash(7)), Ok(None), "its old invitation has ended");
     assert_eq!(apply(&mut world, invited(1)), Err(AccessRefusal::Revoked {}.into()));
     apply(&mut world, invited(2)).unwrap();
 }
