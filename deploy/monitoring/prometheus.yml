@@ -12,6 +12,8 @@ scrape_configs:
     static_configs:
       - targets: ["10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"]
       - targets: ["10.0.0.1:7100", "10.0.0.2:7100", "10.0.0.3:7100", "10.0.0.4:7100", "10.0.0.5:7100", "10.0.0.6:7100"]
+  # A closed cluster answers these only after `gfs access close --open-metrics`. Or give the gateways a certificate, and
+  # copy the three settings from above, with a name of that certificate as `server_name`.
   - job_name: gfs-gateways
     scrape_interval: 15s
     static_configs:
