@@ -23,8 +23,8 @@ pub(crate) enum Server {
 }
 
 const REVOKE_HELP: &str = "\
-The server can't take part any more, and the others replace its replicas. To use its machine again, start a chunkserver \
-with empty directories and an invitation. Revoke a server before you forget it.
+The server can't take part any more, and the others replace its replicas when it counts as lost. Earlier invitations \
+for chunkservers end; with a new one the server can come back. Revoke a server before you forget it.
 
 Example:
   gfs server revoke s5";
