@@ -31,10 +31,12 @@ pub(crate) struct Chunk {
     state: Mutex<State>,
     /// The replica's summary when `state` was last unlocked. Locked for single operations only.
     last_summary: Mutex<Option<ReplicaSummary>>,
-    /// Set when the disk with this replica has failed while a thread held the lock and waited for the disk.
+    /// Set if this replica's disk failed while a thread held the lock of `state` and waited for that disk. The
+    /// next thread that locks `state` drops the replica.
     is_abandoned: AtomicBool,
-    /// The members of the newest grant since the server's start. Kept outside `state`, because the task that reads a
-    /// connection must not wait for a disk. Locked for single operations only.
+    /// The members of the newest grant since the server's start. Kept outside `state`, whose lock may be held
+    /// during disk I/O: the task that reads a connection must not wait for that. Locked for single operations
+    /// only.
     members: Mutex<Option<Members>>,
 }
 
@@ -53,8 +55,8 @@ pub(crate) struct State {
     pub(crate) turn_waiters: SerialWaiters,
     /// Requests that wait until their mutation is committed.
     pub(crate) commit_waiters: SerialWaiters,
-    /// Applied mutations that may not be durable yet. The ticket completes when its mutation is durable. A
-    /// repeated request waits for the ticket of the original.
+    /// Applied mutations that may not be durable yet, each with its ticket: a future that completes when the
+    /// mutation is durable. A repeated request waits for the ticket of the original request.
     tickets: VecDeque<(Serial, Shared<Ticket>)>,
     /// The last reconciliation that this server has started.
     pub(crate) reconciling: Option<(ChunkVersion, ReconcileReceiver)>,
@@ -100,16 +102,16 @@ impl Chunk {
         blocking(|| self.run_locked(self.state.lock(), call))
     }
 
-    /// Like [`Chunk::with_state`], for a `call` that uses only memory or applies a mutation. The other tasks stay
-    /// on this thread, because moving them would take two fifths of the CPU time of small appends (measured).
-    /// The store moves them itself before it waits for the disk.
+    /// Like [`Chunk::with_state`], for a `call` that uses only memory or applies a mutation. Other async tasks are
+    /// not moved off this thread: that would take two fifths of the CPU time of small appends (measured). If the
+    /// store has to wait for the disk, it moves them itself.
     pub(crate) fn with_state_inline<T>(&self, call: impl FnOnce(&mut State) -> T) -> T {
         let state = self.state.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| blocking(|| self.state.lock()));
         self.run_locked(state, call)
     }
 
-    /// Like [`Chunk::with_state_inline`], but returns `None` if the lock is not free within `patience`. For tasks that
-    /// must go on while the lock's holder waits for a hanging disk.
+    /// Like [`Chunk::with_state_inline`], but returns `None` if the lock is not free within the timeout
+    /// `patience`. For tasks that must go on even if the thread that holds the lock waits for a hanging disk.
     pub(crate) fn try_with_state<T>(
         &self,
         patience: Duration,
@@ -148,7 +150,8 @@ impl State {
         self.replica.as_mut().ok_or(Error::NoSuchChunk { handle })
     }
 
-    /// Wakes all waiting tasks to check the state again, and drops the tickets. Call when the version or role changes.
+    /// Wakes all waiting tasks so that they check the state again, and forgets `tickets`. Call this when the
+    /// replica's version or role changes.
     pub(crate) fn wake_waiters_and_drop_tickets(&mut self) {
         self.turn_waiters.clear();
         self.commit_waiters.clear();

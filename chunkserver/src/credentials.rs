@@ -14,10 +14,11 @@ use crate::server::Chunkserver;
 use crate::welcome::RegistrationStatus;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// Minimum time between two renewals of expiring certificates. If the machine's clock is wrong, even a new certificate
-/// looks due for renewal.
+/// Minimum time between two renewals of expiring certificates. Without it, a machine with a wrong clock would
+/// renew all the time, because even a new certificate looks due for renewal.
 const RENEW_PAUSE: Duration = Duration::from_secs(600);
-/// Pause after the masters have refused the key or the invitation. Each refusal is a line in their audit log.
+/// Pause after the masters have refused this server's key or invitation, so that retries don't flood their audit
+/// log.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 /// How often a failure is logged.
 const REMINDER: Duration = Duration::from_secs(30);
@@ -57,7 +58,7 @@ impl Chunkserver {
 
 pub(crate) struct CredentialKeeper {
     pub(crate) server: Arc<Chunkserver>,
-    /// For enrolling: connections made through this environment present no certificate of this server.
+    /// Used to get the first certificate from the masters: its connections present no certificate of this server.
     pub(crate) environment: Environment,
     pub(crate) masters: Vec<String>,
     pub(crate) invitation: InvitationSource,
@@ -97,7 +98,8 @@ impl CredentialKeeper {
             match self.update_credentials(offered, is_due).await {
                 Ok(()) if is_due => renewed_at = Some(now),
                 Ok(()) => {}
-                // Don't retry with a refused invitation that was typed in: unlike a file, it can't be corrected.
+                // Stop the server if the masters refuse an invitation that was given as a value. Retrying helps
+                // only with an invitation file, which the operator can correct meanwhile.
                 Err(Error::NotLoggedIn { what })
                     if matches!(self.invitation, InvitationSource::Given(_))
                         && !self.server.gate.has_certificate() =>

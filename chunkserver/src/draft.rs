@@ -20,8 +20,8 @@ const MEMBER_PATIENCE: Duration = Duration::from_secs(3);
 
 impl Chunkserver {
     /// Stores the content of a new chunk, and sends it to the other members. Returns when all have it on their disks.
-    /// After an error, the client must not send the content again. Stored copies are then garbage: no file refers to
-    /// them.
+    /// After an error, the client must not send this draft again. Copies that were stored are garbage, since no
+    /// file refers to them.
     pub(crate) async fn store_and_replicate_draft(
         &self,
         request: &DraftRequest,
@@ -44,11 +44,11 @@ impl Chunkserver {
         fault::try_reach("draft::before_ack").await
     }
 
-    /// Sends a draft to another member, without a retry (guard *draft_repeated*): a late copy could restore
-    /// the content on a server that has lost this replica in the meantime.
+    /// Sends a draft to another member. Never retries (guard *draft_repeated*): a delayed duplicate could recreate
+    /// the old content on a server that has lost this replica in the meantime.
     async fn forward_draft(&self, request: &DraftRequest, member: &Peer, payload: &Payload) -> Result<()> {
-        // Use a short timeout: the client gets signs of life from this server, so it would wait for a silent
-        // member for long.
+        // Use a short timeout. The client keeps waiting as long as this server sends signs of life, so a silent
+        // member would otherwise delay it for long.
         let patience = MEMBER_PATIENCE.min(request.patience);
         let sent = self.links.store_draft(member, &[], request.handle, payload, patience).await;
         let (handle, server) = (request.handle, member.server);
@@ -65,8 +65,8 @@ impl Chunkserver {
                 self.store.create_with_content(handle, payload.bytes.clone())
             });
             let (stored, ticket) = stored.map_err(|error| self.to_wire_error(&error))?;
-            // The replica serves no reads until a heartbeat answer confirms that its file was published. From
-            // then on its whole content is committed.
+            // The content can be marked as committed already: the replica serves no reads until a heartbeat answer
+            // shows that the masters have created its file, and by then all members have the content.
             state.replica =
                 Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Committed));
             Ok(ticket)

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::Chunkserver;
 
-/// Number of times that the leader is asked for expired sessions within one retention time of request ids.
+/// How many times the leader is asked for expired sessions during the time for which their request ids are kept.
 const ROUNDS_PER_KEEP: u32 = 8;
 /// Bounds of the time between two rounds of questions to the leader.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -23,8 +23,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 const CLIENTS_MAX: usize = 4096;
 /// Pause after a round that did not get to all clients. The next round continues with the others.
 const NEXT_CLIENTS_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of expired sessions that are remembered. Late requests of these sessions are refused until their
-/// request ids are forgotten. This is enough for nearly 200 expired sessions a second, if a session lasts ten minutes.
+/// Maximum number of expired sessions that are remembered, in order to refuse their late requests until their
+/// request ids are forgotten. Enough for nearly 200 expired sessions a second, if a session lasts ten minutes.
 const EXPIRED_MAX: usize = 262_144;
 
 /// Sessions that have ended, and when this server learned it.
@@ -42,8 +42,9 @@ impl ExpiredSessions {
         if self.learned_at.contains_key(&client) { Err(Error::SessionExpired { client }) } else { Ok(()) }
     }
 
-    /// Records that a session has ended. If the list is full, skips this client; a later round asks about it again.
-    /// Evicting another client early would restart that client's retention time, so its ids might never be forgotten.
+    /// Records that a session has ended. If the list is full, skips this client; a later round asks about it
+    /// again. Evicting another client instead would restart the wait for that client's ids, which might then never
+    /// be forgotten.
     fn mark_expired_if_room(&mut self, client: ClientId, keep: Duration, now: Moment) {
         if self.contains(client) {
             return;

@@ -12,8 +12,8 @@ use crate::server::Chunkserver;
 const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Chunkserver {
-    /// Stops serving reads for good, and tells the leader. Mutations continue until the process ends, because only
-    /// reads need the leader's validation.
+    /// Stops serving reads for good, and tells the leader. Mutations are still accepted until the process ends:
+    /// unlike reads, they don't depend on the leader's permission.
     pub(crate) async fn announce_shutdown(&self) {
         let epoch = self.fence.lock().end_for_shutdown();
         let leader = self.leader.lock().clone();

@@ -104,7 +104,8 @@ impl Chunkserver {
                 }
                 Ok::<_, Error>(())
             });
-            // If the chunk's disk hangs, the leader waits until this server's permission to serve reads has expired.
+            // The lock was not free in time, so the disk may hang. After this error, the leader waits until this
+            // server's permission to serve reads has expired.
             excluded.ok_or_else(|| Error::Busy { what: handle.to_string() })??;
         }
         fault::at("replica::excluded");
@@ -124,7 +125,7 @@ impl Chunkserver {
         let copy = ChunkHandle::from_raw(request.copy);
         let version = ChunkVersion::from_raw(request.copy_version);
         check_version(version)?;
-        // The store first deletes any replica with the copy's handle, which here would be the source.
+        // Refuse a copy onto itself: the store first deletes any replica with the copy's handle, here the source.
         if copy == source.handle {
             return Err(Error::bad_argument(format!("{copy} can't be copied to itself")));
         }
@@ -139,7 +140,8 @@ impl Chunkserver {
         let made = made.inspect_err(|_| self.delete_failed_copy(copy, version));
         let made = summary_of(&made.map_err(|error| self.to_wire_error(&error))?);
         self.with_chunk_or_create(copy, |state| {
-            // If a grant has changed the copy meanwhile, the store's state is newer than `made`.
+            // A grant may have changed the new replica since it was copied. `made` is then outdated and must not
+            // be used.
             check_copy_target(state, copy, version)?;
             if state.replica.as_ref().is_none_or(|replica| replica.summary().partial) {
                 state.replica = Some(self.record_new_replica(copy, made, CommitState::Unknown));
@@ -151,7 +153,8 @@ impl Chunkserver {
         Ok(made.end.length)
     }
 
-    /// Removes the remains of a failed copy: its handle is never used again (trap T16).
+    /// Deletes the partial replica that a failed copy has left. Nothing else needs it, because the copy's handle
+    /// is never used again (trap T16).
     fn delete_failed_copy(&self, copy: ChunkHandle, version: ChunkVersion) {
         let removed = self.with_chunk_or_create(copy, |state| {
             let part = self.store.state(copy).map_err(|error| self.to_wire_error(&error))?;
@@ -259,7 +262,8 @@ impl Drop for CopyInProgress<'_> {
     }
 }
 
-/// Refuses version 0, which means "none": a replica with this version would look as if it had adopted its content.
+/// Refuses version 0, which means "none". A replica that has never adopted has `adopted` = 0, so at version 0 it
+/// would look as if it had adopted its content.
 fn check_version(version: ChunkVersion) -> Result<()> {
     if version == ChunkVersion::NONE { Err(Error::bad_argument("version 0 is not valid")) } else { Ok(()) }
 }

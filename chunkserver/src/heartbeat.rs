@@ -41,8 +41,8 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replicas in one batch of a report.
 const BATCH: usize = 2000;
-/// Number of answered batches that are remembered, because the answer to a heartbeat may name an earlier
-/// batch than the last.
+/// Number of report batches that are remembered. A heartbeat answer names the last batch that the master had
+/// received, and newer batches may have been sent since.
 const BATCHES_KEPT: usize = 64;
 
 /// What the server tells masters about itself.
@@ -53,19 +53,20 @@ pub(crate) struct ServerInfo {
     pub(crate) rack: String,
     /// Release and git commit of the program.
     pub(crate) release: String,
-    /// Random, new at each start. Shows the masters whether a second process runs on a copy of the directories.
+    /// Random id of this process. Two ids for one server show the masters that a second process runs on a copy of
+    /// its data directories.
     pub(crate) boot: [u8; 16],
     /// Whether the cluster accepts the server.
     pub(crate) registration: Arc<RegistrationStatus>,
     /// The masters that the operator configured.
     pub(crate) masters: MasterChannel,
-    /// The cluster of these masters, for the first registration.
+    /// Cached id of the cluster that these masters belong to. A new server names it in its first registration.
     pub(crate) cluster: Arc<OnceCell<String>>,
 }
 
 impl ServerInfo {
-    /// The cluster that a new server must join. One of several masters may have created a second cluster by mistake, so
-    /// the first registration names the right one. Empty if only one master is configured: that master decides.
+    /// The id of the cluster that a new server must join. The server names it when it first registers, so that a
+    /// master that has created a second cluster by mistake refuses it. Empty if only one master is configured.
     async fn find_cluster(&self) -> Result<String> {
         let ask = || async { Ok(self.masters.identify_cluster(REGISTER_TIMEOUT).await?.cluster) };
         if self.masters.addresses().len() < 2 {
@@ -113,8 +114,8 @@ struct ReportProgress {
     epoch: Option<Epoch>,
     /// The number of the last report batch that the master answered.
     reported: u64,
-    /// Recent report batches: (batch number, last replica change that the master knew after the batch). The change is
-    /// `None` during a full report, or if sending failed.
+    /// Recent report batches, each as its number and the last replica change that the master knew after it. The
+    /// change is `None` while a full report is incomplete, or if sending the batch failed.
     batches: VecDeque<(u64, Option<ChangeNumber>)>,
     /// The number of the last replica change that the master knows.
     last_change: Option<ChangeNumber>,
@@ -157,8 +158,9 @@ struct MasterConnection {
     report_answered: tokio::sync::Notify,
     /// Whether the master was the leader when it last answered.
     is_leader: AtomicBool,
-    /// `Chunkserver::stamp_count` when this master last accepted the directories' stamps (`stamps.rs`). If the count
-    /// has changed since, the leader needs the new stamps.
+    /// Value of `Chunkserver::stamp_count` when this master last accepted the stamps, by which it recognises an
+    /// older copy of a data directory (`stamps.rs`). If the count has changed since, the leader needs the new
+    /// stamps.
     accepted_stamp_count: AtomicU64,
 }
 
@@ -189,8 +191,8 @@ impl MasterConnection {
         })
     }
 
-    /// Registers, then sends a heartbeat each period. The leader also gets a heartbeat at once when something is
-    /// urgent, and after it has answered a report: a new chunk is readable only after the answer to a later heartbeat.
+    /// Registers, then sends a heartbeat each period. The leader gets an extra one when something is urgent, and
+    /// after it has answered a report: a newly reported chunk is readable only once a later heartbeat is answered.
     async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
         let mut urgent = self.server.urgent.subscribe();
         let mut interval = tokio::time::interval(PERIOD);
@@ -244,7 +246,7 @@ impl MasterConnection {
     }
 
     /// Registers this server at the master, once in each epoch. Registers again at the leader if the data
-    /// directories have new stamps (`stamps.rs`).
+    /// directories have new stamps (ids by which masters recognise an older copy of a directory, see `stamps.rs`).
     async fn register(&self) -> Result<()> {
         let server = &self.server;
         let epoch = server.fence.lock().epoch();
@@ -358,8 +360,8 @@ impl MasterConnection {
         if reply.leader && !reply.masters.is_empty() {
             self.try_share_master_list(MasterList::Complete(reply.masters.clone()));
         }
-        // Ignore the answer if the master has not received a full report yet: it would end the validation of
-        // the replicas that the master does not know.
+        // Ignore the answer if the master has no full report yet. Applying it would stop reads of all replicas
+        // that the master has not heard of.
         let Some(reported) = self.progress.lock().last_change_covered_by(reply.reported) else { return };
         let answer = HeartbeatAnswer {
             leader: reply.leader,

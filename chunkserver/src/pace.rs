@@ -1,5 +1,5 @@
-//! The primary measures how long each member of a chunk takes for the same mutations. From this the masters
-//! find servers that are far slower than their peers.
+//! The primary measures how long each member of a chunk takes for the same mutations. The masters use these times
+//! to find servers that are far slower than their peers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) struct MemberTimings {
 struct PacePeriods {
     began: Moment,
     running: BTreeMap<ServerId, MutationTimes>,
-    /// The sums of the last complete period, and the number of complete periods.
+    /// Each member's added-up times in the last complete period, and (`periods`) the number of complete periods.
     last: BTreeMap<ServerId, MutationTimes>,
     periods: u64,
 }
@@ -73,7 +73,7 @@ impl MemberTimings {
         }
     }
 
-    /// The number of the last complete period, and the sums of each member in it.
+    /// The number of the last complete period, and each member's count and total time of mutations in that period.
     pub(crate) fn report(&self, now: Moment) -> (u64, Vec<pb::MemberPace>) {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let mut inner = self.inner.lock();

@@ -1,9 +1,9 @@
 //! Short calls that may wait for a disk. They stay on their thread of the async runtime while the disk is fast.
 //!
 //! A write to the page cache sometimes waits for the disk: for a commit of the filesystem's journal, or until
-//! other pages are written. The other tasks of the thread would wait, too, unless another thread takes them
-//! over first ([`blocking`]). That costs more than a fast write. So it is done only if the disk was slow
-//! lately, or if many threads are in such calls already.
+//! other pages are written. The thread's other tasks would wait too, unless they are first handed to another
+//! thread ([`blocking`]). That handover costs more than a fast write. So it is done only if the disk was slow
+//! lately, or if many threads are already in disk calls without a handover.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const BRIEF: Duration = Duration::from_millis(50);
 /// After a call slower than [`BRIEF`], this many further calls are expected to wait for the disk, too.
 const CAREFUL_CALLS: u32 = 20;
-/// How many times a call tries to get a permit. In between, other threads can finish their calls.
+/// How many times a call tries to get a `BlockingPermit`. Between the tries, other threads can release theirs.
 const ATTEMPTS: usize = 3;
 
 /// Number of runtime threads that are in a short call without having handed off their other tasks.
@@ -25,7 +25,7 @@ static BLOCKED_THREADS: AtomicUsize = AtomicUsize::new(0);
 /// Decides for one disk whether short calls stay on their thread.
 #[derive(Debug, Default)]
 pub(crate) struct AdaptiveDiskCalls {
-    /// Number of coming calls that are expected to wait.
+    /// Number of coming calls that hand their thread's other tasks to another thread, because the disk was slow.
     careful: AtomicU32,
 }
 

@@ -33,7 +33,7 @@ impl Chunkserver {
         fault::try_reach("replica::read_received").await?;
         let chunk = self.chunk_for_request(request.handle)?;
         let end = self.now().plus(request.patience);
-        // The version whose primary has just reported its committed serial.
+        // Set to the chunk's version right after its primary has told this server what is committed.
         let mut asked = None;
         for _ in 0..CHECKS_MAX {
             let check = |state: &mut State| self.check_and_plan_read(&chunk, state, request, asked.take());
@@ -46,7 +46,8 @@ impl Chunkserver {
                     let answer = self.links.ask_committed(&primary, chunk.handle, version, ASK_TIMEOUT).await;
                     let answer = answer.map_err(|error| {
                         tracing::debug!(handle = %chunk.handle, %error, "could not ask the primary what is committed");
-                        // Don't report a primary that is only waiting for the leader's validation.
+                        // Don't report the primary as failed if it is only waiting for the leader to validate its
+                        // replica.
                         if !matches!(error, Error::NotValidated { .. }) {
                             self.report_unknown_commit(chunk.handle, version, primary.server);
                         }
@@ -89,8 +90,8 @@ impl Chunkserver {
             if let Error::NotValidated { .. } = error {
                 // The answer to the last heartbeat may be older than this chunk: send the next heartbeat at once.
                 self.request_heartbeat();
-                // After a restart, this server may know no primary that could say how much is committed: let
-                // the leader check.
+                // After a restart, this server may know no primary to ask how much is committed. Tell the leader,
+                // which makes a new grant if no primary is active.
                 if let (true, Ok((_, us))) = (validated, self.identity()) {
                     self.report_unknown_commit(chunk.handle, version, us);
                 }

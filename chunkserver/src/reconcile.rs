@@ -80,7 +80,8 @@ impl Chunkserver {
         request: &pb::ReconcileRequest,
     ) -> Result<ChunkPosition> {
         let version = ChunkVersion::from_raw(request.version);
-        // Verify the content at each order, even if the members have adopted already: the confirm may come much later.
+        // Verify this replica at each repetition of the order, even if the members have adopted already: the
+        // leader may confirm the grant long after the first verification.
         if request.verify && !blocking(|| self.verify_and_mark_if_corrupt(chunk.handle))? {
             return Err(Error::MemberFailed { handle: chunk.handle, server: self.identity()?.1 });
         }
@@ -265,7 +266,7 @@ impl Chunkserver {
         loop {
             let result = match timeout(patience, call(self.peer_client(&member.address)?)).await {
                 Ok(result) => result.map_err(Error::from),
-                // Don't repeat after a timeout: `patience` is long enough for any member that works.
+                // Don't repeat after a timeout: any member that works answers within the timeout `patience`.
                 Err(_) => return Err(Error::unavailable(format!("{} does not answer", member.address))),
             };
             match result {
@@ -453,7 +454,8 @@ impl Chunkserver {
     }
 }
 
-/// Converts a member's answer; `None` if it names no content, which is different from empty content.
+/// Converts a member's description of its replica. `None` if the `content` field is missing, which must not be
+/// taken for an empty chunk.
 pub(crate) fn parse_collect_reply(
     version: ChunkVersion,
     reply: pb::CollectReply,
@@ -471,7 +473,8 @@ pub(crate) fn parse_collect_reply(
 }
 
 /// Turns the answers of all members into one result.
-/// Fails with [`Error::CutOff`] if none of several other members answered (guard `one_accused`), else the first error.
+/// Fails with [`Error::CutOff`] if there are several other members and none answered: this server may be the one
+/// that is cut off (guard `one_accused`). Otherwise fails with the first error, if there is one.
 fn all_answers_or_blame<T>(
     handle: ChunkHandle,
     us: ServerId,

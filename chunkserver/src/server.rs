@@ -61,8 +61,8 @@ pub(crate) struct Chunkserver {
     /// Lock order: first a chunk, then the journal.
     pub(crate) journal: Mutex<ChangeJournal>,
     pub(crate) lease_uses: Mutex<BTreeMap<ChunkHandle, LeaseUse>>,
-    /// The member that failed under a chunk's current version, until this server has stored a newer version.
-    /// Lock order: first a chunk, then this map.
+    /// For each chunk, the member that failed a mutation. Kept until this server has stored a newer version. Lock
+    /// order: first a chunk, then this map.
     pub(crate) failures: Mutex<BTreeMap<ChunkHandle, MemberFailure>>,
     /// Chunks whose reads failed because no primary reported the committed length, each with the time of the last read.
     pub(crate) failed_reads: Mutex<BTreeMap<ChunkHandle, (MemberFailure, Moment)>>,
@@ -87,7 +87,8 @@ pub(crate) struct Chunkserver {
     pub(crate) deleted_count: AtomicU64,
     /// How long the members of this server's chunks take to apply mutations.
     pub(crate) paces: MemberTimings,
-    /// Number of times that the data directories got new stamps (`stamps.rs`).
+    /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
+    /// of a directory (`stamps.rs`).
     pub(crate) stamp_count: AtomicU64,
     /// A change of this number makes the server send heartbeats at once.
     pub(crate) urgent: watch::Sender<u64>,
@@ -296,7 +297,7 @@ impl Chunkserver {
         result
     }
 
-    /// Removes a chunk from the table, unless another one has taken its place.
+    /// Removes a chunk from `chunks`, unless another `Chunk` with the same handle has replaced it there.
     pub(crate) fn remove_chunk(&self, chunk: &Arc<Chunk>) {
         let mut chunks = self.chunks.lock();
         if chunks.get(&chunk.handle).is_some_and(|known| Arc::ptr_eq(known, chunk)) {

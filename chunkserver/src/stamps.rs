@@ -14,8 +14,8 @@ use crate::chunk::summary_of;
 use crate::replica::CommitState;
 use crate::server::Chunkserver;
 
-/// How often the stamp of a directory is renewed while its chunks change. The masters can't recognise an
-/// older copy if the directory got no new stamp after it was copied.
+/// How often the stamp of a directory is renewed while its chunks change. The masters recognise a copy of the
+/// directory as outdated only if the original got a new stamp after the copy was made.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// Until `stop`, renews the stamp of each data directory, by which the masters recognise an older copy of it. The next

@@ -21,8 +21,8 @@ use crate::server::Chunkserver;
 const HANGS_AFTER: Duration = Duration::from_secs(10);
 /// Replaces [`HANGS_AFTER`] for file systems whose reads and writes the kernel does not count.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(60);
-/// Each waiting call takes a thread. If more than `CROWD` calls wait for one disk, the time after which the disk counts
-/// as hanging is divided by `CROWDED_PART`.
+/// If more than `CROWD` calls wait for one disk, it counts as hanging sooner: the time limit is divided by
+/// `CROWDED_PART`. The reason is that each waiting call blocks a thread.
 const CROWD: usize = 64;
 const CROWDED_PART: u32 = 5;
 /// A disk that hangs for this long counts as failed. By then, the kernel has given up its own attempts to reach

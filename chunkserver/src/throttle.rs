@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 
-/// A copy may exceed the set rate to finish within this time, because the masters would abandon a slower copy.
+/// A copy may exceed the set rate in order to finish within this time. The masters would give up on a slower copy.
 const COPY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Limits the rate of all copies that this server receives.

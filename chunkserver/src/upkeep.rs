@@ -18,9 +18,9 @@ use crate::store::DiskSpaceReport;
 
 /// How long a lease counts as in use after a mutation.
 const USE_PERIOD: Duration = Duration::from_secs(2);
-/// How long heartbeats tell the leader that a chunk's committed length is unknown.
+/// After a read has failed because a chunk's committed length is unknown, heartbeats report that for this long.
 const DOUBT_AGE: Duration = Duration::from_secs(2);
-/// Maximum number of entries of one kind in a heartbeat. The next heartbeats have the others (`rotating_subset`).
+/// Maximum number of entries of one kind in a heartbeat. If there are more, successive heartbeats take turns.
 const ENTRIES_MAX: usize = 1024;
 /// Maximum number of idle chunks whose primaries are asked at a time for the committed serial, and how long
 /// each answer may take.
@@ -100,7 +100,8 @@ impl Chunkserver {
                     if let Err(error) = self.store.set_commit_mark(handle, version, committed.serial) {
                         tracing::debug!(%handle, %error, "could not write a commit mark");
                     }
-                    // Report the replica again, because the masters plan copies by its length.
+                    // Report the replica again, so that the masters know its current length when they plan copies
+                    // of it.
                     self.record_change(handle, Change::Changed);
                     None
                 })

@@ -28,7 +28,8 @@ pub(crate) struct RegistrationStatus {
 struct State {
     /// Whether the cluster accepts the server. `None` until a master has answered.
     answer: Option<Result<()>>,
-    /// The masters that belong to another cluster. A single one may have been started with an empty directory.
+    /// The configured masters that belong to another cluster. One of them is no reason to stop: it may have been
+    /// started with an empty directory by mistake.
     foreign_masters: BTreeSet<String>,
     /// When to log again that the server is not registered.
     remind_at: Moment,
@@ -48,7 +49,8 @@ impl RegistrationStatus {
             Ok(()) => {
                 state.answer.get_or_insert(Ok(()));
             }
-            // Only masters of this server's own cluster answer with this error.
+            // Stop at once: only a master of this server's own cluster answers with this error, so the refusal is
+            // final.
             Err(error @ Error::BadArgument { .. }) => {
                 tracing::error!(master, %error, "a master refused this chunkserver");
                 state.answer = Some(Err(error.clone()));

@@ -101,8 +101,8 @@ impl Chunkserver {
         let replica = state.replica(chunk.handle)?;
         let decision = replica.decide_request(asked.version, request, recorded)?;
         if !is_sync && !matches!(decision, Decision::Known(_)) {
-            // The chunk does not have this request id. If the session has expired, the id may have been
-            // forgotten, and the request may not be new.
+            // The request looks new, because the chunk does not have its id. Refuse it if its session has expired:
+            // the id may have been forgotten, so the request could be a repetition.
             self.expired_sessions.lock().check_not_expired(request.id.client)?;
         }
         let order = match decision {
@@ -214,8 +214,9 @@ impl Chunkserver {
             let result = self.forward_mutation_with_retries(member, request, sent).await;
             has_answered(server);
             if matches!(result, Err(Error::NotPrimary { .. })) {
-                // The member has restarted, and in a closed cluster it takes mutations only from servers of a grant
-                // that it knows. Its replica is good, so don't report it as failed.
+                // The member has restarted and forgotten the grant, so in a closed cluster it refuses this
+                // primary's mutations. Its replica is good, so don't report it as failed: resign, which leads to a
+                // new grant.
                 chunk.with_state_inline(|state| resign(state, sent.version));
                 return;
             }
@@ -225,8 +226,8 @@ impl Chunkserver {
             };
             self.handle_member_answer(chunk, sent, server, result.map_err(failed));
         });
-        // Stop waiting when it is known which member failed, because no answer matters then. Don't stop when
-        // the client gives up, because later mutations depend on this one.
+        // Stop waiting for the members once it is known which one failed: other answers no longer matter. But keep
+        // waiting if the client gives up, because later mutations depend on this one.
         let all = join(own, join_all(forwards));
         let committed = self.wait_until_committed(chunk, sent.version, sent.order.serial);
         tokio::pin!(all, committed);

@@ -14,7 +14,7 @@ pub(crate) fn parse_list(flag: &str, given: &[String]) -> Result<Vec<String>> {
             addresses.push(parse(flag, address)?);
         }
         if addresses.len() == before {
-            // A shell passes `--masters a:1, b:2` as the list `a:1,` and a separate argument `b:2`.
+            // The usual cause is a space after a comma: a shell splits `--masters a:1, b:2` into `a:1,` and `b:2`.
             return Err(usage_error(format!(
                 "{flag}: an address is missing: write HOST:PORT,HOST:PORT without spaces"
             )));

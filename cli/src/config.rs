@@ -238,8 +238,8 @@ impl CommandSettings {
     }
 }
 
-/// The first path that is not empty. It is made absolute: a mount changes its working directory, and may rewrite the
-/// file later.
+/// The first of these paths of a token file that is not empty. It is made absolute, because `gfs mount` changes
+/// its working directory and may rewrite the file later.
 fn first_token_file(paths: [&Option<PathBuf>; 3]) -> Result<Option<PathBuf>> {
     let given = paths.into_iter().flatten().find(|path| !path.as_os_str().is_empty());
     given.map(|path| Ok(std::path::absolute(local_path::resolve(path)?)?)).transpose()
@@ -323,8 +323,8 @@ pub(crate) fn master_settings(
     Ok((config, listen))
 }
 
-/// Addresses at which the cluster of this master may run already: `join` of its settings file plus its `own`
-/// address, else those of `--masters`.
+/// Addresses at which this master's cluster may be running already: `join` from the settings file plus the
+/// master's `own` address, or those of `--masters` if `join` is empty.
 fn known_masters(top: &args::TopSettings, join: &[String], own: &str) -> Vec<String> {
     let of_commands = || top.masters.iter().flat_map(|masters| masters.split_whitespace()).map(str::to_owned);
     if join.is_empty() { of_commands().collect() } else { [join, &[own.to_owned()]].concat() }

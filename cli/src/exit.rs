@@ -97,7 +97,7 @@ pub(crate) fn message_of(error: &anyhow::Error) -> String {
     for cause in error.chain() {
         match cause.downcast_ref::<fs::Error>() {
             None => parts.push(cause.to_string()),
-            // The local error comes next in the chain.
+            // Skip the SDK's wrapper of a local I/O error: that error itself comes next in the chain.
             Some(error) if error.kind() == fs::ErrorKind::Local => {}
             Some(error) => {
                 parts.push(Error::from(error.clone()).to_string());
@@ -190,7 +190,7 @@ const START_SERVERS: &str = "start the servers that hold the chunk: `gfs fsck PA
 #[expect(clippy::wildcard_enum_match_arm, reason = "there is no advice for the other errors")]
 fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
     let is_timeout = error.chain().any(|cause| cause.downcast_ref().is_some_and(fs::Error::is_timeout));
-    // After a timeout, this finds the error of the last attempt.
+    // Find the cluster's error in the chain of causes. After a timeout, that is the error of the last attempt.
     let error = error.chain().find_map(|cause| {
         let nested = cause.downcast_ref::<std::io::Error>().and_then(|io| io.get_ref());
         cause.downcast_ref::<Error>().or_else(|| nested?.downcast_ref::<Error>())

@@ -12,8 +12,8 @@ use crate::{local_path, secret};
 /// The value that `--invited` has if no file is given: the user is asked to paste the invitation.
 const ASK: &str = "-";
 
-/// Where the server with these data directories gets its invitation. `--invited` without a file prompts for it, unless
-/// the server has a certificate already. So the same command line works for every start.
+/// Where the server with these data directories gets its invitation. `--invited` without a file asks the user for
+/// it, but only while the server has no certificate. So the same command line works for every start.
 pub(crate) fn source(invited: Option<&Path>, data: &[PathBuf]) -> Result<InvitationSource> {
     let Some(path) = invited else { return Ok(InvitationSource::None) };
     if path != Path::new(ASK) {

@@ -32,7 +32,7 @@ use clap::Parser;
 use crate::args::{Cli, Command};
 use crate::telemetry::Verbosity;
 
-/// Runs the command line of this process. `commit` is " (a1b2c3d)", or empty.
+/// Runs the command line of this process. `commit` is appended to the version text: " (a1b2c3d)", or empty.
 pub fn main(commit: &str) -> ExitCode {
     args::set_version(commit);
     let arguments = args::normalize_arguments(std::env::args_os());
@@ -67,7 +67,7 @@ fn run(cli: Cli, verbosity: Verbosity) -> Result<()> {
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
-        // A second worker keeps answering while the first one waits for the disk.
+        // Even with one processor, use two worker threads: one keeps answering while the other waits for the disk.
         runtime.worker_threads(2);
     }
     let runtime = runtime.enable_all().build()?;

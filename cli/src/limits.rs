@@ -6,7 +6,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// the store or the databases.
 const OPEN_FILES_WANTED: u64 = 10_000;
 
-/// Raises the soft limit to the hard limit. The usual soft limit, 1024, is for programs that use `select`.
+/// Raises the soft limit to the hard limit. The usual soft limit, 1024, only protects programs that use `select`.
 pub(crate) fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };

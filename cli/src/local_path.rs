@@ -9,9 +9,10 @@ use anyhow::Result;
 
 use crate::exit::usage_error;
 
-/// Expands `~` and variables. If a path exists exactly as typed, uses that one: an earlier release may have made it.
+/// Expands `~` and variables. If the unexpanded path exists, uses that one: an earlier release, which did not
+/// expand paths, may have stored data there.
 pub(crate) fn resolve(typed: &Path) -> Result<PathBuf> {
-    // Names that are not UTF-8 come from a shell, which has replaced everything.
+    // A path that is not UTF-8 can only come from a shell, which has already expanded `~` and variables.
     let Some(text) = typed.to_str() else { return Ok(typed.to_owned()) };
     let meant = expand_variables(text, environment_variable).map(PathBuf::from);
     if meant.as_deref() == Ok(typed) {

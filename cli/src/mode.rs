@@ -1,6 +1,6 @@
 //! Modes of files: as `ls -l` shows them, and as `chmod` takes them.
 
-/// Execute bits of all three classes.
+/// The execute bits of all three classes: owner, group and others.
 const EXECUTE: u32 = 0o111;
 const MODE_MAX: u32 = 0o7777;
 
@@ -31,7 +31,7 @@ pub(crate) enum ModeChange {
     Steps(Vec<ModeStep>),
 }
 
-/// One change: `go-w`.
+/// One change of a mode, such as `go-w`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ModeStep {
     /// The bits of the named classes. `None` if no class is named: the change then applies to all classes,

@@ -48,7 +48,7 @@ pub(crate) fn environment(data: &Path) -> Result<Option<Environment>> {
         .then(|| Environment { net: Arc::new(OnlyTls(gate.net(real.net.clone()))), ..real }))
 }
 
-/// As [`environment`], for a master that may be about to get its certificate.
+/// Like [`environment`], but waits up to `patience` for the master to get its certificate.
 pub(crate) async fn wait_for_certificate(data: &Path, patience: Duration) -> Result<Environment> {
     let deadline = tokio::time::Instant::now().checked_add(patience);
     loop {

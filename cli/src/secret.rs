@@ -1,4 +1,4 @@
-//! Reads tokens and invitations from the user. They are never arguments: those show in the list of processes.
+//! Reads tokens and invitations from the user. They are never arguments, which `ps` shows to everybody.
 
 use std::ffi::OsString;
 use std::io::{BufRead, IsTerminal, Write};
@@ -13,7 +13,7 @@ use crate::signal::StopSignal;
 /// More input than any token or invitation has, with comments around it.
 const INPUT_BYTES_MAX: u64 = 64 << 10;
 
-/// Refuses a command line with a token or an invitation, without repeating it.
+/// Refuses a command line that contains a token or an invitation. The error does not show the secret.
 pub(crate) fn refuse_secret_arguments(arguments: &[OsString]) -> Result<()> {
     let mut values = arguments.iter().filter_map(|argument| argument.to_str()?.rsplit('=').next());
     if values.any(|value| Token::parse(value).is_ok() || Invitation::parse(value).is_ok()) {
@@ -37,7 +37,7 @@ pub(crate) fn first_line(input: impl BufRead) -> std::io::Result<String> {
     Ok(String::new())
 }
 
-/// Reads a line of the standard input. A terminal gets the question, and does not show the answer.
+/// Reads a line of the standard input. On a terminal, prints the question first and hides what the user types.
 pub(crate) async fn ask_without_echo(question: &str) -> Result<String> {
     let input = std::io::stdin();
     let read = || tokio::task::spawn_blocking(|| first_line(std::io::stdin().lock()));

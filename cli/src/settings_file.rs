@@ -56,7 +56,7 @@ pub(crate) struct SettingValue {
     line: usize,
 }
 
-/// The settings in a file that have not been used yet.
+/// The settings of a file. Each is removed when the program takes it, so those left at the end are unknown ones.
 #[derive(Debug)]
 pub(crate) struct SettingsFile {
     /// The file's name in error messages.
@@ -68,8 +68,8 @@ pub(crate) struct SettingsFile {
 }
 
 impl SettingsFile {
-    /// Reads a file; without a path, there are no settings. `is_shared` says that the file was not named for
-    /// this program: `GFS_CONFIG` is set for all programs.
+    /// Reads a file; without a path, there are no settings. `is_shared` means that the path comes from
+    /// `GFS_CONFIG`, which all gfs programs read, so the file may be meant for another program.
     pub(crate) fn read(path: Option<&Path>, program: ProgramKind, is_shared: bool) -> Result<Self> {
         // An empty GFS_CONFIG= counts as unset.
         let Some(path) = path.filter(|path| !path.as_os_str().is_empty()) else {

@@ -7,7 +7,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub(crate) struct StopSignal {
     interrupt: Signal,
     terminate: Signal,
-    /// `None` if SIGHUP is ignored, as under `nohup`. With a handler it would no longer be ignored.
+    /// `None` if SIGHUP is ignored, as under `nohup`: installing a handler would undo that.
     hangup: Option<Signal>,
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn start_logging(verbosity: Verbosity) -> anyhow::Result<()> {
 pub(crate) fn publish_metrics() -> anyhow::Result<()> {
     let recorder = PrometheusBuilder::new()
         .set_buckets(&BUCKETS)?
-        // Drops the values of servers and masters that are gone.
+        // Expire gauges that are no longer set, such as those about removed servers and masters.
         .idle_timeout(MetricKindMask::GAUGE, Some(GAUGE_AGE_MAX))
         .build_recorder();
     let values = recorder.handle();

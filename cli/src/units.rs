@@ -119,7 +119,8 @@ fn split_number(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len()))
 }
 
-/// `None` if the text is no number, if the result is too large, or for a fraction of the smallest unit.
+/// Multiplies a decimal such as `1.5` by `factor`. `None` if it is no number, overflows, or has a point and
+/// `factor` is 1.
 fn multiply_decimal(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if !is_digits(whole) || !is_digits(fraction) || (factor == 1 && number.contains('.')) {

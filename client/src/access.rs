@@ -33,7 +33,7 @@ impl AccessMode {
         }
     }
 
-    /// A mode of a later release counts as closed.
+    /// Converts the masters' value. An unknown mode, added by a later release, counts as closed.
     fn from_wire(mode: i32) -> Self {
         match pb::AccessMode::try_from(mode) {
             Ok(pb::AccessMode::Open) => Self::Open,
@@ -47,16 +47,16 @@ impl AccessMode {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum UserKind {
-    /// What owners and modes allow.
+    /// An ordinary user: may do what the owners and modes of the files allow.
     #[default]
     User,
-    /// Everything.
+    /// An administrator: may do everything.
     Admin,
-    /// A machine whose mount serves many users: what any of them may do.
+    /// A machine whose mount serves many users: may do what any of these users may do.
     Host,
-    /// An S3 gateway: it reads the secrets of keys, and acts for their users.
+    /// An S3 gateway: may read the secrets of S3 access keys, and act for the users of these keys.
     Gateway,
-    /// It reads the state of the cluster and metrics, but no files.
+    /// A monitoring program: may read the state of the cluster and metrics, but no files.
     Monitor,
 }
 
@@ -81,18 +81,18 @@ pub struct User {
     pub name: String,
     /// What the user may do.
     pub kind: UserKind,
-    /// The owner of the user's files.
+    /// The user id that the user's new files get as their owner.
     pub uid: u32,
-    /// The group of the user's files.
+    /// The group id that the user's new files get.
     pub gid: u32,
-    /// Further groups of the user.
+    /// The user's supplementary groups.
     pub groups: Vec<u32>,
-    /// Whether a host also speaks for root and the other ids below 1000.
+    /// For the kind `Host`: whether it may also act for root and the other user ids below 1000.
     pub root: bool,
 }
 
 impl User {
-    /// A user with these ids and no further groups.
+    /// A user with these ids and no supplementary groups.
     pub fn new(name: impl Into<String>, kind: UserKind, uid: u32, gid: u32) -> Self {
         Self { name: name.into(), kind, uid, gid, ..Self::default() }
     }
@@ -122,7 +122,7 @@ impl User {
     }
 }
 
-/// Who a client is for its cluster.
+/// The user as whom the cluster sees a client, and the cluster's access settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Identity {
@@ -130,16 +130,17 @@ pub struct Identity {
     pub mode: AccessMode,
     /// `None` for a client without a token.
     pub user: Option<User>,
-    /// The certificates of the cluster's authorities in DER, the newest last. An open cluster has none.
+    /// The cluster's CA certificates in DER, the newest last. An open cluster has none.
     pub authorities: Vec<Vec<u8>>,
     /// Whether `/metrics` needs no token.
     pub open_metrics: bool,
-    /// The hashes of the tokens of monitors.
+    /// The hashes of the tokens of all users of the kind `Monitor`.
     monitors: Vec<gfs_proto::access::Fingerprint>,
 }
 
 impl Identity {
-    /// Whether a token is that of a monitor. Only gateways and administrators can tell.
+    /// Whether a token belongs to a user of the kind `Monitor`. Always false unless this client is a gateway or
+    /// administrator.
     pub fn is_monitor(&self, token: &Token) -> bool {
         self.monitors.contains(&token.hash())
     }
@@ -155,13 +156,13 @@ pub struct AccessStatus {
     pub open_metrics: bool,
     /// Whether clients exchange data with chunkservers without TLS.
     pub plain_data: bool,
-    /// Whether a new authority is about to replace the old one.
+    /// Whether the certificate authority is being replaced: the old and the new one are both trusted.
     pub is_renewing: bool,
     /// The masters, shadows and chunkservers.
     pub servers: Vec<ServerAccess>,
     /// Machines from which clients came without a token, the latest first.
     pub strangers: Vec<Stranger>,
-    /// During a renewal: users who came with a token that lacks the new authority.
+    /// While the certificate authority is replaced: users who logged in with a token that lacks the new authority.
     pub outdated_users: Vec<String>,
 }
 
@@ -173,9 +174,9 @@ pub struct ServerAccess {
     pub name: String,
     /// Its `host:port`.
     pub address: String,
-    /// Why closing, or the end of the old authority, would lock it out.
+    /// Why the server would be locked out if the cluster were closed, or stopped trusting its old authority.
     pub problem: Option<String>,
-    /// Whether other users of its machine can read its directory.
+    /// Whether other users of the server's machine can read its data directory.
     pub readable_by_others: bool,
 }
 
@@ -315,7 +316,7 @@ impl Core {
             .await
     }
 
-    /// Generates the token on the client: the masters get only its hash, and retrying the request is harmless.
+    /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
     async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
         let token = Token::generate()?;
         let token_hash = token.hash().to_bytes();

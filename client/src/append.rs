@@ -118,7 +118,7 @@ impl OpenFile {
             let turn = self.state.next_chunk_lock.lock();
             drop(acquire_within(&*self.core.environment.clock, turn, self.core.patience()).await?);
         }
-        // If the first appender failed, each waiting one asks the master itself.
+        // The appender that held the lock has usually added the next chunk. If it failed, ask the master below.
         let seen = self.state.chunk_count();
         if seen > next.raw() {
             // This chunk may be sealed too: then its primary refuses the append.
@@ -140,7 +140,8 @@ impl OpenFile {
         let mut backoff = self.core.backoff();
         let mut failed: Option<Arc<Lease>> = None;
         loop {
-            // Chunks may forget the request ids of an expired session, so "not written" would prove nothing.
+            // Stop if the session may have expired: chunkservers then forget its request ids, and could wrongly
+            // answer "not written".
             self.core.sessions.check_open(request.client)?;
             let patience = backoff.remaining();
             let lease = match &failed {

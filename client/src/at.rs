@@ -1,4 +1,4 @@
-//! Where an entry is, or will be.
+//! The address of an existing or new entry: a path, an id, or a name in a directory.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use gfs_proto::{Error, Result, pb};
 use crate::attributes::Attributes;
 use crate::entry::Entry;
 
-/// Where an entry is, or will be. Calls take anything that can be turned into an `At`:
+/// The address of an existing or new entry. Calls take anything that can be turned into an `At`:
 ///
 /// | given | means |
 /// |---|---|

@@ -97,7 +97,7 @@ pub struct Attributes {
     /// A counter that rises with every change of the content or the attributes. 0 if the masters are of an
     /// older release, which does not count changes.
     pub change: u64,
-    /// Permission bits with set-uid, set-gid and sticky bit. They are stored, but not enforced.
+    /// Permission bits with set-uid, set-gid and sticky bit. Enforced for users with a token.
     pub mode: u32,
     /// User id of the owner, if one was set.
     pub owner: Option<u32>,
@@ -107,10 +107,10 @@ pub struct Attributes {
     pub links: u32,
     /// Number of chunks of a file.
     pub chunk_count: u32,
-    /// Wanted number of replicas of a file, or of new files below a directory; `None` if a directory above
-    /// decides.
+    /// Wanted number of replicas of a file, or of new files below a directory; `None` if inherited from a
+    /// directory above.
     pub replication: Option<u32>,
-    /// How long the entry stays in the trash once it is deleted; `None` if a directory above decides.
+    /// How long the entry stays in the trash once it is deleted; `None` if inherited from a directory above.
     pub trash: Option<Duration>,
     /// What a symbolic link points to; else empty.
     pub target: String,
@@ -134,7 +134,7 @@ impl Attributes {
         self.kind == Kind::Symlink
     }
 
-    /// Parses the answer to a lookup. If the answer may be old, its length does not count as exact.
+    /// Parses the answer to a lookup. If `freshness` allowed a stale answer, the length does not count as exact.
     pub(crate) fn parse_lookup(file: Option<pb::Attributes>, freshness: pb::Freshness) -> Result<Self> {
         let parsed = Self::parse(file)?;
         Ok(Self { settled: parsed.settled && freshness.max_staleness_ms == 0, ..parsed })

@@ -16,13 +16,13 @@ use crate::entry::Server;
 
 /// How long a location is kept.
 const LOCATION_LIFE: Duration = Duration::from_secs(60);
-/// How long a `ListedChunk` is cached. Its file id is needed to ask the masters for new passes.
+/// How long a `ListedChunk` is cached. This is long, because renewing the chunk's passes needs the file id in it.
 const LISTED_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// After a server has not answered, it is tried last for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
 /// Maximum number of cached locations, and of cached leases.
 const ENTRIES_MAX: usize = 16 * 1024;
-/// Maximum number of slow servers that are taken from one answer of a master.
+/// A master's answer names slow servers, to be tried last. At most this many are taken from one answer.
 const SLOW_MAX: usize = 64;
 /// Maximum number of servers that are marked to be tried last.
 const AVOIDED_MAX: usize = 1024;
@@ -46,14 +46,14 @@ pub(crate) struct Lease {
     pub(crate) version: ChunkVersion,
     pub(crate) primary: Peer,
     pub(crate) replicas: Vec<Server>,
-    /// When the lease ends, on this client's clock. Counted from before the request, so it is never too late.
+    /// When the lease ends, on this client's clock. Counted from before the request, so it errs early.
     pub(crate) ends: Moment,
     /// How many times an operator has accepted a replica as the chunk's content.
     pub(crate) decisions: u64,
     pub(crate) passes: Passes,
 }
 
-/// The file and the access passes of a chunk that was returned as a [`crate::Chunk`], which has no fields for them.
+/// The file and passes of a [`crate::Chunk`] given to the caller. That public type has no fields for them.
 #[derive(Clone, Debug)]
 pub(crate) struct ListedChunk {
     /// The chunk's file, if it is known.
@@ -155,7 +155,7 @@ impl Cache {
     pub(crate) fn drop_lease(&self, file: EntryId, wrong: &Lease) {
         let mut inner = self.inner.lock();
         let key = (file, wrong.index);
-        // After copy on write, another chunk has this index. Its versions start from the beginning.
+        // Compare the handles too: a copy on write puts a new chunk at this index, whose versions start again.
         let is_wrong = |held: &Lease| {
             let is_same = held.version == wrong.version && held.passes == wrong.passes;
             held.handle == wrong.handle && (held.version < wrong.version || is_same)

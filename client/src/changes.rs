@@ -103,7 +103,7 @@ impl Changes {
         self
     }
 
-    /// Adds further changes. If both set the same attribute, `later` decides.
+    /// Merges two sets of changes. If both set the same attribute, `later` wins.
     pub fn and(self, later: Self) -> Self {
         let (Self(old), Self(new)) = (self, later);
         let sets_modified = new.modified_now || new.modified_ns.is_some();
@@ -143,10 +143,11 @@ impl Condition {
         Self(pb::Condition { id: id.raw(), change: 0 })
     }
     /// The entry must be the one with these attributes, and its content and attributes must not have changed
-    /// since. All writes that were acknowledged before the change count.
+    /// since. The masters' check sees every write that was acknowledged before the conditional call.
     ///
-    /// Attributes from [`Client::download`](crate::Client::download) are exact. Others may lack the writes of the last
-    /// half second: then the change fails with [`Error::Changed`](crate::Error::Changed). Fetch them again and retry.
+    /// Attributes from [`Client::download`](crate::Client::download) reflect all earlier writes. Others may miss
+    /// the last half second: the call then fails with [`Error::Changed`](crate::Error::Changed). Fetch them again
+    /// and retry.
     pub fn unchanged(since: &Attributes) -> Self {
         Self(pb::Condition { id: since.id.raw(), change: since.change })
     }
@@ -196,7 +197,7 @@ impl New {
         Self { device: device_number(major, minor), ..Self::of_kind(Kind::BlockDevice) }
     }
 
-    /// Also makes the missing directories of the path. If a directory exists already, that is no error.
+    /// Also makes the missing directories of the path. Directories that exist already are no error.
     pub fn parents(mut self) -> Self {
         self.parents = true;
         self

@@ -24,7 +24,7 @@ use crate::file::OpenFile;
 
 /// Number of ids for new files that are reserved at once.
 const IDS: u32 = 1 << 14;
-/// New ids are reserved with the next claim when fewer than this number are left.
+/// When fewer reserved ids than this are left, the next claim request also reserves new ones.
 const IDS_LOW: u64 = 1 << 11;
 /// Pause after a failed call, before the next one.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -103,11 +103,11 @@ impl Drop for PendingClaim<'_> {
 }
 
 impl DirectoryClaim {
-    /// Whether only this client can add names now, and nobody else wants to.
+    /// Whether the claim still holds, and no other client is waiting to add a name.
     pub(crate) fn is_valid(&self) -> bool {
         *self.state.borrow() == ClaimState::Ours && self.core.now() < self.core.claims.lock().until
     }
-    /// Waits until another client wants to add a name, or may have done so.
+    /// Waits until another client wants to add a name to the directory, or the claim is lost.
     pub(crate) async fn wait_until_wanted(&self) {
         let mut state = self.state.clone();
         // An error means that the claim is lost.
@@ -116,8 +116,9 @@ impl DirectoryClaim {
         }
     }
 
-    /// Makes a file locally; [`OpenFile::publish_with_content_or_empty`] tells the masters later. The caller must know
-    /// that the name is free, from an answer not older than the claim. `None` if the claim is invalid or no reserved id is left.
+    /// Makes a file locally; [`OpenFile::publish_with_content_or_empty`] tells the masters later. The caller must
+    /// have seen, since the claim began, that the name is free. `None` if the claim is invalid or no reserved id
+    /// is left.
     pub(crate) fn create_unpublished(
         &self,
         name: &str,
@@ -196,7 +197,7 @@ impl Drop for DirectoryClaim {
 
 /// Gives a directory back in the background.
 fn give_back_in_background(claims: &mut ClaimedDirectories, core: &Arc<Core>, directory: EntryId) {
-    // Without a runtime the program is about to end, and so is the session.
+    // Without a tokio runtime the program is about to end. The claim then ends with the session.
     if let Ok(runtime) = Handle::try_current() {
         claims.returning.insert(directory);
         if !std::mem::replace(&mut claims.is_returning, true) {
@@ -268,7 +269,7 @@ async fn renew_and_watch_claims(core: Weak<Core>) {
                     if let Some(state) = claims.directories.get(&directory) {
                         state.send_replace(ClaimState::Wanted);
                     } else if !claims.asked.contains(&directory) {
-                        // The masters granted this claim, but their answer was lost: give the directory back.
+                        // This client missed the reply that granted this claim. Give it back.
                         give_back_in_background(&mut claims, &core, directory);
                     }
                 }

@@ -28,9 +28,9 @@ pub(crate) struct ClaimedDirectories {
     pub(crate) ids: Range<u64>,
     /// The session that has the claims.
     pub(crate) session: u64,
-    /// Until when the claims are valid. The masters then let other clients add names.
+    /// Until when the claims are valid. After that, the masters let other clients add names.
     pub(crate) until: Moment,
-    /// Whether the task `renew_and_watch_claims` runs. The next field says the same of `give_back_dropped_claims`.
+    /// Whether `renew_and_watch_claims` runs. `is_returning`: whether `give_back_dropped_claims` runs.
     pub(crate) is_watched: bool,
     pub(crate) is_returning: bool,
 }
@@ -43,7 +43,7 @@ impl ClaimedDirectories {
             self.mark_all_lost();
         }
         if session != self.session {
-            // The masters let a user's session use only the ids that it has reserved itself.
+            // Drop the old session's reserved ids: the masters would refuse them from a user's new session.
             self.ids = 0..0;
         }
         self.session = session;

@@ -25,19 +25,19 @@ pub struct ClusterDetails {
     pub silences: Vec<(MasterId, Duration)>,
     /// The disks of each chunkserver. Empty for a server that does not report its disks.
     pub disks: Vec<(ServerId, Vec<Disk>)>,
-    /// Chunks with enough replicas, but in fewer racks than live chunkservers allow. The leader moves them.
-    /// Meaningless unless `status.counted`.
+    /// Number of chunks that have enough replicas, but in fewer racks than possible. The leader moves them. Valid
+    /// only if `status.counted`, which means that the chunkservers have reported their chunks.
     pub chunks_misplaced: u64,
     /// Deleted files and directories that can be restored, as the trash lists them. `status.files` and
     /// `status.directories` include them and everything below them.
     pub trash_entries: u64,
-    /// Whether the trash has more entries than were counted.
+    /// Whether counting stopped early, so that the trash has more entries than `trash_entries`.
     pub trash_more: bool,
-    /// Bytes of the files in the trash, without their replicas. `None` if the leader has not added them up yet, or is too
-    /// old to report them.
+    /// Bytes of the files in the trash, not multiplied by their replicas. `None` if the leader has not added them
+    /// up yet, or is too old to report them.
     pub trash_bytes: Option<u64>,
-    /// How far the cluster's date, by which trash and sessions expire, is ahead of the masters' clocks. The date never
-    /// goes back: if most clocks were fast for a while, it stands still until they catch up.
+    /// How far the cluster's own time, by which trash and sessions expire, is ahead of the masters' clocks. That
+    /// time never goes back: if most clocks ran fast and were corrected, it stands still until they reach it.
     pub date_ahead: Duration,
     /// The cluster version, which decides which commands the masters may use. It rises by itself when all
     /// masters and shadows know the next one. This field and the next three are `None` if the leader is too
@@ -47,7 +47,7 @@ pub struct ClusterDetails {
     pub version_known: Option<u32>,
     /// Whether a master keeps the version from rising ([`Admin::hold_version`](crate::fs::Admin::hold_version)).
     pub version_held: Option<bool>,
-    /// Live replicas needed to write a chunk, unless its file wants fewer.
+    /// Minimum number of live replicas for writing to a chunk, unless its file's replication is lower.
     pub min_replicas: Option<u32>,
     /// Release and commit of each master and shadow. Masters that are too old to report them are left out.
     pub master_releases: Vec<(MasterId, String)>,
@@ -304,7 +304,7 @@ impl Core {
         let version = answers.iter().filter_map(|(_, answer)| answer.clone().ok().flatten()).max();
         let failed = answers.into_iter().find_map(|(_, answer)| answer.err());
         match (version, failed) {
-            // All other masters have answered, or are too old to hold a version.
+            // No request failed: each master has either answered, or is too old to know this call.
             (Some(version), None) => Ok(version),
             (Some(version), Some(_)) if hold => Ok(version),
             (_, Some(error)) => Err(error),

@@ -15,7 +15,7 @@ use crate::options::Options;
 use crate::session::Sessions;
 use crate::spare::SpareDrafts;
 
-/// Asks the masters for their cluster, and starts the tasks that keep the session and the held files.
+/// Asks the masters for the cluster's id, and starts the tasks that renew the session and the holds on files.
 pub(crate) async fn connect(
     environment: &Environment,
     masters: &[String],

@@ -40,7 +40,7 @@ pub(crate) struct Core {
     /// Producer id in the records that this client appends (`record.rs`).
     pub(crate) producer: u64,
     pub(crate) records: AtomicU64,
-    /// How many uploads in a row found no existing file at their target (`plan.rs`).
+    /// How many uploads in a row replaced no file. After several, small uploads skip the lookup of their target.
     pub(crate) new_files_in_a_row: AtomicU32,
     pub(crate) holds: HeldFiles,
     pub(crate) claims: Mutex<ClaimedDirectories>,
@@ -188,12 +188,12 @@ pub(crate) fn unimplemented_to_not_upgraded<T>(
     })
 }
 
-/// The files that a client holds open.
+/// The files that this client holds: the masters keep them even after their last name is deleted.
 #[derive(Debug, Default)]
 pub(crate) struct HeldFiles {
     /// How often each file is held; never 0. Locked briefly, never across `.await`.
     counts: Mutex<BTreeMap<EntryId, usize>>,
-    /// Allows one request at a time for each file, so that a release can't overtake a later hold.
+    /// Allows one hold or release request at a time for each file, so that they reach the masters in order.
     pub(crate) turns: KeyedLocks<EntryId>,
 }
 

@@ -25,9 +25,10 @@ use crate::spare::Placement;
 const BEGIN_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a server may be silent while it stores a draft.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
-/// Up to this size, the client sends the content to each server itself: faster, but uses more of its bandwidth.
+/// Up to this size, the client sends a draft to each server itself instead of along a chain. That is faster, but
+/// uses more of the client's bandwidth.
 const SPREAD_BYTES_MAX: usize = 64 * 1024;
-/// Size of the first buffer: most small files fit.
+/// Initial size of the buffer for reading a source: most small files fit.
 const READ_BYTES: usize = 16 * 1024;
 
 /// The first bytes of a source.
@@ -73,7 +74,8 @@ impl Core {
         options: &MoveOptions,
         content: &Bytes,
     ) -> Result<Option<Attributes>> {
-        // A file with a reserved id can only be made in one step, so try even if the masters seemed too old.
+        // A file with a reserved id (claimed directory) can only be made this way, so try even if the masters
+        // seemed too old.
         let is_older = options.reserved.is_none() && self.drafts_support.is_missing(self.now());
         if is_older || content.len() > self.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize {
             return Ok(None);
@@ -128,14 +130,14 @@ impl Core {
         let [first, others @ ..] = servers.as_slice() else {
             return Err(Error::internal("a master named no server for a draft"));
         };
-        // Guard draft_repeated: a repeat after a failure uses a new handle.
+        // Guard draft_repeated: a draft is sent only once. After a failure, the next attempt uses a new handle.
         let payload = Payload::new(0, content.clone());
         let is_avoided = |server: &Peer| self.cache.is_avoided(server.server, self.now());
         let stored = if content.len() <= SPREAD_BYTES_MAX && !servers.iter().any(is_avoided) {
             let sent = servers.iter().map(|server| self.send_draft(&links, server, &[], handle, &payload));
             join_all(sent).await.into_iter().collect()
         } else {
-            // This client may not reach all servers, but the first one may reach the others.
+            // Send along a chain: the first server may reach servers that this client can't.
             self.send_draft(&links, first, others, handle, &payload).await
         };
         if let Err(Error::MemberFailed { server, .. }) = stored {
@@ -167,7 +169,8 @@ impl Core {
 
     /// An unused draft for a file at this address: a spare one, or else a new one from a master.
     async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
-        // With an explicit replication, a draft suits a file in any directory. Otherwise the directory decides.
+        // The servers of a spare draft must suit the file's replication: the given one, or else that of its
+        // directory.
         let place = if replication > 0 {
             Placement::Replicas(replication)
         } else {
@@ -224,8 +227,8 @@ impl Core {
 }
 
 impl OpenFile {
-    /// Stores the whole content of an empty file with one commit of the masters; `write_at` needs about
-    /// four for the first bytes. Afterwards the data is on the disks of all replicas.
+    /// Stores the whole content of an empty file with one entry in the masters' log; a first `write_at` needs
+    /// about four. Afterwards the data is on the disks of all replicas.
     ///
     /// Returns `None` if this is not possible: the file is not empty, the content is empty or longer than 1
     /// MiB, or a server fails or is too old. Nothing was changed then, and the caller can write the file as

@@ -42,9 +42,9 @@ pub struct Usage {
     pub entries_max: Option<u64>,
     /// Maximum number of bytes that the directory may contain, if there is a limit.
     pub bytes_max: Option<u64>,
-    /// Whether everything is counted.
+    /// Whether the numbers are complete. False while the masters still count files from before an upgrade.
     pub complete: bool,
-    /// Number of replicas that a new file gets there. `None` from masters of an older release.
+    /// Number of replicas that a new file in this directory gets. `None` from masters of an older release.
     pub replication: Option<u32>,
     /// Number of bytes that may still be added, if this directory or one above has a limit. `None` also from masters
     /// of an older release.
@@ -113,15 +113,15 @@ impl Core {
         self.attributes_from_reply(self.change_via_files_service(self.patience(), call).await?)
     }
 
-    /// Counts the files, directories and bytes below a directory. Cheap, because the masters keep these sums. Only
-    /// during an upgrade of the masters does the client walk the tree.
+    /// Counts the files, directories and bytes below a directory. Cheap, because the masters keep these totals.
+    /// Only while they lack them, during an upgrade, does the client walk the tree.
     pub(crate) async fn usage(self: &Arc<Self>, at: impl Into<At>) -> Result<Usage> {
         let at = at.into();
         let usage = self.stored_usage(&at).await?;
         if usage.complete { Ok(usage) } else { self.count_usage_by_walking(&at, usage).await }
     }
 
-    /// Counts what is below a directory, for masters that don't know the sums yet.
+    /// Walks the tree to count what is below a directory, for masters that have no complete totals yet.
     async fn count_usage_by_walking(self: &Arc<Self>, at: &At, limits: Usage) -> Result<Usage> {
         let top = self.attributes(at).await?;
         let mut usage = Usage { files: 0, directories: 0, bytes: 0, complete: true, ..limits };

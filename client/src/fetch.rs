@@ -121,7 +121,7 @@ impl ReadRetries {
         if round.all_damaged {
             self.damage = Some(round.last_error.clone());
         } else if !time_left.is_zero() {
-            // A round that ran out of time does not disprove the damage that an earlier one found.
+            // Forget the damage error of an earlier round, but not if this round merely ran out of time.
             self.damage = None;
         }
         if round.any_slow {
@@ -134,7 +134,7 @@ impl ReadRetries {
             false => AfterRound::RepeatAfterPause(round.last_error),
         }
     }
-    /// Replaces a timeout by the damage error if all replicas were damaged. Other errors stay.
+    /// The error to report: instead of a timeout, the damage error if all replicas were damaged.
     fn final_error(&mut self, error: Error) -> Error {
         self.damage.take().filter(|_| matches!(error, Error::DeadlineExceeded { .. })).unwrap_or(error)
     }
@@ -161,7 +161,7 @@ pub(crate) async fn read_piece(
             let handle = location.handle;
             return Ok(PieceReply { bytes: Bytes::new(), committed_length: 0, sealed: false, handle });
         }
-        // If acknowledged bytes are known, a location without a confirmed grant is outdated.
+        // The chunk has acknowledged bytes, so a location without a confirmed grant is outdated: skip it.
         let replicas = if is_new { &[][..] } else { &location.replicas };
         let mut round = ReplicaRound::new(&location, !replicas.is_empty());
         for replica in core.read_order(location.handle, replicas) {
@@ -176,7 +176,7 @@ pub(crate) async fn read_piece(
                 core.cache.avoid(replica.id, core.now());
             }
             let took = core.now().since(asked_at);
-            // Time beyond the timeout doesn't count against the deadline: the server was sending keepalives.
+            // A read outlasts its timeout only while the server sends keepalives. Don't count that time.
             backoff.extend_deadline(took.saturating_sub(patience));
             round.add_failure(error, took >= patience);
         }
@@ -195,8 +195,9 @@ pub(crate) async fn read_piece(
     }
 }
 
-/// Asks the master for a new grant. A replica that does not know how much of its data is committed has to ask
-/// the primary. If the primary is down or has restarted, only a new grant helps.
+/// Asks the master for a new grant, to unblock reads. A replica that doesn't know how much of its data is
+/// committed must ask the primary before it serves reads. If the primary is down or has restarted, only a new
+/// grant helps.
 async fn request_new_grant(
     core: &Core,
     file: &FileState,

@@ -298,7 +298,8 @@ impl Core {
                 let request = pb::MoveIfRequest { move_request, source_condition: Some(condition.0) };
                 async move { unimplemented_to_not_upgraded(master.files().move_if(request).await) }
             };
-            // Masters without `MoveIf` may know the rest of `Files`, so don't mark that service as missing.
+            // This bypasses `change_via_files_service`, which would mark all of `Files` as missing if only
+            // `MoveIf` is.
             return self.attributes_from_reply(self.sessions.change_once(patience, call).await?);
         }
         let call = |mut files: Files, id| {

@@ -39,7 +39,7 @@ impl Drop for HoldGuard {
     fn drop(&mut self) {
         let id = self.id;
         let Some(core) = self.core.take().filter(|core| core.holds.decrement(id)) else { return };
-        // Without a runtime the program is ending. The masters release the file when the session expires.
+        // Without a tokio runtime the program is ending. The masters release the file when the session expires.
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(async move {
                 if let Err(error) = request_release(&core, id).await {

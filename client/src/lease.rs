@@ -243,8 +243,8 @@ impl Core {
         chain.iter().map(Server::to_peer).collect()
     }
 
-    /// Converts the error of a push. If the first server of the chain did not answer, the new error names it,
-    /// so that the caller does not report the primary instead.
+    /// Converts the error of a push. If the first server of the chain did not answer, the new error names it: a
+    /// plain `Unavailable` would make the caller report the primary to the master as failed.
     pub(crate) fn blame_first_in_chain(&self, lease: &Lease, chain: &[Peer], error: Error) -> Error {
         match (error, chain.first()) {
             (Error::Unavailable { .. }, Some(first)) if first.server != lease.primary.server => {

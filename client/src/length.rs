@@ -121,7 +121,7 @@ impl OpenFile {
         if self.core.files_support.is_missing(self.core.now()) {
             return Ok(None);
         }
-        // Clear the writes only after the report, because this call may be cancelled.
+        // Copy the unreported writes, and clear them only after the report: this call may be cancelled.
         let unreported = *self.state.unreported.lock();
         let mut attributes = None;
         for written in unreported.chunks() {

@@ -15,9 +15,9 @@ use crate::core::Core;
 use crate::options::Options;
 use crate::tokens::{self, Candidates, TokenSource};
 
-/// How often a client asks for the cluster's certificate authorities. A renewal gives clients days to catch up.
+/// How often a client asks for the cluster's certificate authorities. Replacing one takes days, so this is enough.
 const IDENTIFY_PERIOD: Duration = Duration::from_secs(60);
-/// Timeout of the TLS probe that checks whether masters that no saved token lists belong to a token's cluster.
+/// Timeout of the TLS probe that tells if masters at an unknown address belong to a saved token's cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn connect_and_log_in(
@@ -27,7 +27,7 @@ pub(crate) async fn connect_and_log_in(
     source: &TokenSource,
     acting_for: Option<String>,
 ) -> Result<Arc<Core>> {
-    // An empty name would mean the gateway itself.
+    // An empty name would mean "no user": the calls would run with the gateway's own rights.
     if acting_for.as_deref() == Some("") {
         return Err(Error::bad_argument("the name of the user to act for is empty"));
     }
@@ -45,7 +45,7 @@ pub(crate) async fn connect_and_log_in(
     let net = candidates.net(environment.net.clone(), acting_for.as_deref())?;
     if !candidates.are_required && acting_for.is_none() && !is_known_cluster(&net, masters).await {
         match connect(environment, masters, options.clone()).await {
-            // The cluster wants a token after all: the probe may have timed out. Retry with the tokens.
+            // The cluster needs a token after all: `is_known_cluster` may have timed out. Retry with the tokens.
             Err(Error::NotLoggedIn { .. }) => {}
             connected => return connected,
         }
@@ -64,15 +64,15 @@ pub(crate) async fn connect_and_log_in(
     })
 }
 
-/// Probes over TLS whether a master is certified by a token's authority. A request without TLS would be recorded as
-/// coming from a client without a token.
+/// Whether a master's certificate is signed by the authority of one of the tokens. Only makes a TLS handshake:
+/// after a plain request, the masters would list this machine as a client without a token.
 async fn is_known_cluster(net: &TokenNet, masters: &[String]) -> bool {
     let probes: FuturesUnordered<_> = masters.iter().map(|address| net.connect(address)).collect();
     let any = probes.any(|connected| std::future::ready(connected.is_ok()));
     tokio::time::timeout(PROBE_TIMEOUT, any).await.unwrap_or(false)
 }
 
-/// Adds notes to a refused login.
+/// Appends `notes`, such as problems with token files, to the error of a refused login.
 #[expect(clippy::wildcard_enum_match_arm, reason = "other errors have nothing to do with tokens")]
 fn explain(error: Error, notes: &[String]) -> Error {
     match error {
@@ -126,7 +126,7 @@ impl Login {
             return Ok(());
         };
         let new = self.token.clone().with_contact(&contact);
-        // A master that lags does not know the newest authority yet.
+        // Ignore an answer that lacks the token's newest authority: it comes from a master that lags behind.
         if new.authorities.len() < self.token.authorities.len()
             && self.token.authorities.starts_with(&new.authorities)
         {
@@ -141,7 +141,8 @@ impl Login {
             Ok(()) => {
                 self.token = new;
                 if lacks_authority {
-                    // Report the new authority: until then the masters list this user as outdated.
+                    // Tell the masters that the saved token has the new authority: until then they list this user
+                    // as outdated.
                     self.identify(core).await?;
                 }
             }

@@ -33,7 +33,7 @@ impl Backup {
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         while !self.is_complete {
             match self.next_part().await {
-                // A part without bytes is only a sign of life.
+                // A part without bytes is a keepalive, or marks the end.
                 Ok(part) if part.data.is_empty() => self.is_complete = part.last,
                 Ok(part) => {
                     (self.has_begun, self.is_complete) = (true, part.last);

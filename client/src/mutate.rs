@@ -24,14 +24,13 @@ use crate::session::DataRequestIdGuard;
 pub(crate) const INLINE_BYTES_MAX: u32 = BLOCK_BYTES;
 /// How long the first server of a chain may be silent while it receives and forwards data.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the primary may be silent. A primary that is paused or cut off must be reported early enough for
-/// writes to continue within 5 s. A primary of an older release sends no signs of life, so it has to answer
-/// within this time. If it is slower, the repeated request joins the attempt in progress.
+/// How long the primary may be silent: short, so that writes continue within 5 s if it is paused or cut off. A
+/// primary of an older release sends no keepalives, so it must answer within this time. If it is slower, the
+/// client repeats the request, and the primary answers the repeat with the result of the running attempt.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long after the end of the lease the answer to a mutation still counts. The leader waits until 5 s
-/// after the end of every lease before it reports a file as deleted (docs/decisions/0015). So an answer
-/// within this time comes before such a report.
+/// How long after the end of its lease a mutation's answer is still accepted. The leader reports a file as deleted
+/// no sooner than 5 s after its leases end (docs/decisions/0015). So no write is acknowledged after such a report.
 const ANSWER_GRACE: Duration = Duration::from_secs(4);
 
 /// How many times one call may resend its mutations because the chunk has a new version. The limit ends the call if
@@ -49,7 +48,7 @@ pub(crate) struct PendingMutation {
     /// Id under which the data was pushed. After a new grant most members still have the data, and the
     /// primary sends it to the others.
     pub(crate) pushed: Option<DataId>,
-    /// How long the stream had stalled before this mutation was sent. Counts against the patience.
+    /// How long the stream had stalled before this mutation was sent. Subtracted from its timeout.
     pub(crate) waited: Duration,
     /// Whether this mutation was ever sent to a primary.
     sent: bool,
@@ -130,9 +129,9 @@ impl UnsyncedMutations {
     /// same version. If the new mutation syncs, the queue is empty afterwards.
     ///
     /// # Errors
-    /// [`Error::Sealed`] if the chunk is sealed: the unit is kept, and the caller has to find out its
-    /// outcome. [`Error::DeadlineExceeded`] if there was no progress for the client's patience. Any other
-    /// error is final.
+    /// [`Error::Sealed`] if the chunk is sealed: the mutation stays queued, and the caller has to find out its
+    /// outcome. [`Error::DeadlineExceeded`] if there was no progress until the client's timeout. Any other error
+    /// is final.
     pub(crate) async fn commit(
         &mut self,
         core: &Core,
@@ -167,7 +166,7 @@ impl UnsyncedMutations {
             false => core.lease_or_add_new_chunk(file, self.index, backoff.remaining()).await,
         };
         if file.chunk_count() > chunks {
-            // Adding thousands of chunks up to a far offset can outlast the patience, so count it as progress.
+            // A write at a far offset may add thousands of chunks first. That is progress, so extend the deadline.
             backoff.extend_deadline(core.now().since(began));
         }
         let mut lease = match found {
@@ -175,7 +174,7 @@ impl UnsyncedMutations {
             Err(error @ Error::DeadlineExceeded { .. }) => return Err(backoff.deadline_error(&error)),
             found => found?,
         };
-        // The highest number of confirmed units so far. Only a higher number counts as progress.
+        // The most mutations that were acknowledged so far. Only exceeding this number resets the deadline.
         let mut reached = self.confirmed;
         loop {
             if !self.is_at_version_of(&lease) && self.confirmed > 0 && setbacks < SETBACKS_MAX {
@@ -186,7 +185,7 @@ impl UnsyncedMutations {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            // Time beyond the timeout doesn't count against the deadline: the server was sending keepalives.
+            // An attempt outlasts its timeout only while the server sends keepalives. Don't count that time.
             backoff.extend_deadline(core.now().since(began).saturating_sub(ATTEMPT_TIMEOUT));
             tracing::debug!(handle = %lease.handle, version = %lease.version, %error, "mutation failed");
             if self.confirmed > reached {
@@ -201,7 +200,7 @@ impl UnsyncedMutations {
                 RetryStep::NextChunk => return Err(error),
                 // This error already says that the outcome is unknown.
                 RetryStep::Fail if matches!(error, Error::SessionExpired { .. }) => return Err(error),
-                // An earlier attempt may have succeeded: report that the outcome is unknown.
+                // Return a timeout, which means "outcome unknown": an earlier attempt may have succeeded.
                 RetryStep::Fail if outcome_unknown => return Err(backoff.deadline_error(&error)),
                 RetryStep::Fail => return Err(error),
                 RetryStep::PushAgain | RetryStep::Wait | RetryStep::NewLease(_) => {}
@@ -290,7 +289,7 @@ impl PendingMutation {
     ) -> Result<pb::WriteReplyMeta> {
         let request = self.request.id();
         if self.kind != MutationKind::Sync {
-            // Chunks forget the request ids of an expired session, so a repeat could be executed twice.
+            // Chunkservers forget the request ids of an expired session, so a repeat could be executed twice.
             core.sessions.check_open(request.client)?;
         }
         let links = core.links.showing(&lease.passes);
@@ -325,8 +324,8 @@ impl PendingMutation {
         let is_much = !is_small && matches!(source, Source::Inline(_));
         let patience = if is_much { patience } else { PRIMARY_TIMEOUT.min(patience) };
         fault::try_reach("client::before_mutation").await?;
-        // Guard T17: send nothing after the lease has ended. The file may be deleted then, even if servers still accept
-        // mutations.
+        // Guard T17: send nothing after the lease has ended. By then the file may have been deleted, although its
+        // chunkservers still accept mutations.
         if core.now() >= lease.ends {
             return Err(Error::GrantPending { handle });
         }
@@ -343,7 +342,8 @@ impl PendingMutation {
         };
         fault::try_reach("client::mutation_answered").await?;
         if core.now() >= lease.ends.plus(ANSWER_GRACE) {
-            // The mutation happened, but the file may have been deleted first. Asking for a new lease will tell.
+            // The answer is late: the file may have been deleted before the mutation. This error makes the caller
+            // ask for a new lease, which fails if the file is deleted.
             return Err(Error::NotPrimary { handle, version });
         }
         self.acknowledged = true;
@@ -365,7 +365,7 @@ pub(crate) async fn push_along_chain(
     match core.links.showing(&lease.passes).push(&chain, lease.handle, data, payload, patience).await {
         Ok(()) => Ok(data),
         Err(error) => {
-            // A full buffer or an old pass says nothing about the chain. Any other error means that it is broken.
+            // A full buffer or an expired pass is no failure of the chain. After any other error, avoid the chain.
             if !matches!(error, Error::Busy { .. } | Error::PassRefused { .. }) {
                 file.mark_chain_broken(lease, core.now());
             }
@@ -399,7 +399,8 @@ pub(crate) async fn push_ahead(
         .flatten()
 }
 
-/// Whether the mutation may have been applied despite this error. If all members have it, a new grant keeps it.
+/// Whether the mutation may take effect despite this error: a new grant keeps a mutation that all members
+/// received.
 fn may_have_happened(error: &Error) -> bool {
     matches!(
         error,

@@ -97,7 +97,8 @@ impl FileState {
     pub(crate) fn forget_end(&self) {
         self.size.lock().end = FileEnd::default();
     }
-    /// Notes a chunk's length after a write, to report it to the masters later. 0 means that the primary sent none.
+    /// Notes a chunk's length after a write, to report it to the masters later. 0 (the primary sent no length) is
+    /// ignored.
     pub(crate) fn add_write(&self, index: ChunkIndex, handle: ChunkHandle, length: u32) {
         if length > 0 {
             self.unreported.lock().add_write(WrittenChunk { index, handle, length });
@@ -123,7 +124,7 @@ impl FileState {
 pub(crate) struct FileEnd {
     /// The length of the file.
     pub(crate) length: u64,
-    /// The index of the chunk with the last byte. `handle` is 0 if the chunk is not known.
+    /// The index and handle of the chunk with the last byte. The handle is 0 if it is not known.
     pub(crate) index: ChunkIndex,
     pub(crate) handle: ChunkHandle,
 }
@@ -152,8 +153,8 @@ pub(crate) struct WrittenChunk {
 pub(crate) struct UnreportedChunks {
     /// The written chunk with the highest index: it decides the length of the file.
     last: Option<WrittenChunk>,
-    /// The chunk that was written most recently. Reporting it raises the file's change counter, even if the
-    /// masters know all earlier writes.
+    /// The chunk that was written most recently. It is reported too, so that the file's change counter rises even
+    /// if the masters already know the last write to `last`.
     latest: Option<WrittenChunk>,
 }
 
@@ -169,7 +170,7 @@ impl UnreportedChunks {
         }
         self.latest = Some(written);
     }
-    /// Forgets the writes that were reported. If there are new ones, the next report includes them all.
+    /// Clears the chunks after a report, unless a write has changed them since: then all are reported again.
     pub(crate) fn mark_reported(&mut self, reported: Self) {
         if *self == reported {
             *self = Self::default();
@@ -246,7 +247,7 @@ pub(crate) struct UnsyncedChunks {
 /// The unsynced writes of one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct UnsyncedWrites {
-    /// Number of the last unsynced write.
+    /// Sequence number of the chunk's last unsynced write, among the unsynced writes of this file.
     pub(crate) last: u64,
     /// The grant under which the first unsynced write was acknowledged.
     pub(crate) since: Grant,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use gfs_proto::{Error, Result, pb};
 
-/// Default number of units in flight. Measurements showed that 4 to 8 MiB fill a fast network, and that more
-/// only causes cache misses.
+/// Default number of 1 MiB pieces in flight for one stream. Measurements showed that 4 to 8 fill a fast network,
+/// and that more only cause CPU cache misses.
 const WINDOW_DEFAULT: usize = 8;
-/// Maximum number of units in flight for one stream.
+/// Maximum number of 1 MiB pieces in flight for one stream.
 const WINDOW_MAX: usize = 64;
 /// Default of [`Options::patience`].
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(30);

@@ -31,15 +31,15 @@ impl ChunkPasses {
 }
 
 impl Core {
-    /// Keeps the passes of chunks whose replicas the caller may want to read one by one.
+    /// Caches the passes of chunks that are listed for the caller, who may then read single replicas of them.
     pub(crate) fn remember_listed_chunks(&self, file: EntryId, passes: ChunkPasses) {
         for (handle, passes) in passes.0 {
             self.cache.put_listed_chunk(handle, ListedChunk { file: Some(file), passes }, self.now());
         }
     }
 
-    /// Asks the masters for new passes to read a listed chunk. If this client does not know the chunk's file,
-    /// only an administrator gets them.
+    /// Asks the masters for new passes to read a chunk that was listed for the caller. Without `file`, the chunk
+    /// is looked up by its handle, which only an administrator may do.
     pub(crate) async fn renew_listed_passes(&self, chunk: &Chunk, file: Option<EntryId>) -> Result<Passes> {
         let passes = match file {
             Some(file) => {

@@ -15,8 +15,8 @@ use crate::core::Core;
 
 /// How many times a file is stored again because other clients replace or remove the old one meanwhile.
 const ROUNDS_MAX: u32 = 16;
-/// After this many files in a row that replaced nothing, a client stores small files without a lookup. If a name is
-/// taken after all, the file is sent twice.
+/// After this many uploads in a row that replaced nothing, a client stores small files without first looking up
+/// the target. If the name is taken after all, the file has to be sent again.
 const NEW_FILES_BEFORE_GUESS: u32 = 4;
 
 /// How [`Client::put`](crate::Client::put) stores a file.
@@ -82,8 +82,8 @@ pub(crate) struct StorePlan<'a> {
     pub(crate) moves: MoveOptions,
     rounds: u32,
     has_made_parents: bool,
-    /// Whether the existing file, whose attributes are to be kept, still has to be looked up. Until then `moves`
-    /// forbids replacing it.
+    /// Whether the file at the target must still be looked up, to inherit its attributes. Until then, the options
+    /// in `moves` forbid replacing it.
     needs_lookup: bool,
 }
 
@@ -119,7 +119,8 @@ impl<'a> StorePlan<'a> {
         // Another client has replaced, removed or made the file since the lookup. Try again, unless the caller has set a
         // condition.
         let is_race = missing || matches!(error, Error::Changed { .. } | Error::AlreadyExists { .. });
-        // A full quota may refuse an additional file but allow a replacement.
+        // If the target was not looked up, the file counted as an additional one. As a replacement it may fit the
+        // quota.
         let is_race = is_race || (self.needs_lookup && matches!(error, Error::OverQuota { .. }));
         let has_condition = self.options.moves.condition.is_some();
         if !self.options.keeps_attributes || has_condition || !is_race || self.rounds == ROUNDS_MAX {

@@ -19,8 +19,8 @@ use crate::fetch::{AcknowledgedBytes, Piece, read_piece};
 use crate::file::OpenFile;
 use crate::opened::FileState;
 
-/// Number of bytes requested from a replica at once. The server can send whole, aligned units without reading
-/// them into memory.
+/// Number of bytes requested from a replica at once: one unit. A chunkserver can send a whole, aligned unit
+/// straight from its file, without copying it into memory.
 pub(crate) const UNIT_BYTES: u32 = 1 << 20;
 /// How many times one read may start again because another client has truncated the file.
 const CUTS_MAX: u32 = 16;
@@ -137,8 +137,8 @@ fn stream_pieces(
 async fn read_full_piece(core: &Core, file: &FileState, piece: Piece) -> Result<Bytes> {
     debug_assert!(piece.within + piece.length <= core.chunk_bytes.raw(), "a piece lies within one chunk");
     let start = core.chunk_bytes.start_of(piece.index).raw();
-    // The last chunk of the file must contain all bytes of the piece. An earlier chunk can end before the
-    // piece does, because parts that were never written read as zeros (traps T13, T39).
+    // If the file ends in this chunk, the replica must have all bytes of the piece. An earlier chunk may be
+    // shorter than the piece: its unwritten rest reads as zeros (traps T13, T39).
     let end = file.known_end();
     let ends_here = end.length <= start.saturating_add(core.chunk_bytes.raw().into());
     let bytes = if ends_here { piece.within + piece.length } else { 0 };

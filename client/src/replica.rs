@@ -109,7 +109,8 @@ impl Core {
                     backoff.pause(&refused).await?;
                     passes = self.renew_listed_passes(chunk, file).await?;
                     if passes.for_server(server.id).is_none() {
-                        // The file has another chunk now, or the chunk has other servers.
+                        // No new pass for this server: the chunk was replaced in the file, or has moved to other
+                        // servers.
                         return Err(Error::NoSuchChunk { handle: chunk.handle });
                     }
                 }

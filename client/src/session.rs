@@ -77,8 +77,8 @@ impl Drop for RequestGuard {
     }
 }
 
-/// The request id of a data mutation. Keep this value as long as the client may repeat the mutation or ask
-/// for its outcome. After the drop, chunks may forget the id (decision 0018).
+/// The request id of a data mutation. Keep this value as long as the client may repeat the mutation or ask for its
+/// outcome. After the drop, chunkservers may forget the id (decision 0018).
 #[derive(Debug)]
 pub(crate) struct DataRequestIdGuard {
     sessions: Arc<Sessions>,
@@ -89,7 +89,7 @@ impl DataRequestIdGuard {
     pub(crate) fn id(&self) -> RequestId {
         self.id
     }
-    /// Chunks may forget all ids below this one.
+    /// The lowest request number that the client may still repeat. Chunkservers may forget all lower ones.
     pub(crate) fn first_unacked(&self) -> u64 {
         self.sessions.window.lock().first_unacked_data(self.id)
     }
@@ -130,8 +130,8 @@ impl Sessions {
         Ok(cluster)
     }
 
-    /// Binds this client to the first cluster that it meets. In another cluster, the session's number would
-    /// belong to another client.
+    /// Binds this client to the first cluster that answers, and refuses any other: there, this client's session id
+    /// would belong to another client.
     fn bind_to_cluster(&self, cluster: &str, chunk_bytes: u32) -> Result<(ClusterId, ChunkBytes)> {
         let cluster = ClusterId::from_hex(cluster)
             .ok_or_else(|| Error::internal("a master reported an invalid cluster id"))?;
@@ -207,8 +207,8 @@ impl Sessions {
         }
     }
 
-    /// Checks that a session is certainly open. Call this before each attempt of a data mutation: chunks
-    /// forget the ids of a session some time after its end (decision 0012).
+    /// Checks that a session is certainly open. Call this before each attempt of a data mutation: chunkservers
+    /// forget a session's request ids some time after its end, and would execute a repeat again (decision 0012).
     pub(crate) fn check_open(&self, client: ClientId) -> Result<()> {
         let is_open = self.window.lock().is_surely_open(client, self.environment.clock.moment());
         if is_open { Ok(()) } else { Err(Error::SessionExpired { client }) }
@@ -372,8 +372,9 @@ impl Sessions {
     }
 }
 
-/// Waits at most `patience` for a lock or a permit, and returns it with the time left. So callers that queue behind an
-/// unanswered call all give up together. After a timeout nothing was sent.
+/// Waits at most `patience` for a lock or a permit, and returns it with the time left. Waiting uses up the
+/// caller's timeout, so calls queued behind an unanswered one don't time out one after the other. An error means
+/// that the caller has sent nothing.
 pub(crate) async fn acquire_within<T>(
     clock: &dyn Clock,
     turn: impl Future<Output = T> + Send,

@@ -7,14 +7,15 @@ use gfs_proto::pb;
 use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 
-/// How long a draft can be used after a master has chosen its servers. The chosen servers may fail later.
+/// How long a spare draft may be used after a master has chosen its servers. Short, because they may fail
+/// meanwhile.
 const LIFE: Duration = Duration::from_secs(1);
 /// Maximum number of drafts to ask for at once.
 const ASKED_MAX: u32 = 16;
 /// Maximum number of drafts to keep.
 const KEPT_MAX: usize = 64;
 
-/// The setting by which a master chooses a draft's servers. Only files with the same one can share spare drafts.
+/// What decides a draft's number of servers. Files can share spare drafts only if this value is equal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Placement {
     /// The number of replicas that the file wants.
@@ -38,8 +39,8 @@ struct KeptDrafts {
 }
 
 impl SpareDrafts {
-    /// Takes a spare draft. If there is none, the error is the number of drafts to request, which doubles while files
-    /// follow each other quickly.
+    /// Takes a spare draft. If there is none, `Err` holds the number of drafts to request from a master. That
+    /// number doubles while files follow each other quickly.
     pub(crate) fn take(&self, place: &Placement, now: Moment) -> Result<pb::Draft, u32> {
         let mut state = self.0.lock();
         let is_recent = state.named.is_some_and(|named| now.since(named) < LIFE);

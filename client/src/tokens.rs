@@ -27,7 +27,7 @@ pub enum TokenSource {
     None,
     /// The program passed the token directly.
     Given(Token),
-    /// In this file. Its tokens are used even if they list other masters.
+    /// In this file. Its tokens are used even if the master addresses saved in them differ from the given ones.
     File(PathBuf),
     /// In the files of the user and of the machine.
     Saved(Vec<PathBuf>),
@@ -47,14 +47,14 @@ pub struct FoundToken {
 pub struct Candidates {
     /// The tokens, the preferred one first.
     pub tokens: Vec<FoundToken>,
-    /// Whether the tokens are meant for these masters. A client then never connects without TLS.
+    /// Whether the tokens were given explicitly, or name one of these masters. If so, the client insists on TLS.
     pub are_required: bool,
     /// Why default token files could not be used.
     pub problems: Vec<String>,
 }
 
 impl Candidates {
-    /// A network that shows each master the token for its cluster.
+    /// Wraps `inner` so that connections use TLS, and log in with the token that belongs to the master's cluster.
     ///
     /// # Errors
     /// TLS can't be set up.
@@ -77,8 +77,9 @@ impl TokenSource {
         }
     }
 
-    /// The tokens for these masters. If no saved token names one of them, all are candidates: the cluster may have
-    /// other names, and a token is only sent to a master with its authority.
+    /// The tokens to try for these masters, first those that name one of them. The others are included, as a
+    /// master may have several addresses. That is safe: a token is sent only to a master that its own authority
+    /// has certified.
     ///
     /// # Errors
     /// A file that was named can't be read, or has no token.
@@ -159,7 +160,7 @@ fn parse_tokens(path: &Path, text: &str, problems: &mut Vec<String>) -> Vec<Foun
     tokens
 }
 
-/// Saves a token as the first of a file, in place of others for its cluster. A new file gets the mode 0600.
+/// Saves a token at the top of a file, replacing other tokens for its cluster. A new file gets the mode 0600.
 ///
 /// # Errors
 /// The file can't be read or written.
@@ -224,7 +225,7 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let old = fs::metadata(&path).ok();
     old.iter().try_for_each(require_regular_file)?;
-    // Several programs may share the file, and write at the same time.
+    // Use a random temporary name: several programs may rewrite the file at the same time.
     let temporary = path.with_file_name(format!(".token-{:016x}", SystemRandom.bits64()));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let mut fill_and_rename = || {

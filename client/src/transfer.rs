@@ -20,8 +20,8 @@ use crate::file::OpenFile;
 use crate::plan::{StorePlan, UploadOptions};
 use crate::write::Writer;
 
-/// Bounds of the time that an upload reserves to remove its unfinished file after a failure. This time is part of
-/// the client's patience.
+/// Bounds of the time that an upload reserves to remove its unfinished file after a failure. This time is taken
+/// out of the client's timeout (`patience`).
 const CLEANUP_PATIENCE_MIN: Duration = Duration::from_secs(2);
 const CLEANUP_PATIENCE_MAX: Duration = Duration::from_secs(3);
 /// Prefix of the name of an unfinished file; 16 hexadecimal digits follow.
@@ -59,7 +59,7 @@ pub(crate) struct UnfinishedFile {
 }
 
 impl UnfinishedFile {
-    /// A temporary name beside the final one.
+    /// Chooses a temporary name in the directory of `target`. The file is not created yet.
     pub(crate) fn new(core: &Arc<Core>, target: &At) -> Result<Self, Error> {
         let hidden = unfinished_name(core.environment.random.bits64());
         Ok(Self { core: core.clone(), at: target.sibling(&hidden)?, id: None, is_gone: false })
@@ -109,7 +109,8 @@ impl UnfinishedFile {
 
     /// Removes the file after a failure.
     pub(crate) async fn remove(mut self) {
-        // Use a separate watch, so that errors of the cleanup don't replace those of the failed upload.
+        // Record the cleanup's errors in a separate `Watch`, so that they don't replace those of the failed
+        // upload.
         let watch = Watch::default();
         let is_gone = watch.observe(self.core.try_remove_unfinished(&self.at, self.id)).await;
         self.is_gone = true;
@@ -125,7 +126,7 @@ impl Drop for UnfinishedFile {
             return;
         }
         let Ok(runtime) = Handle::try_current() else {
-            // Without a runtime the program is about to end, and the file can't be removed.
+            // Without a tokio runtime the program is about to end, and the file can't be removed.
             warn_of_leftover(&self.at);
             return;
         };
@@ -175,7 +176,7 @@ impl Core {
         }
         plan.look_up_replaced_file().await?;
         let mut source = AsyncReadExt::chain(io::Cursor::new(bytes), source);
-        // The time of a failed one-step attempt counts against the patience of the whole call.
+        // If storing the file in one step has failed, subtract that time from the timeout, but at most half of it.
         let waited = self.now().since(began).min(patience / 2);
         if !options.keeps_attributes {
             self.check_target_is_usable(&plan, patience - waited).await?;
@@ -212,7 +213,8 @@ impl Core {
         }
     }
 
-    /// Creates the temporary file. Prefers the older create call: trying the new one wastes a request on older masters.
+    /// Creates the temporary file. Uses `Master.Create` where it suffices: older masters would refuse
+    /// `Files.Make`.
     async fn create_and_open(self: &Arc<Self>, at: &At, wanted: &Changes) -> Result<OpenFile, Error> {
         const READ_BY_ALL: u32 = 0o444;
         let replication = wanted.0.replication.unwrap_or(0);

@@ -14,7 +14,7 @@ impl OpenFile {
     /// a file while other programs write beyond its end.
     pub(crate) async fn truncate(&self, length: u64) -> Result<Attributes> {
         if length > self.len().await? {
-            // Add the chunks first: here each one counts as progress, but the write could run out of patience.
+            // Add the chunks before the write. This may take long, and must not use up the write's timeout.
             let (last, _) = self.locate_offset(length - 1)?;
             self.core.lease_or_regrow_file(&self.state, last, self.core.patience()).await?;
             self.write_at(length - 1, Bytes::from_static(&[0])).await?;

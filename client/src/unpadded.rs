@@ -25,8 +25,8 @@ use crate::transfer::unfinished_name;
 
 /// How long a client may take to write across a chunk border before it gives up.
 const CROSSING_MS_MAX: u64 = 10_000;
-/// How long one client may hold a [`BorderLock`]. Then another client may break the lock: the holder's last write has
-/// ended by then.
+/// How long one client may hold a [`BorderLock`] before others may break it. Its holder has given up by then: this
+/// is twice `CROSSING_MS_MAX`.
 const TURN_MAX: Duration = Duration::from_secs(20);
 /// How many times one append may start again because other clients have moved on to the next chunk, or have
 /// truncated the file.
@@ -56,7 +56,7 @@ impl Appending {
     }
 }
 
-/// The right to write across a chunk border. It is a file that only one client can create at a time.
+/// The right to write across a chunk border: a lock file in the cluster, which one client at a time can create.
 struct BorderLock {
     path: String,
     id: EntryId,
@@ -107,7 +107,7 @@ impl OpenFile {
     /// The request id for the attempts to append this data.
     async fn reuse_or_begin_request(&self, append: &mut Appending) -> Result<Arc<DataRequestIdGuard>> {
         if let Some(request) = &append.request {
-            // Chunks forget the ids of an expired session: a repeat could append the data twice.
+            // Chunkservers forget the request ids of an expired session: a repeat could append the data twice.
             let open = self.core.sessions.check_open(request.id().client);
             if open.is_ok() || append.tried.is_some() {
                 return open.map(|()| request.clone());
@@ -197,7 +197,8 @@ impl OpenFile {
             if present == data {
                 return Ok(Some(offset));
             }
-            // Other clients may have appended their own data there.
+            // Complete the write only if the file ends with a prefix of our data: other bytes there are another
+            // client's.
             let is_ours = length >= offset && length - offset < size && data.starts_with(&present);
             if is_ours {
                 self.write_at(offset, data).await?;

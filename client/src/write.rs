@@ -91,7 +91,7 @@ pub struct Writer {
     /// Bytes of an incomplete unit.
     buffer: BytesMut,
     stream: Arc<SharedStream>,
-    /// Receives the turn to write when the previous unit has been written.
+    /// Receives the queue of mutations once the previous unit is written. Only its holder may write.
     turn: oneshot::Receiver<UnsyncedMutations>,
     window: PollSemaphore,
     /// Tasks that write units. They are aborted when the writer is dropped.
@@ -157,7 +157,7 @@ impl Writer {
         }
     }
 
-    /// Shortens the first unit's patience by the time that the caller has already waited without progress.
+    /// Subtracts from the first unit's timeout the time that the caller has already waited without progress.
     pub(crate) fn with_time_waited(self, waited: Duration) -> Self {
         self.stream.progress.lock().waited = waited;
         self
@@ -165,7 +165,7 @@ impl Writer {
 
     /// From now on, keeps only one unit in flight. This is slower, but needs less memory.
     pub fn narrow(&mut self) {
-        // Units that are in flight already hold permits of the former window.
+        // Replace the semaphore. Units that are already in flight keep their permits from the old one.
         self.window = PollSemaphore::new(Arc::new(Semaphore::new(1)));
     }
 
@@ -342,8 +342,8 @@ impl Writer {
         }
     }
 
-    /// After a failure: the data that may not be stored, with its offsets. Writing it again changes nothing that is
-    /// stored already.
+    /// After a failure: the data that the writer accepted but has perhaps not stored, with its offsets. It is safe
+    /// to write all of it again.
     pub fn into_unstored(self) -> Vec<(u64, Bytes)> {
         let mut unstored: Vec<(u64, Bytes)> =
             std::mem::take(&mut *self.stream.unstored.lock()).into_values().collect();
@@ -379,8 +379,8 @@ fn receiver_holding(queue: UnsyncedMutations) -> oneshot::Receiver<UnsyncedMutat
 }
 
 impl SharedStream {
-    /// Pushes a unit ahead of time, writes it when its turn comes, then passes the turn on to the next unit.
-    /// After an error the turn is dropped, so no later unit is written.
+    /// Pushes a unit's data ahead of time, waits for the queue from the previous unit, writes, and hands the queue
+    /// to the next unit. After an error the queue is dropped, so no later unit is written.
     async fn run_job(
         self: Arc<Self>,
         number: u64,
@@ -391,10 +391,10 @@ impl SharedStream {
         let payload = job.data.clone().map(|data| Payload::new(job.within, data));
         let began = self.core.now();
         let waited = self.progress.lock().waited;
-        // Use only part of the patience, because the write has to wait for a lease again if this push fails.
+        // Use at most half of the timeout: if this push fails, the write needs time to wait for a lease again.
         let patience = ATTEMPT_TIMEOUT.min(self.core.patience().saturating_sub(waited) / 2);
         let pushed = match &payload {
-            // Use a separate watch: a failed early push must not be reported as the call's error.
+            // Use a separate `Watch`, so that the error of this early push is not reported as the call's error.
             Some(payload) => {
                 Watch::default()
                     .observe(push_ahead(&self.core, &self.file, job.index, payload, patience))
@@ -417,7 +417,8 @@ impl SharedStream {
         };
         match written {
             Ok(()) => {
-                // If a later unit fails, the call has still changed the file.
+                // The file has changed now: if a later unit fails, the error must say that the call may have had
+                // an effect.
                 mark_in_doubt();
                 *self.progress.lock() =
                     LastProgress { acknowledged_at: Some(self.core.now()), waited: Duration::ZERO };
@@ -436,7 +437,7 @@ impl SharedStream {
     fn time_without_progress(&self, began: Moment, patience: Duration) -> Duration {
         let progress = *self.progress.lock();
         let since = progress.acknowledged_at.map_or(began, |acknowledged_at| acknowledged_at.max(began));
-        // A push can exceed its patience while bytes are moving. The extra time counts as progress.
+        // A push outlasts `patience` only while bytes are moving, so the extra time is not counted as stalled.
         progress.waited + self.core.now().since(since).min(patience)
     }
 
@@ -492,8 +493,8 @@ pub(crate) async fn sync_written_chunks(file: &OpenFile) -> Result<()> {
             synced => synced?,
         }
         let grant = queue.grant();
-        // Guard T38: the existing data is durable now, but acknowledged data may be missing. Keep the chunk
-        // marked as unsynced, so that the next flush reports this again.
+        // Guard T38: the sync succeeded, but an operator has accepted a replica that may lack earlier writes.
+        // Fail, and keep the chunk marked as unsynced, so that the next flush fails too.
         if grant.may_have_lost_writes_since(&written.since) {
             let last = format!(
                 "{}: all replicas lost power, and an operator accepted one that may lack written data",

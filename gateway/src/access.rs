@@ -72,7 +72,8 @@ impl KeyCache {
         key.ok_or_else(unknown)
     }
 
-    /// The response if a key can't be looked up. The client is not authenticated yet.
+    /// The S3 error for a failed lookup of an access key. If the gateway has a token, the error hides details,
+    /// because the S3 client is not authenticated yet.
     fn lookup_error(&self, error: Error) -> S3Error {
         if failed_with!(error, NotLoggedIn | Denied) {
             return s3_error!(ServiceUnavailable, "the cluster refuses this gateway: it needs a valid token");

@@ -80,8 +80,8 @@ impl Gateway {
         let bucket = self.store.check_bucket(&path).await?;
         let not_empty = || s3_error!(BucketNotEmpty, "The bucket you tried to delete is not empty");
         if self.store.user().is_some() {
-            // The masters check permissions before emptiness. So `NotEmpty` proves that this user may delete the
-            // bucket, and with it the unfinished uploads of all users.
+            // Try to remove the bucket as the user. The masters check permissions before emptiness, so `NotEmpty`
+            // proves that this user may delete the bucket, and with it the unfinished uploads of all users.
             match fs.remove(At::from(&path).itself()).only_directory().await {
                 Err(error) if failed_with!(error, NotEmpty) => {}
                 removed => return removed.map_err(to_s3_error),

@@ -31,7 +31,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 struct SelectedPart {
     stored: StoredPart,
     offset: u64,
-    /// The offset of the part in the file `data`; `None` if the part has a file of its own.
+    /// The offset of the part in the upload's shared file `data`; `None` if the part has a file of its own.
     data: Option<u64>,
 }
 
@@ -154,8 +154,8 @@ impl Gateway {
         Ok(content)
     }
 
-    /// Joins all pieces in one file. Returns its path, and whether it is a copy. After a failure a copy can be
-    /// removed, because the upload still has all parts.
+    /// Joins all parts in one file. Returns its path, and whether it is another file than the upload's `data`.
+    /// Only another file may be removed after a failure: `data` still holds parts of the upload.
     async fn join_parts(
         &self,
         upload: &Upload,

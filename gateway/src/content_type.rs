@@ -1,6 +1,6 @@
-//! The content types of files that other programs have stored. S3 clients name the type of each object.
+//! Guesses the content type of files that were not stored through S3, and so have no stored type.
 
-/// Types by the ending of the name, sorted by endings.
+/// Content types by file extension, sorted by extension.
 const TYPES: &[(&str, &str)] = &[
     ("avif", "image/avif"),
     ("bmp", "image/bmp"),

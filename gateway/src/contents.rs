@@ -10,10 +10,10 @@ use crate::record::{DIRECTORY, DirectoryKind};
 /// Maximum number of directories that are searched for an object.
 const DIRECTORIES_MAX: usize = 10_000;
 
-/// Whether a directory is an object, or contains one. Also true if it has too many directories to search, or
-/// private ones.
+/// Whether a directory is an S3 object itself (a key that ends with `/`), or contains an object. Also true if it
+/// has too many subdirectories to search, or some that the user may not read.
 pub(crate) async fn may_have_objects(fs: &Gfs, directory: &Attributes) -> Result<bool> {
-    // The gateway removes its own directories with their last object, so assume that they have one. Asking the
+    // A directory that the gateway made is removed with its last object, so assume that it has one. Asking the
     // masters would cost a request for each of up to a thousand directories in a list.
     if DirectoryKind::stored_with(directory).is_some() {
         return Ok(true);

@@ -215,7 +215,8 @@ impl Gateway {
         if DirectoryKind::stored_with(&directory) != Some(DirectoryKind::Implied) {
             return Ok(());
         }
-        // Remove the directory only if it is unchanged: another client may just have made an object of it.
+        // Remove the directory only if it is unchanged: another client may just have stored it as the object
+        // `name/`.
         match fs.remove(path).only_directory().forever().if_unchanged(&directory).await {
             Err(error) if failed_with!(error, NotFound | NotEmpty | Changed) => Ok(()),
             removed => removed,

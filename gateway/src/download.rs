@@ -1,4 +1,4 @@
-//! Sends the content of files to clients, and to copies.
+//! Streams the content of a file to an S3 client, or into a copy of the object.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) struct Download {
     ahead: Option<(Reader, MemoryReservation)>,
     /// When the client received the last piece.
     last_sent: Instant,
-    /// Dropping this lets the masters delete the file.
+    /// Keeps the file readable even if it is deleted. Dropping this releases the file at the masters.
     hold: Option<DropGuard>,
     /// Counts the bytes that are sent to clients; `None` for a copy.
     metrics: Option<Arc<Metrics>>,
@@ -49,7 +49,7 @@ impl Download {
     ) -> Option<Self> {
         let length = range.end - range.start;
         let reservation = if length > UNIT_BYTES { memory.try_reserve_window() } else { None };
-        // If the whole range is read at once, the file needs no protection from deletion.
+        // A range that is read in one go needs no hold, which would keep the file readable after a deletion.
         let at_once = if reservation.is_some() { WINDOW as u64 * UNIT_BYTES } else { UNIT_BYTES };
         let hold = if length > at_once { Some(hold_against_deletion(&file).await?) } else { None };
         let ahead = reservation.map(|reservation| (file.reader_within(range.clone()), reservation));
@@ -94,7 +94,7 @@ impl Download {
         Ok(Some(data))
     }
 
-    /// Reads as much as there is memory for, at most one unit.
+    /// Reads as much as there is memory for, at most one unit (1 MiB).
     async fn read_one_piece(&mut self) -> Result<Option<Bytes>, Error> {
         let start = self.range.start;
         let unit = (UNIT_BYTES - start % UNIT_BYTES).min(self.range.end - start);
@@ -111,7 +111,7 @@ async fn hold_against_deletion(file: &File) -> Option<DropGuard> {
     let file = file.clone();
     let released = release.clone();
     let (sender, is_gone) = oneshot::channel();
-    // Use a separate task: if the request were dropped while it asks for the hold, nobody would release it.
+    // Use a separate task: if the request were cancelled while it asks for the hold, the hold would leak.
     tokio::spawn(async move {
         let held = file.hold().await;
         // Nobody receives this if the download has stopped waiting for the hold.

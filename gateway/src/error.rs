@@ -37,8 +37,7 @@ pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
         }
         Cause::Denied { .. } | Cause::NotLoggedIn { .. } => s3_error!(AccessDenied, "{text}"),
         Cause::TooLarge { .. } => s3_error!(EntityTooLarge, "{text}"),
-        // Clients don't repeat a request after these status codes. A repeat would fail again, because space
-        // does not become free by itself.
+        // Choose status codes that S3 clients don't retry: space does not become free by itself.
         Cause::OverQuota { .. } => custom_error("QuotaExceeded", StatusCode::FORBIDDEN, text),
         Cause::MastersFull { .. } | Cause::DiskFull { .. } => {
             custom_error("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, text)

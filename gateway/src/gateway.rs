@@ -23,7 +23,7 @@ pub(crate) struct Gateway {
 /// The rights and headers of a request, without its parameters.
 pub(crate) struct RequestContext {
     pub(crate) rights: Arc<Key>,
-    /// Acts for the user of the key.
+    /// The gateway whose connection to the cluster acts for the user of the request's access key.
     pub(crate) gateway: Arc<Gateway>,
     /// The headers as the client has sent them.
     pub(crate) headers: HeaderMap,

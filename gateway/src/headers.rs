@@ -76,7 +76,7 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-copy-source-if-none-match", Served),
     ("x-amz-copy-source-if-unmodified-since", Served),
     ("x-amz-copy-source-range", ServedIn(&["UploadPartCopy"])),
-    // No source is encrypted, so its key is not needed.
+    // The gateway encrypts no object with a client's key, so it needs no such key to read the source.
     ("x-amz-copy-source-server-side-encryption-customer-*", Harmless),
     ("x-amz-date", Served),
     ("x-amz-decoded-content-length", Served),
@@ -87,7 +87,7 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-if-match-*", Refused(Condition, &[])),
     ("x-amz-meta-*", Served),
     ("x-amz-metadata-directive", Served),
-    // MFA only confirms a deletion, and deleted objects can be restored.
+    // The multi-factor code only confirms a deletion, and deleted objects can be restored from the trash.
     ("x-amz-mfa", Harmless),
     ("x-amz-mp-object-size", Served),
     ("x-amz-object-annotation-directive", Harmless),
@@ -190,7 +190,7 @@ fn check_parameters(query: &str) -> S3Result<()> {
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let is_operation = value.is_empty() && name != "versionId" && !name.starts_with("x-");
-        // A part needs both `uploadId` and `partNumber`. With only one of them, it would replace the object.
+        // A part needs both `uploadId` and `partNumber`. With only one, s3s would store it as the whole object.
         if is_operation || matches!(name, "uploadId" | "partNumber" | "append" | "position") {
             let text = format!("the gateway does not support the parameter {name:?} in this request");
             return Err(S3Error::with_message(S3ErrorCode::NotImplemented, text));

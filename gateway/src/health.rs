@@ -1,6 +1,6 @@
 //! Serves `/metrics` and `/healthz`. They have a separate port, because on the S3 port these paths are buckets.
 //!
-//! In a closed cluster the rules are those of the servers' pages: strangers learn only whether the gateway is ready.
+//! In a closed cluster, as on other servers, clients without a token learn only whether the gateway is ready.
 
 use std::convert::Infallible;
 use std::net::IpAddr;

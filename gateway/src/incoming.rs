@@ -29,8 +29,8 @@ struct IncomingBody {
     metrics: Arc<Metrics>,
 }
 
-/// Prepares a request for the library s3s. `is_read` is set when s3s starts to read the body. Only then does
-/// hyper send `100 Continue` to a client that waits for this answer.
+/// Wraps a request's body for the library s3s. `is_read` is set when s3s starts to read the body, which is also
+/// when hyper sends `100 Continue` to a client that waits for it.
 pub(crate) fn with_checked_body(
     request: Request<Incoming>,
     metrics: Arc<Metrics>,

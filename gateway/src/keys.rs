@@ -21,8 +21,8 @@ pub const DIRECTORY: &str = "/.gfs/keys";
 /// The extended attribute with a key's secret and rights. Through a mount, only an administrator can read
 /// attributes whose names begin with `trusted.`.
 const RECORD: &str = "trusted.gfs.key";
-/// Replaces [`RECORD`] for a key that belongs to a user, so that older gateways don't find the key. They would ignore
-/// its user, and serve it with their own rights.
+/// Used instead of [`RECORD`] for a key that belongs to a user, so that older gateways don't find the key. They
+/// would ignore its user, and serve its requests with the gateway's own rights.
 const USER_RECORD: &str = "trusted.gfs.key.user";
 /// Letters for ids and secrets. None needs quotes in a shell, and no two look alike.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
@@ -50,7 +50,7 @@ impl fmt::Display for Grant {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct KeyUser {
     pub name: String,
-    /// Prevents a later user with the same name from inheriting the key.
+    /// The user's id. It is compared too, so that a later user with the same name does not inherit the key.
     pub uid: u32,
 }
 
@@ -96,7 +96,7 @@ impl Key {
     pub(crate) fn has_rights_above_or_below(&self, path: &str) -> bool {
         self.grants.iter().any(|grant| is_at_or_above(&grant.path, path) || is_at_or_above(path, &grant.path))
     }
-    /// The names in a directory that lead to deeper paths for which the key has rights.
+    /// The names in `directory` that lie on the way to a deeper path for which the key has rights.
     pub(crate) fn granted_names_in(&self, directory: &str) -> Vec<String> {
         let below = |grant: &Grant| {
             let rest = grant.path.strip_prefix(directory.trim_end_matches('/'))?.strip_prefix('/')?;

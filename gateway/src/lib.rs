@@ -79,7 +79,7 @@ const SWEEP_FIRST: Duration = Duration::from_secs(60);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub masters: Vec<String>,
-    /// `None`: the files in which the SDK looks.
+    /// The file with the gateway's token. With `None`, the SDK looks in its default token files.
     pub token_file: Option<std::path::PathBuf>,
     /// The directory whose subdirectories are the buckets.
     pub root: FilePath,
@@ -207,7 +207,7 @@ async fn close_idle_connections(users: Arc<UserConnections>) {
     }
 }
 
-/// The service that verifies the requests, and passes them on to the one that executes them.
+/// Builds two chained s3s services: the first verifies a request's signature, the second executes the request.
 fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -> S3Service {
     let mut executing = service_builder(config, keys.clone());
     executing.set_access(keys.clone());

@@ -13,8 +13,8 @@ use crate::record::{CONTENT, DIRECTORY};
 /// Maximum number of lookups at a time.
 const LOOKUPS: usize = 16;
 
-/// The target of a link, under the name of the link. `None` if there is no file or directory, or if the link leads
-/// to a directory above itself: a list of everything below it would never end.
+/// The target of a link, under the name of the link. `None` if the target is no file or directory, or is a
+/// directory that contains the link: a recursive listing would never end.
 pub(crate) async fn visible_target(
     fs: &Gfs,
     directory: &str,
@@ -54,8 +54,8 @@ pub(crate) async fn select_symlinks(fs: &Gfs, directories: BTreeSet<String>) -> 
     found.try_filter_map(|link| std::future::ready(Ok(link))).try_collect().await
 }
 
-/// The answer if an object would be deleted through a link to its directory. Lists show such objects, and a user
-/// who deletes all listed objects does not expect to lose files elsewhere.
+/// The error for deleting an object whose path leads through a symbolic link. Listings show such objects, but a
+/// user who deletes all listed objects does not expect to lose files in the link's target.
 pub(crate) fn behind_link_error(link: &str) -> S3Error {
     custom_error(
         "KeyIsBehindLink",

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Files are read and written in units of this size.
 pub(crate) const UNIT_BYTES: u64 = 1 << 20;
-/// Number of units that a fast stream has in flight.
+/// Number of units that a fast stream has in flight: a full window.
 pub(crate) const WINDOW: usize = 8;
 /// Size of the pieces that every transfer may move without asking for memory.
 const PIECE_BYTES: u64 = 64 << 10;
@@ -32,7 +32,7 @@ pub(crate) struct MemoryPool {
     streams: Arc<Semaphore>,
     /// Permits for small objects, so that they don't wait for streams.
     small: Arc<Semaphore>,
-    /// Streams get a whole window only while more permits than this are free.
+    /// Half of the permits of `streams`. A stream gets a full window only while at least this many are free.
     half: usize,
 }
 
@@ -89,8 +89,8 @@ impl MemoryPool {
         Self { streams: Arc::new(Semaphore::new(streams)), small: Arc::new(Semaphore::new(small)), half }
     }
 
-    /// Memory for a stream with a whole window of units in flight. `None` if streams use more than half of the
-    /// memory: slow clients may keep it for long.
+    /// Memory for a stream with a full window of units in flight. `None` if more than half of the streams' memory
+    /// is in use: the rest is kept back, because slow clients may hold a window for long.
     pub(crate) fn try_reserve_window(&self) -> Option<MemoryReservation> {
         let is_free = self.streams.available_permits() >= self.half.max(WIDE as usize);
         let permits = is_free.then(|| self.streams.clone().try_acquire_many_owned(WIDE).ok());

@@ -186,8 +186,8 @@ impl Gateway {
         set.map(|_| part).map_err(to_no_such_upload_or_s3_error)
     }
 
-    /// The standard length of an upload's parts. Part 1 stores its own; other parts wait briefly for that, else get
-    /// `None`.
+    /// The standard length of an upload's parts, which is that of part 1. Part 1 stores it in the upload's
+    /// directory. Other parts wait briefly for it, and get `None` if it does not appear.
     async fn set_or_wait_for_part_length(
         &self,
         upload: &Upload,

@@ -65,7 +65,8 @@ impl Object {
         }
     }
 
-    /// The answer 304. Caches copy its headers to the cached object, so it must not have the content type of an error.
+    /// The answer 304, with the object's own headers: HTTP caches copy them to their cached object, so the content
+    /// type of an S3 error must not appear.
     fn not_modified_error(&self) -> S3Error {
         let mut error = S3Error::new(S3ErrorCode::NotModified);
         let stored = self.headers();

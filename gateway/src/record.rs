@@ -39,7 +39,7 @@ pub(crate) const REDIRECT: &str = "x-amz-website-redirect-location";
 const METADATA_BYTES_MAX: usize = 2048;
 /// The MD5 of an empty object.
 const EMPTY_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
-/// Maximum length of a stored request id.
+/// Maximum length of the request id that is stored with an object (`ContentRecord::call`).
 const CALL_BYTES_MAX: usize = 64;
 
 pub(crate) fn encode_record(record: &impl Serialize) -> Bytes {
@@ -146,8 +146,8 @@ pub(crate) fn etag_of(of: &Attributes) -> ETag {
     )
 }
 
-/// The ETag of a file that another program has written. It depends only on what changes together with the
-/// content. [`Attributes::change`] also rises when the mode or a tag changes.
+/// The ETag of a file that another program has written: a hash of its id, modification time and length. It does
+/// not use [`Attributes::change`], which also rises when only the mode or a tag changes.
 fn etag_of_foreign_file(file: &Attributes) -> String {
     let since = file.modified.duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut digest = Md5::new();
@@ -179,7 +179,7 @@ pub(crate) struct StoredHeaders {
     /// The header `Expires`, in seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expires: Option<i64>,
-    /// The header `Expires` if it is no date. Many servers send 0.
+    /// The text of the header `Expires` if it is not a date, such as the common value `0`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expires_text: Option<String>,
     /// The header `x-amz-website-redirect-location`.

@@ -57,7 +57,7 @@ pub(crate) struct Server {
     pub(crate) https: Option<Https>,
 }
 
-/// Whether a client speaks what the port speaks.
+/// Whether a client uses the port's protocol, or sends plain HTTP to an HTTPS port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Protocol {
     Expected,
@@ -97,7 +97,7 @@ impl Server {
                 }
             };
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
-                // An HTTPS client gets no answer: that would need a handshake, and the connection limit is reached.
+                // Too many connections. An HTTPS client gets no 503, which would need a TLS handshake first.
                 if self.https.is_none() {
                     // This does not block: the answer fits into the kernel's buffer.
                     drop(socket.try_write(TOO_MANY));
@@ -204,7 +204,7 @@ impl Server {
             answered.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         self.metrics.record_request(operation.name(), answered.status(), began.elapsed());
-        // The request is active until its answer has been sent.
+        // Move the guards into the body, so that the request counts as active until its answer has been sent.
         answered.map(|body| {
             let counted = body.map_frame(move |frame| {
                 let _ = (&active, &in_use);

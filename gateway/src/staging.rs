@@ -1,7 +1,7 @@
 //! The directory of a bucket in which objects are written before they get their names.
 //!
-//! It is `.gfs-uploads` for keys without a user, and the private `.gfs-uploads/user-UID` for a user. The gateway
-//! creates and cleans these with its own rights, in buckets that users can change, so it never follows a link there.
+//! It is `.gfs-uploads` for access keys without a user, and the private `.gfs-uploads/user-UID` for a user. The
+//! gateway creates and cleans these with its own rights. It follows no symbolic link there: users could plant one.
 
 use std::time::{Duration, SystemTime};
 
@@ -50,7 +50,8 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// The group that a user's new file would get at this address. Moving a staged file there does not set this group.
+    /// The group that a user's new file would get at this address. The gateway has to set it itself, because the
+    /// file is created in the uploads directory, and a rename does not change its group.
     pub(crate) async fn group_of_new_file(&self, address: &ObjectAddress) -> S3Result<Option<u32>> {
         let Some(user) = self.user() else { return Ok(None) };
         let parent = self.nearest_directory_above(address).await?;

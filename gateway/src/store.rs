@@ -26,8 +26,8 @@ const SET_ID: u32 = 0o6000;
 pub(crate) struct ObjectStore {
     pub(crate) root: BucketRoot,
     pub(crate) fs: Gfs,
-    /// A connection that waits long for answers. It is used for conditional changes. If such a change timed out,
-    /// the S3 client would repeat it, and take its own earlier change for that of another client.
+    /// A connection with a long timeout, for conditional changes. If one timed out but took effect, the S3 client
+    /// would repeat it, and its own earlier change would make the condition fail.
     pub(crate) patient: Gfs,
     pub(crate) memory: MemoryPool,
     /// The user for whom this store acts; `None` for access keys without a user.
@@ -324,8 +324,8 @@ impl ObjectStore {
     }
 }
 
-/// Adds the owner and mode of a replaced file to the changes of the new one. For a user, the masters leave out an
-/// owner or group that the user can't give.
+/// Adds the owner and mode of a replaced file to the changes of the new one. If the gateway acts for a user, the
+/// masters ignore an owner or group that this user may not set.
 fn with_owner_and_mode_of(changes: Changes, replaced: &Attributes) -> Changes {
     let changes = changes.mode(mode_without_set_id(replaced));
     let changes = replaced.owner.map_or(changes.clone(), |owner| changes.owner(owner));

@@ -19,7 +19,7 @@ use crate::{Config, LONG_PATIENCE, PATIENCE, connect};
 const USERS_MAX: usize = 256;
 /// The connection of a user is closed after this time without a request.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
-/// How long the ids and groups of a user are taken as unchanged.
+/// How long a user's ids and groups are cached before the masters are asked again.
 const KNOWN_FOR: Duration = Duration::from_secs(5);
 
 /// An access right. The value is the permission bits that it needs.
@@ -31,8 +31,8 @@ pub(crate) enum Right {
     List = 0o5,
 }
 
-/// Whether the mode of an entry gives a user a right; true without a user. The masters decide every call. This only
-/// serves to refuse early, and to leave entries out of lists.
+/// Whether the mode of an entry gives a user a right; true without a user. The masters enforce permissions anyway:
+/// this check only serves to refuse early, and to leave entries out of lists.
 pub(crate) fn may(user: Option<&User>, entry: &Attributes, right: Right) -> bool {
     let Some(user) = user else { return true };
     let group = entry.group.unwrap_or(0);
@@ -46,7 +46,7 @@ pub(crate) fn may(user: Option<&User>, entry: &Attributes, right: Right) -> bool
     bits & right as u32 == right as u32
 }
 
-/// What a store needs to act for a user. Dropping it ends the user's sessions.
+/// What an `ObjectStore` needs to act for a user. Dropping it ends the user's sessions.
 pub(crate) struct Acting {
     pub(crate) user: Arc<User>,
     /// The connection with the gateway's own rights. Only for the directory of unfinished uploads.
@@ -118,7 +118,8 @@ impl UserConnections {
         connecting.get_or_try_init(|| Box::pin(self.connect_user(user))).await.cloned()
     }
 
-    /// Returns the user's gateway if the check for changes to the user is due, and restarts the timer of that check.
+    /// If it is time to ask the masters again whether the user has changed, returns the user's gateway and
+    /// restarts the timer, so that only one request asks.
     fn take_turn_to_check(&self, user: &KeyUser) -> Option<Arc<Gateway>> {
         let mut connections = self.connections.lock();
         let connection = connections.get_mut(user).filter(|known| known.checked.elapsed() >= KNOWN_FOR)?;
@@ -135,8 +136,8 @@ impl UserConnections {
         };
         let (fs, patient) = tokio::try_join!(connect(PATIENCE), connect(LONG_PATIENCE)).map_err(refusal)?;
         let user = fs.identity().await.map_err(refusal)?.user;
-        // Guard key_of_a_user: without this, a gateway that has no token would serve the key with a stranger's rights,
-        // and a later user with the same name would inherit the key.
+        // Guard key_of_a_user: the masters must see this connection as the key's user. Otherwise a gateway without
+        // a token would serve the key as an anonymous client, and a later user of the same name would get it.
         let Some(user) = user.filter(|user| wanted.is(user)) else {
             tokio::join!(fs.close(), patient.close());
             return Err(no_such_user(wanted));

@@ -52,7 +52,7 @@ impl S3Route for CorrectingRoute {
     fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
         true
     }
-    /// Accepts all requests: `call` looks for the access key.
+    /// Lets every request pass here: `call` checks the access key itself.
     async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
         Ok(())
     }
@@ -140,8 +140,8 @@ fn move_parameters_to_headers(uri: &Uri, headers: &mut HeaderMap) -> S3Result<Ur
     Uri::try_from(&*address).map_err(|error| s3_error!(error, InvalidURI))
 }
 
-/// Whether a parameter belongs to the signature of a presigned URL. Checksums do, too: programs compute them
-/// when they sign, before they know the content.
+/// Whether a parameter belongs to the signature of a presigned URL, or is a checksum. Neither becomes a header:
+/// programs compute such a checksum when they sign the URL, before they know the content, so it would be wrong.
 fn is_signature_or_checksum_param(name: &str) -> bool {
     let is_checksum = name.starts_with("x-amz-checksum-") || name == "x-amz-sdk-checksum-algorithm";
     is_checksum
@@ -164,7 +164,7 @@ fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap) -> String
     format!("{scheme}://{}{}", text(HOST.as_str()).unwrap_or_default(), uri.path())
 }
 
-/// Whether the checksums in the headers are for an XML body, and the gateway has to compare them. s3s does not.
+/// Whether the request has an XML body whose checksum headers the gateway must verify: s3s does not.
 fn needs_xml_checksum_check(method: &Method, uri: &Uri) -> bool {
     let is = |wanted: &str| {
         let names = uri.query().unwrap_or_default().split('&');

@@ -163,8 +163,8 @@ impl BucketWalk {
         self.visible_entries(directory, found.boxed())
     }
 
-    /// The entries of a directory as S3 clients see them: without hidden ones, and with the targets of links.
-    /// If keys are combined, also without directories that contain no objects: they would become prefixes.
+    /// The entries of a directory as S3 clients see them: without hidden ones, and with the targets of links. With
+    /// a delimiter, also without directories that contain no objects: they would show up as common prefixes.
     fn visible_entries(
         &self,
         directory: &str,
@@ -288,16 +288,16 @@ impl OpenDirectory {
     }
 }
 
-/// A listing that starts after the name `component` can miss keys after `component`: `a` comes before `a-b`,
-/// but `a/x` comes after `a-b`. Returns the names of directories that may contain such keys: `component` and
-/// some of its prefixes.
+/// A listing that starts after the name `component` can miss keys that sort after it: the directory `a` is listed
+/// before `a-b`, but its key `a/x` sorts after `a-b`. Returns the names that such directories can have:
+/// `component`, and each prefix of it that is followed by a character below `/`.
 fn earlier_directory_names(component: &str, beginning: &str) -> Vec<String> {
     let ends = component.char_indices().filter(|(_, letter)| *letter < '/').map(|(end, _)| end);
     let names = ends.chain([component.len()]).map(|end| &component[..end]);
     names.filter(|name| name.starts_with(beginning) && Name::parse(name).is_ok()).map(str::to_owned).collect()
 }
 
-/// Selects the directories that may contain keys after `after`. They are held back until their turn.
+/// Selects the directories that may contain keys after `after`. The walk visits them later, in the order of keys.
 async fn directories_with_keys_after(
     mut found: BoxStream<'static, Result<Attributes>>,
     after: &str,

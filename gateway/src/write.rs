@@ -184,7 +184,8 @@ impl Gateway {
         let tags = if new_tags { parse_tags(input.tagging.as_deref())? } else { object.tags() };
         let description = HeadersAndTags { headers, tags };
         let stored = if source == target {
-            // Clients update an object's date by copying it to itself with a storage class, so that counts as a change.
+            // Clients copy an object to itself with one of these headers to update its date, so each counts as a
+            // change.
             let is_change = ["x-amz-storage-class", "x-amz-server-side-encryption", REDIRECT];
             if !new_headers && !new_tags && is_change.iter().all(|name| context.header(name).is_none()) {
                 return Err(s3_error!(
@@ -306,7 +307,7 @@ impl Gateway {
         self.reload_with_content_record(copied?).await
     }
 
-    /// Adds the gateway's record about the content to the attributes of an entry.
+    /// Looks up an entry again, to get its attributes together with the gateway's `ContentRecord`.
     async fn reload_with_content_record(&self, stored: Attributes) -> S3Result<Attributes> {
         let looked =
             self.store.fs.attributes_with_extended(At::from(&stored), &[crate::record::CONTENT]).await;

@@ -88,7 +88,7 @@ fn fix_returns_and_etag_quotes<'a>(text: Cow<'a, str>, operation: &str) -> Cow<'
     if operation != "GetObjectAttributes" {
         return text;
     }
-    // Only this operation shows ETags without quotes.
+    // `GetObjectAttributes` is the only operation whose ETags have no quotes in S3.
     text.replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into()
 }
 

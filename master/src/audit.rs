@@ -21,7 +21,7 @@ use files::{AuditFiles, Message};
 /// Maximum lines per [`STRANGER_PERIOD`] for unauthenticated callers. At this rate they need months to fill the log.
 const STRANGER_LINES_MAX: u32 = 20;
 const STRANGER_PERIOD: Duration = Duration::from_secs(60);
-/// A text is cut after this many characters. Two of the longest paths fit.
+/// Each text in an audit line is cut after this many characters. Two paths of maximum length fit.
 const TEXT_CHARS_MAX: usize = 9000;
 /// A lower limit for unauthenticated callers, because they control parts of the error texts.
 const STRANGER_TEXT_CHARS_MAX: usize = 200;
@@ -31,7 +31,7 @@ const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditConfig {
     pub directory: PathBuf,
-    /// Whether lookups get lines, too.
+    /// Whether lookups are logged, too.
     pub reads: bool,
     /// The space that the master keeps free on this disk for its own stores.
     pub headroom_bytes: u64,
@@ -41,7 +41,7 @@ pub struct AuditConfig {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Audited {
     Always,
-    /// With `--audit-reads`, or if its handler reports a change.
+    /// Only with `--audit-reads`, or if the call's handler reports that it made a change.
     AsLookup,
     /// For routine background calls of clients and servers, such as heartbeats.
     Never,
@@ -112,7 +112,8 @@ fn count_lost_lines(count: u64) {
 pub(crate) struct AuditLog {
     config: AuditConfig,
     clock: Arc<dyn Clock>,
-    /// The first line starts the writer, so an open cluster has neither its thread nor its directory.
+    /// The queue to the writer thread, which the first line starts. So an open cluster has no audit thread or
+    /// directory.
     queue: OnceLock<mpsc::Sender<Message>>,
     strangers: Mutex<StrangerLimit>,
 }
@@ -141,7 +142,8 @@ impl AuditLog {
         let result = match error {
             None => Outcome::Ok,
             Some(Error::Denied { .. } | Error::NotLoggedIn { .. }) => Outcome::Refused,
-            // Servers are refused with `Unavailable`, because a final error would stop an older chunkserver.
+            // Count this as a refusal whatever the error: servers are refused with `Unavailable`, because a
+            // permanent error would make an older chunkserver exit.
             Some(_) if notes.is_none() && method.is_only_for_servers() => Outcome::Refused,
             Some(Error::Unavailable { .. } | Error::NotLeader { .. } | Error::Internal { .. })
                 if has_begun_change =>
@@ -149,7 +151,7 @@ impl AuditLog {
                 Outcome::Unknown
             }
             Some(error) if has_begun_change || error.retry() == Retry::Never => Outcome::Failed,
-            // Nothing has happened, and the caller tries again, mostly at the leader.
+            // Not logged: the call had no effect, and the caller will try again, usually at the leader.
             Some(_) => return,
         };
         if !(is_change || result == Outcome::Refused || (audited == Audited::AsLookup && self.config.reads)) {

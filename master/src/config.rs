@@ -34,8 +34,8 @@ pub struct MasterConfig {
     pub advertise: Option<String>,
     /// How to start with an empty data directory.
     pub start: Start,
-    /// Masters that may belong to the same cluster. They are asked before this master creates a cluster, because
-    /// its address must not belong to an existing one.
+    /// Masters that may belong to the same cluster. Before this master creates a cluster, it asks them whether its
+    /// address already belongs to an existing one.
     pub known_masters: Vec<String>,
     /// Whether to join as a shadow, which never votes.
     pub shadow: bool,

@@ -1,6 +1,6 @@
-//! Checks, before a master creates a cluster, that no cluster has a master at its address. Such a cluster exists
-//! if the disk of the master is not mounted, or its directory was lost. Clients that know the address would
-//! use the second, empty cluster, without any error.
+//! Checks, before a master creates a cluster, that no cluster has a master at its address. That happens if a
+//! master's disk is not mounted, or its directory was lost. Without this check the master would create a second,
+//! empty cluster, and clients would use it without any error.
 //!
 //! The master asks the other masters that it knows of. It also listens for a moment, because the servers of a
 //! cluster call each of its masters several times a second.
@@ -37,11 +37,11 @@ const CLOSE_PATIENCE: Duration = Duration::from_millis(200);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of connections that wait to be served.
 const CONNECTIONS_MAX: usize = 64;
-/// Larger requests are ignored: every server also sends small ones.
+/// Larger requests are ignored. Every server also sends small ones, and one of those reveals its cluster.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// Size of the buffer for the first message of a TLS handshake; large enough for the whole message.
 const HANDSHAKE_BYTES: usize = 2048;
-/// Size of the head of each gRPC message.
+/// Size of the prefix of each gRPC message: compression flag and length.
 const HEAD_BYTES: usize = 5;
 /// The services that only servers of a cluster call. The first field of each request is the cluster's id.
 const SERVICES: [&str; 3] = ["/gfs.v1.Raft/", "/gfs.v1.Peer/", "/gfs.v1.Registry/"];
@@ -100,7 +100,7 @@ pub(crate) async fn check_no_cluster_at_address(
     )))
 }
 
-/// Sends connections without TLS to `connections`. Returns when a server with a certificate calls.
+/// Sends connections without TLS to `connections`. Returns when a TLS handshake shows a server of a cluster.
 async fn accept_connections(
     listener: &mut dyn Listener,
     connections: mpsc::Sender<io::Result<Connection>>,

@@ -83,7 +83,7 @@ pub(crate) fn save_address(dir: &Path, address: &str) {
     }
 }
 
-/// Like [`has_started`], but refuses an identity that this release can't read: its cluster may exist.
+/// Like [`has_started`], but fails if the identity can't be read, because the directory's cluster may exist.
 pub(crate) fn read_started_flag(dir: &Path) -> Result<bool> {
     match fs::read(dir.join(IDENTITY)) {
         Ok(bytes) => Ok(parse_identity(dir, &bytes)?.started),
@@ -137,7 +137,7 @@ impl DataDir {
     pub fn member(&self) -> Option<MemberIdentity> {
         self.identity.member
     }
-    /// Whether the log and the state were ever complete. If so, a missing log or state means lost data.
+    /// Whether the member's log and state were ever fully created. If so, a missing log or state means lost data.
     pub fn has_started(&self) -> bool {
         self.identity.started
     }
@@ -184,7 +184,7 @@ impl DataDir {
         }
     }
 
-    /// Records that the log and the state are complete.
+    /// Records that the log and the state are fully created.
     pub fn mark_started(&mut self) -> Result<()> {
         if self.identity.started {
             return Ok(());

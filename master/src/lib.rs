@@ -46,7 +46,7 @@ use service::Service;
 /// How often a follower asks for the leader's read index, which shows whether the follower's state is current.
 const REFRESH_PERIOD: Duration = Duration::from_millis(200);
 
-/// How often a master looks for changes of access in its state.
+/// How often a master checks its state for changed access settings.
 const ACCESS_PERIOD: Duration = Duration::from_millis(100);
 
 const CONNECTIONS_MAX: usize = 16 * 1024;
@@ -155,8 +155,9 @@ fn connections_max() -> usize {
     limit.saturating_sub(DESCRIPTORS_KEPT).max(limit / 8).min(CONNECTIONS_MAX)
 }
 
-/// Returns a boxed future, like [`serve_boxed`]. Otherwise every program that runs a master would compile the
-/// master's code again. The returned environment shows the master's certificate, and the masters' common time.
+/// Starts the node. The future is boxed, as in [`serve_boxed`], so that its code is not compiled again in every
+/// program that runs a master. The returned environment presents the master's certificate on its connections, and
+/// its clock has the masters' common time.
 fn start_node<'a>(
     config: NodeConfig,
     start_mode: &'a StartMode,
@@ -242,8 +243,8 @@ async fn serve_until(
         ending.cancel();
         served
     };
-    // Guard served_until_handed_over: until another master leads, only this leader can serve clients. So hand
-    // over first, and stop serving afterwards.
+    // Guard served_until_handed_over: until another master leads, only this leader can serve clients. So hand over the
+    // leadership first, and stop serving afterwards.
     let handing_over = async {
         tokio::select! {
             () = stop.cancelled() => {

@@ -7,8 +7,8 @@ const CACHE_BYTES_MIN: usize = 64 << 20;
 /// Thirty million files need about 8 GiB.
 const CACHE_BYTES_MAX: usize = 8 << 30;
 
-/// Size of the state's cache: an eighth of the memory that this process may use. The cache grows only as needed. With
-/// many more files than it can hold, lookups take 50 % longer.
+/// Size of the state's cache: an eighth of the memory that this process may use. The cache grows only as needed.
+/// If the state is much larger than the cache, lookups take 50 % longer.
 pub(crate) fn cache_bytes() -> usize {
     let system = rustix::system::sysinfo();
     let total = system.totalram.saturating_mul(u64::from(system.mem_unit));
@@ -21,9 +21,9 @@ fn cgroup_memory_limit() -> Option<u64> {
     lowest_limit(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?)
 }
 
-/// The lowest memory limit of the groups of a process. `groups` is the content of `/proc/PID/cgroup`: a line for
-/// each hierarchy, with its number, its controllers and the path of the group. In version 2 there are no
-/// controllers. A container may show the path that the group has on the host. Then only `root` itself exists.
+/// The lowest memory limit of a process's cgroups and their parents. `groups` is the content of
+/// `/proc/PID/cgroup`, with lines `number:controllers:path`; cgroup v2 lists no controllers. In a container, the
+/// path may be the host's and not exist below `root`; then only the limit in `root` itself is found.
 fn lowest_limit(root: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         let (controllers, group) =

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Number of bytes fetched at once. Chunkservers can send this size without copying it.
+/// Size of a *unit*: the piece of a file that one request fetches. Chunkservers can send it without copying.
 const UNIT_BYTES: u64 = 1 << 20;
 /// Maximum number of units that are read ahead for one program.
 const WINDOW_MAX: u64 = 32;
@@ -59,7 +59,7 @@ pub(crate) struct ReadAhead {
 #[derive(Debug, Default)]
 struct FetchedUnits {
     units: BTreeMap<u64, FetchedUnit>,
-    /// The file's content epoch when the units were fetched.
+    /// The file's content counter (`epoch`) when the units were fetched. It rises whenever the content changes.
     epoch: u64,
     /// When a program last read.
     read: Option<Instant>,
@@ -86,8 +86,8 @@ impl ReadAhead {
         }
     }
 
-    /// Reads a range of a file of at least `length` bytes, and prefetches the next units. `epoch` changes with the
-    /// file's content: units of an earlier epoch are dropped.
+    /// Reads a range of a file of at least `length` bytes, and prefetches the next 1 MiB units. `epoch` is a
+    /// counter that rises when the content changes: units fetched at an earlier value are dropped.
     pub(crate) async fn read(
         &self,
         file: &File,

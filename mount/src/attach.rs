@@ -60,7 +60,7 @@ fn fuse_parameters(
     (values, names)
 }
 
-/// Mounts a file system at a directory. Returns the device from which its calls are read.
+/// Mounts a file system at a directory. Returns the `/dev/fuse` descriptor from which its requests are read.
 pub(crate) fn attach(point: &Path, options: &MountOptions) -> io::Result<OwnedFd> {
     let device = open_device()?;
     let (values, names) = fuse_parameters(&device, options);
@@ -94,8 +94,8 @@ pub(crate) fn create_detached(options: &MountOptions) -> io::Result<(OwnedFd, Ow
     Ok((device, fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, own.collect())?))
 }
 
-/// Replaces the mount at a directory with a prepared one. This is atomic since Linux 6.5. On older kernels, programs
-/// see the local directory for a moment.
+/// Replaces the mount at a directory with one from `create_detached`. This is atomic since Linux 6.5. On older
+/// kernels, programs see the underlying local directory for a moment.
 pub(crate) fn replace_mount(mount: &OwnedFd, point: &Path) -> io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     let beneath = move_mount(mount, "", CWD, point, flags | MoveMountFlags::MOVE_MOUNT_BENEATH);

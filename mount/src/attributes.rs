@@ -37,7 +37,8 @@ pub(crate) struct KernelView {
     pub(crate) groups: IdSwap,
 }
 
-/// A pair of user or group ids that the mount swaps: the token's id in the cluster, and the mounting user's local id.
+/// Two user or group ids that the mount swaps: the id of the login token in the cluster, and the local id of the
+/// user who mounts. So the token's files appear to belong to that user.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct IdSwap {
     pub(crate) cluster: u32,

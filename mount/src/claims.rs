@@ -9,15 +9,15 @@ use gfs_client::fs::{Claim, EntryId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A directory is claimed when this number of files were made there within [`PERIOD`]. One is enough if the directory
-/// itself is new.
+/// A directory is claimed when this many files were created in it within [`PERIOD`]. One file is enough if the
+/// directory itself was just created.
 const FILES: u32 = 3;
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long a directory counts as new.
 const NEW: Duration = Duration::from_secs(10);
-/// A directory is given back when no file was made there for this time.
+/// The claim on a directory is released when no file was created there for this time.
 const IDLE: Duration = Duration::from_secs(5);
-/// A directory that another host wanted is not claimed again for this time.
+/// After another host has asked for a claim to end, the directory is not claimed again for this time.
 const PAUSE: Duration = Duration::from_secs(30);
 /// Maximum number of directories to claim at a time.
 const CLAIMS_MAX: usize = 1000;
@@ -68,7 +68,7 @@ impl Claims {
         known.files += 1;
         let claims = known.files >= FILES && known.claim.is_none() && known.not_before <= now && is_room;
         if claims {
-            // Don't ask again while the answer is awaited.
+            // Block a second claim request while the masters' answer to this one is pending.
             known.not_before = now + PAUSE;
         }
         claims
@@ -93,13 +93,14 @@ impl Claims {
         let known = directories.entry(claim.directory()).or_insert_with(|| DirectoryActivity::new(now));
         known.claim = Some((claim.clone(), now));
     }
-    /// Makes no further files under a claim. It is given back when the directory is idle or wanted.
+    /// Stops creating files under a directory's claim. The claim itself ends later, when the directory is idle or
+    /// another host needs it.
     pub(crate) fn stop_using(&self, directory: EntryId) {
         if let Some(known) = self.0.lock().get_mut(&directory) {
             known.claim = None;
         }
     }
-    /// Waits until another host wants a directory, or no more files are made there. Then forgets the claim.
+    /// Waits until another host needs the claimed directory, or it becomes idle. Then forgets the claim.
     pub(crate) async fn release_when_wanted_or_idle(&self, claim: &Claim) {
         let is_wanted = loop {
             if tokio::time::timeout(IDLE, claim.wait_until_wanted()).await.is_ok() {

@@ -65,11 +65,11 @@ impl OpenDirectory {
     }
 }
 
-/// The positions of returned names. A position is the number of names returned before. A name keeps its position after
-/// a seek back, even if other names were deleted.
+/// Maps `readdir` positions to the names that were returned. A position is the number of names returned before it.
+/// After a seek back, a name keeps its position even if other names were deleted.
 #[derive(Debug, Default)]
 struct NamePositions {
-    /// For some positions, the name just before.
+    /// For some positions, the last name returned before that position. A listing can resume after this name.
     before: BTreeMap<u64, String>,
     /// The hashes of the returned names, in their order.
     hashes: Vec<u64>,
@@ -79,9 +79,9 @@ struct NamePositions {
 #[derive(PartialEq, Eq, Debug)]
 struct ResumePoint {
     after: String,
-    /// Number of further names to skip, after leaving out those in `passed`.
+    /// How many more names after `after` to skip, besides those in `passed`.
     skipped: usize,
-    /// Hashes of names to leave out.
+    /// Hashes of the names after `after` that were already returned, and are left out.
     passed: BTreeSet<u64>,
 }
 
@@ -109,7 +109,7 @@ impl NamePositions {
                 }
                 position + 1
             }
-            // The name is new, and between two that were returned before.
+            // The name was created after the listing first passed this place. It gets no position of its own.
             None => position,
         };
         self.before.insert(position, name.to_owned());

@@ -21,7 +21,7 @@ pub(crate) const NAMES_MAX: usize = 1000;
 const LISTED_MAX: usize = 16;
 /// After this number of lookups in one directory within [`FRESH`], its names are fetched.
 const LOOKS: u32 = 4;
-/// Old changes are forgotten when there are more than this number.
+/// The records of this mount's changes are pruned of expired ones when there are more than this number.
 const CHANGES: usize = 10_000;
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct CachedDirectories {
     directories: BTreeMap<EntryId, CachedDirectory>,
     /// When this mount last changed an entry, or the names in a directory.
     changed: BTreeMap<EntryId, Instant>,
-    /// When this mount last changed a name, and the entry that has had the name since, if known.
+    /// For each name that this mount has changed: when, and which entry has the name now, if known.
     renamed: BTreeMap<(EntryId, String), (Instant, Option<EntryId>)>,
     /// When `changed` and `renamed` have more entries than this, the old ones are removed.
     enough: usize,
@@ -73,7 +73,7 @@ struct CachedAttributes {
 struct CachedNames {
     /// When a master was asked.
     asked: Instant,
-    /// The listing is at least as new as this moment. `is_free` compares it with the time of a claim.
+    /// The listing has all names that existed at this time. `is_free` needs this to be no older than the claim.
     current: Instant,
     /// `None` while the answer is awaited.
     entries: Option<BTreeMap<String, Attributes>>,
@@ -153,7 +153,7 @@ impl DirectoryCache {
         let names = CachedNames { asked, current: claimed, entries: Some(BTreeMap::new()), end: None };
         self.0.lock().directory_mut(directory, asked).names = Some(names);
     }
-    /// Whether a name in a directory that this mount has claimed is certainly free.
+    /// Whether a name certainly doesn't exist in a directory that this mount claimed at the time `claimed`.
     pub(crate) fn is_free(&self, (directory, name): (EntryId, &str), claimed: Instant, now: Instant) -> bool {
         let state = self.0.lock();
         let names = state.directories.get(&directory).and_then(|directory| directory.names.as_ref());
@@ -197,7 +197,7 @@ impl DirectoryCache {
     }
     /// Notes that this mount has removed or replaced a directory: its own attributes have changed, too.
     pub(crate) fn forget_directory_attributes(&self, (parent, name): (EntryId, &str)) {
-        // Attributes that were asked for by id have no name.
+        // Attributes fetched by id have an empty name, so they may belong to this directory: drop them too.
         let is_it = |seen: &CachedAttributes| {
             let Attributes { parent: found, name: known, .. } = &seen.attributes;
             *found == Some(parent) && (known.is_empty() || known == name)
@@ -259,7 +259,7 @@ impl CachedDirectories {
             return CachedLookup::Ask;
         }
         let Some(entry) = entries.get(name) else { return CachedLookup::Missing };
-        // An entry with several names can change through another name.
+        // Don't trust the listing for a file with several hard links: it may have changed through another link.
         let is_sure =
             entry.is_directory() || (entry.links == 1 && (entry.length.is_some() || !entry.is_file()));
         let is_changed = self.changed.get(&entry.id).is_some_and(|changed| *changed >= names.asked);
@@ -270,8 +270,8 @@ impl CachedDirectories {
         }
     }
 
-    /// Updates a cached directory's times after this mount has created a file there. `before` is the time of this
-    /// mount's previous change to the directory. Attributes cached before that stay outdated.
+    /// Updates a cached directory's times after this mount has created a file there. Does nothing if the cached
+    /// attributes lack this mount's previous change to the directory, made at `before`: they stay outdated.
     fn update_times_for_new_file(
         &mut self,
         directory: EntryId,
@@ -300,7 +300,7 @@ impl CachedDirectories {
     fn record_change(&mut self, id: EntryId, now: Instant) {
         self.changed.insert(id, now);
         if self.changed.len() + self.renamed.len() > self.enough {
-            // Old changes can go: answers that predate them have expired anyway.
+            // Drop changes older than `FRESH`: the cached answers that they invalidate have expired anyway.
             self.changed.retain(|_, at| now.duration_since(*at) < FRESH);
             self.renamed.retain(|_, (at, _)| now.duration_since(*at) < FRESH);
             self.enough = CHANGES + 2 * (self.changed.len() + self.renamed.len());
@@ -308,7 +308,7 @@ impl CachedDirectories {
     }
 }
 
-/// How long an answer can still be used: at least [`MISSING`]. `None` if it is too old.
+/// How much longer an answer of the masters stays valid; `None` if that is less than [`MISSING`].
 fn time_left_valid(asked: Instant, now: Instant) -> Option<Duration> {
     FRESH.checked_sub(now.saturating_duration_since(asked)).filter(|left| *left >= MISSING)
 }

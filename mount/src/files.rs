@@ -25,7 +25,7 @@ use crate::state::AttributeReport;
 use crate::unannounced::{UnannouncedFile, UnannouncedFiles};
 use crate::write_buffer::{WriteBuffer, WriteLimits};
 
-/// A new file is announced to the masters after this time, even if a program keeps it open.
+/// A file made in a claimed directory is created at the masters after this time, even if it is still open.
 const ANNOUNCED_AFTER: Duration = Duration::from_millis(500);
 /// Maximum number of files to remember that were written and closed in the last second.
 const CLOSED_MAX: usize = 10_000;
@@ -35,7 +35,8 @@ const PAGES_MAX: usize = 100_000;
 const SAVES_MAX: usize = 128;
 /// Maximum number of closed files that wait to be saved on a mount with `--fast-close`.
 const QUEUE_MAX: usize = 10_000;
-/// A save that takes longer than this gives up its slot, because its server may be down.
+/// A background save that takes longer stops counting towards `SAVES_MAX`, so that a dead chunkserver doesn't
+/// block the saves of other files.
 const SAVE_TURN: Duration = Duration::from_secs(3);
 
 /// Calls that report lost writes to a program. Each of them reports a failure once.
@@ -93,9 +94,9 @@ pub(crate) struct Handle {
     pub(crate) file: Arc<Inode>,
     access: Access,
     caching: Caching,
-    /// The file's change counter at `open`, until the kernel first uses the handle. Then 0.
+    /// The file's change counter at `open`. Reset to 0 when the kernel first uses the handle.
     opened_at_change: AtomicU64,
-    /// For each kind of call, the number of the last failure that it has reported.
+    /// For each `ReportingCall`, the file's count of lost saves when that call last reported a loss.
     reported: Mutex<[u64; 3]>,
     pace: Mutex<ReadPattern>,
 }
@@ -120,12 +121,12 @@ impl Handle {
     }
     /// Saves the file for `fsync`, `close`, or a synchronous write. Fails if changes of any handle were lost.
     pub(crate) async fn save(&self, call: ReportingCall, what: SaveScope) -> KernelResult<()> {
-        // `fsync` saves the writes of other handles, too.
+        // Closing a read-only handle saves nothing. But `fsync` on one does save the writes of other handles.
         if self.access != Access::Write && matches!(call, ReportingCall::Close) {
             return Ok(());
         }
         let saved = self.file.save(what).await;
-        // The check also reports a failure from before this call.
+        // `report_lost_writes` also reports writes that were lost before this call.
         self.report_lost_writes(call).and(saved)
     }
     /// `close` with `--fast-close`: saves in the background, or at once if the queue is full. Fails if that save fails,
@@ -360,18 +361,18 @@ impl OpenFiles {
         }
         unstored
     }
-    /// Tells the masters of all new files in a directory; with `None` in all directories.
+    /// Creates at the masters the files that only this mount knows: in one directory, or with `None` in all.
     pub(crate) async fn announce_new_files(&self, directory: Option<EntryId>) {
         let files = self.shared.unannounced.files_in(directory);
         futures::future::join_all(files.iter().map(|file| file.announce())).await;
     }
-    /// Tells the masters of the new file with this name, if there is one.
+    /// Creates the file with this name at the masters, if it exists only in this mount so far.
     pub(crate) async fn announce_name(&self, at: (EntryId, &str)) {
         if let Some(file) = self.shared.unannounced.find(at) {
             file.announce().await;
         }
     }
-    /// Tells the masters of this file, if it is new.
+    /// Creates this file at the masters, if it exists only in this mount so far.
     pub(crate) async fn announce_file(&self, id: EntryId) {
         if let Some(file) = self.find(id).filter(|file| file.is_unannounced()) {
             file.announce().await;

@@ -43,10 +43,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const OLD: Duration = Duration::from_millis(1200);
 /// How long a read waits for fresh attributes. The chunkservers may still work without the masters.
 const LOOK_PATIENCE: Duration = Duration::from_secs(1);
-/// A file counts as changing for this time after an append, or after a change by another host was seen.
+/// `is_changing` stays true for this time after an append, or after a change by another host was seen.
 const CHANGING: Duration = Duration::from_secs(3);
-/// How much a file can grow at once without being written. The masters make all chunks of a hole, which takes minutes for
-/// this size.
+/// Largest hole that one truncate or write past the end may add to a file. The masters create every chunk of a
+/// hole, which takes minutes for this size.
 const HOLE_BYTES_MAX: u64 = 1 << 40;
 
 /// What to save of a written file.
@@ -66,9 +66,9 @@ pub(crate) struct MountContext {
     pub(crate) unannounced: UnannouncedFiles,
     pub(crate) notices: KernelCacheInvalidator,
     pub(crate) names: EntryNames,
-    /// Whether `close` returns before the data is saved. Then no change is dropped before it is stored.
+    /// Whether `close` returns before the data is saved. If so, a failed save keeps the data and is retried.
     pub(crate) closes_fast: bool,
-    /// When this mount last removed or replaced a name. Older answers about files may have too many links.
+    /// When this mount last removed or replaced a name. Link counts fetched before that may be too high.
     pub(crate) removed: Mutex<Option<Instant>>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Inode {
     pub(crate) ahead: ReadAhead,
     shared: Arc<MountContext>,
     content: tokio::sync::Mutex<WriteBuffer>,
-    /// Number of writes that have arrived, and are not in `state` yet.
+    /// Number of writes that the kernel has sent and that `state` doesn't include yet.
     writes_waiting: AtomicUsize,
     usage: Mutex<FileUsage>,
     state: Mutex<FileState>,
@@ -101,9 +101,9 @@ struct FileUsage {
     is_ours: bool,
     /// The file's change counter when the kernel cached its pages; 0 if it is not known.
     pages: u64,
-    /// When the length or the content last changed in a way that the kernel can't follow by itself.
+    /// When another host's change was last seen, or an append was stored. Both outdate the kernel's cache.
     changed_unseen: Option<Instant>,
-    /// Keeps the file usable after its last name is deleted.
+    /// The hold at the masters that keeps the file usable after its last name is deleted.
     held: Option<File>,
     /// The number of times that changes of this file were lost, and the last error.
     failure: Option<(u64, Errno)>,
@@ -147,7 +147,8 @@ impl Inode {
 
     // What programs see.
 
-    /// Applies attributes from the masters. May mark the file as changing, or drop the kernel's pages.
+    /// Applies attributes from the masters. If they show changed content, notes that the kernel's cache is
+    /// outdated, or drops the kernel's pages if the kernel can't see the change itself.
     pub(crate) fn apply_report(&self, report: &AttributeReport) {
         let difference = self.state.lock().apply_report(report);
         if difference == AttributeDifference::Content {
@@ -174,7 +175,8 @@ impl Inode {
         let is_recent = self.usage.lock().changed_unseen.is_some_and(|at| at.elapsed() < CHANGING);
         is_recent || self.state.lock().unsaved().appended > 0
     }
-    /// Waits for appends that are being stored. The masters' length may already include them, and they would count twice.
+    /// Waits for appends that are being stored. Otherwise they could count twice in the file's length: in the
+    /// masters' answer, and as unsaved bytes.
     pub(crate) async fn wait_for_appends(&self) {
         let is_failing = self.usage.lock().retry.is_some();
         if !is_failing && self.state.lock().unsaved().appended > 0 {
@@ -193,7 +195,7 @@ impl Inode {
         let left = state.time_left_valid(*self.shared.removed.lock());
         (state.visible_attributes(), if is_final { left } else { Duration::ZERO })
     }
-    /// Whether [`Inode::visible_attributes`] needs no newer answer of the masters.
+    /// Whether the cached attributes are fresh enough to return from [`Inode::visible_attributes`].
     pub(crate) fn is_current(&self) -> bool {
         self.is_unannounced() || !self.state.lock().time_left_valid(*self.shared.removed.lock()).is_zero()
     }
@@ -212,7 +214,8 @@ impl Inode {
     pub(crate) async fn save_before_stat(&self) {
         let is_new = self.is_unannounced();
         let unsaved = *self.state.lock().unsaved();
-        // Don't save a new file that has no content yet, although its times may change once when it is saved later.
+        // Don't save a file that is empty and unknown to the masters, even though a later save may change its
+        // times.
         let has_times = unsaved.has_changes() && (unsaved.is_written || !is_new);
         if has_times && self.usage.lock().retry.is_none() {
             self.save_or_retry_later().await;
@@ -236,8 +239,8 @@ impl Inode {
 
     // Handles.
 
-    /// Adds a handle. `change` is the file's change counter. Returns whether the kernel's cached pages are still valid, and
-    /// the number of failures so far.
+    /// Adds a handle. `change` is the file's change counter now, `cached` its value when the kernel cached the
+    /// pages. Returns whether these pages are still valid, and how often changes of the file were lost so far.
     pub(crate) fn add_handle(&self, change: u64, cached: u64, access: Access) -> (bool, u64) {
         let mut usage = self.usage.lock();
         let state = self.state.lock();
@@ -397,7 +400,7 @@ impl Inode {
 
     // Saving.
 
-    /// Creates a new file at the masters. A closed file is complete, so its content is stored too.
+    /// Creates the file at the masters if they don't know it yet. If it is closed, also stores its content.
     pub(crate) async fn announce(&self) {
         let mut content = self.content.lock().await;
         if !content.is_unannounced() {
@@ -425,7 +428,7 @@ impl Inode {
         }
         announced.map(|()| report)
     }
-    /// If the file was announced since the last call, updates the caches and returns the masters' answer.
+    /// If the file was created at the masters since the last call, updates the caches and returns their answer.
     fn finish_announcement(&self, content: &mut WriteBuffer) -> Option<AttributeReport> {
         if content.is_unannounced() {
             return None;
@@ -555,7 +558,8 @@ impl Inode {
             Err(error) => Err(error),
         }
     }
-    /// Refuses to repeat writes at offsets if another host may have changed the file since the first attempt.
+    /// Before a failed save is retried: fails if another host may have changed the file since the first attempt,
+    /// because repeating writes at fixed offsets could overwrite that host's data.
     async fn ensure_safe_to_repeat(&self, content: &WriteBuffer) -> Result<()> {
         let (retry, is_ours) = {
             let usage = self.usage.lock();
@@ -566,7 +570,7 @@ impl Inode {
             return Ok(());
         };
         let entry = self.file.attributes().await?;
-        // The first attempt may have changed the file, too.
+        // Our own first attempt may have changed the version. So if all content is ours, compare the bytes too.
         if ContentVersion::from_attributes(&entry) == retry.version
             || (is_ours && content.is_free_of_foreign_writes().await?)
         {
@@ -586,7 +590,7 @@ impl Inode {
         }
         retry.pause = (2 * retry.pause).min(PAUSE_MAX);
     }
-    /// Drops unsaved changes. Each handle reports this to programs.
+    /// Drops unsaved changes. The next write, sync and close of each handle report the loss.
     fn discard_unsaved(&self, content: &mut WriteBuffer, error: &Error) -> Errno {
         content.discard_all();
         let is_final = Self::is_permanent_failure(error, content) || is_not_found(error);
@@ -599,7 +603,7 @@ impl Inode {
         let mut usage = self.usage.lock();
         let number = usage.failure.map_or(0, |(number, _)| number) + 1;
         (usage.failure, usage.queued) = (Some((number, error)), None);
-        // If the file is new, keep trying to announce it to the masters: a program may go on writing it.
+        // If the masters don't know the file yet, keep trying to create it there: a program may go on writing it.
         let mut state = self.state.lock();
         usage.retry = content.is_unannounced().then(|| SaveRetry::first(state.content_version()));
         state.discard_unsaved();
@@ -611,7 +615,7 @@ impl Inode {
     }
 }
 
-/// Refuses a hole that is too long, between the end of a file and its next byte.
+/// Fails with `EFBIG` if the gap between the file's `end` and the offset `next` exceeds `HOLE_BYTES_MAX`.
 fn check_hole(end: u64, next: u64) -> KernelResult<()> {
     if next.saturating_sub(end) > HOLE_BYTES_MAX { Err(Errno::EFBIG) } else { Ok(()) }
 }

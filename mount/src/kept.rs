@@ -1,5 +1,5 @@
-//! Changes that a mount could not store before it exited, kept on the local disk. The next mount of the same cluster
-//! stores them (`restore`).
+//! Changes that a mount could not store in the cluster before it exited, kept on the local disk. The next mount of
+//! the same cluster stores them (see `restore.rs`).
 //!
 //! There is a directory for each cluster, and in it one file for each changed file:
 //!
@@ -30,17 +30,17 @@ const SUM_BYTES: usize = 4;
 /// The directory for kept changes: `OF_ROOT` for root, `OF_USERS` below the home directory for other users.
 const OF_ROOT: &str = "/var/lib/gfs/unsaved";
 const OF_USERS: &str = ".local/state/gfs/unsaved";
-/// Ending of a file that is not complete yet.
+/// Suffix of the name of a file that is still being written.
 const PART: &str = ".part";
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KeptFileInfo {
     pub(crate) file: u64,
-    /// The path of the file, for people.
+    /// The path of the file; only used in messages.
     pub(crate) path: String,
     /// The directory that had the file, and its name there, if they are known.
     pub(crate) place: Option<(u64, String)>,
-    /// The file's change counter when the mount last knew all of its content; 0 if that is unknown.
+    /// The file's change counter before these changes, to detect writes by other hosts; 0 if it is unknown.
     pub(crate) change: u64,
     /// Whether the masters may not know the file yet.
     pub(crate) is_new: bool,

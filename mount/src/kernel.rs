@@ -228,8 +228,8 @@ impl Filesystem for FuseHandler {
                 name => tree.look_up(id, name).await,
             };
             match shown {
-                // With inode number 0, the kernel remembers for a moment that there is no such name. Programs that
-                // make a file look for it several times.
+                // A reply with inode number 0 makes the kernel cache briefly that the name is missing. That saves
+                // calls, because programs look up a name several times before they create the file.
                 Err(Errno::ENOENT) => {
                     let missing = placeholder_attributes(INodeNo(0));
                     reply.entry_with_ttls(&MISSING, &MISSING, &missing, GENERATION);
@@ -298,8 +298,8 @@ impl Filesystem for FuseHandler {
             let group = group.map(|group| tree.view.groups.apply(group));
             let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
             reply_attributes(&tree, reply, tree.set_attributes(id, update).await);
-            // The kernel accepts the new modification time in this answer but keeps its cached pages, so drop them
-            // here.
+            // This reply gives the kernel a new modification time without making it drop its cached pages. It
+            // would then miss changes by other hosts, so drop the pages here.
             if let Some(file) = tree.files.find(id) {
                 file.drop_cached_pages();
             }
@@ -475,7 +475,8 @@ impl Filesystem for FuseHandler {
         let opened = to_open_flags(opened.0);
         let is_page = how.contains(WriteFlags::FUSE_WRITE_CACHE);
         let appends = opened.contains(OFlags::APPEND) && !is_page;
-        // Only direct writes need a sync here for `O_SYNC` and `O_DSYNC`: after others, the kernel calls `fsync`.
+        // For `O_SYNC` and `O_DSYNC`, sync only direct writes here: after a cached write, the kernel calls
+        // `fsync`.
         let is_direct = !is_page && opened.intersects(OFlags::APPEND | OFlags::DIRECT);
         let synced = match (opened.contains(OFlags::SYNC), opened.contains(OFlags::DSYNC)) {
             (true, _) => Some(SaveScope::All),
@@ -544,7 +545,7 @@ impl Filesystem for FuseHandler {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        // No space can be reserved for later writes, nor can parts of a file be cut out.
+        // Only plain `fallocate` is supported: the cluster can neither reserve space nor punch holes.
         if !FallocateFlags::from_bits_retain(mode.cast_unsigned()).is_empty() {
             return reply.error(Errno::EOPNOTSUPP);
         }
@@ -647,11 +648,11 @@ impl Filesystem for FuseHandler {
     }
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.answer(move |tree| async move {
-            // The kernel doesn't forward `sync`. So `fsync` of the mount's root saves all files.
+            // FUSE doesn't get `sync(2)` calls. As a substitute, `fsync` of the mount's root saves all files.
             if ino == INodeNo::ROOT {
                 return reply_empty(reply, tree.files.save_all().await);
             }
-            // All other changes of names are already on the masters' disks when their calls return.
+            // Only new files in claimed directories need saving: other changes of names are already durable.
             tree.files.announce_new_files(Some(tree.view.entry_id(ino))).await;
             reply.ok();
         });

@@ -1,6 +1,6 @@
 //! How a mount divides its memory between unsaved writes and reading ahead.
 
-/// Default limit: enough for five fast streams, and for reading ahead of six programs.
+/// Default limit: enough for five files that are written sequentially, and for the read-ahead of six programs.
 pub(crate) const MEMORY_BYTES: u64 = 456 * MIB;
 /// The lowest limit. Below it most reads and writes would wait for the network one by one.
 pub const MEMORY_BYTES_MIN: u64 = 32 * MIB;
@@ -9,7 +9,8 @@ const MIB: u64 = 1 << 20;
 /// What each part of a mount may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct MemoryShares {
-    /// Number of streams. Each keeps up to 40 MiB in memory: data in flight, and data that is not synced yet.
+    /// Number of files that can be streamed (written sequentially) at a time. Each stream keeps up to 40 MiB in
+    /// memory: data in flight, and data that is not synced yet.
     pub(crate) streams: usize,
     /// Bytes that are buffered outside of streams.
     pub(crate) buffered: usize,

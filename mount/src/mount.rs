@@ -35,12 +35,12 @@ const THREADS: usize = 4;
 const TICK: Duration = Duration::from_secs(1);
 /// How long to wait for the last calls after a file system was unmounted.
 const LAST_CALLS: Duration = Duration::from_secs(2);
-/// After the process is told to exit, new attempts to save start for this long. One attempt can take a call's whole
-/// time limit, and systemd kills the process after 90 s.
+/// After the process is told to exit, failed saves are retried for this long. It is short because the last attempt
+/// can take a call's whole timeout, and systemd kills the process after 90 s.
 const HURRY: Duration = Duration::from_secs(30);
 /// How long the last attempt may run after [`HURRY`].
 const LAST_ATTEMPT: Duration = Duration::from_secs(45);
-/// How long a call waits for the tree if the cluster was already reached before mounting.
+/// How long a kernel call waits for the mount to finish starting, if the cluster was reached before mounting.
 const READY: Duration = Duration::from_secs(10);
 /// Pause between two attempts to find the directory to mount.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -257,8 +257,8 @@ impl Mount {
 
     /// Saves all unsaved writes, and unmounts. If programs still have files open, their next calls fail.
     ///
-    /// While the cluster can't be reached, this call waits for it: until `hurry` has ended, and about a minute longer. Then it
-    /// keeps the unsaved writes on the local disk.
+    /// While the cluster can't be reached, this call keeps trying, until about a minute after the future `hurry`
+    /// completes. Then it keeps the unsaved writes on the local disk.
     ///
     /// # Errors
     /// [`MountError::Kept`], [`MountError::Lost`], or an error of the system.
@@ -390,7 +390,7 @@ async fn open_tree(fs: &Gfs, directory: &str, options: &MountOptions) -> Result<
 /// A file system whose calls this process receives.
 struct FuseSession {
     session: Session<FuseHandler>,
-    /// The new mount while it is detached, if it is to replace another one.
+    /// The new mount, not attached to a directory yet. Only set if it is to replace an existing mount.
     hidden: Option<OwnedFd>,
 }
 
@@ -415,8 +415,8 @@ impl FuseSession {
         config.mount_options = vec![MountOption::DefaultPermissions];
         config.n_threads = Some(THREADS);
         config.clone_fd = true;
-        // The kernel enforces access. Answer every request: other users may have inherited an open file, such as
-        // redirected output.
+        // The kernel checks permissions, so answer requests of all users: another user's process may have
+        // inherited an open file, such as redirected output.
         config.acl = SessionACL::All;
         let session = Session::from_fd(kernel, device, SessionACL::All, config);
         if session.is_err() && hidden.is_none() {

@@ -13,9 +13,9 @@ use crate::table::{self, MountTableEntry};
 
 /// How much the kernel reads ahead, in KiB. This is the size of two requests. Only root can raise the value.
 const READ_AHEAD_KIB: u32 = 2048;
-/// A mount's process that doesn't answer within this time counts as alive.
+/// Timeout for probing an existing mount. If it runs out, the mount's process is taken to be slow, not dead.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Maximum number of dead mounts to detach at one place.
+/// Maximum number of mounts whose process has ended that are detached from one mount point.
 const DEAD_MAX: u32 = 100;
 
 /// A directory and this process's mount there.
@@ -87,7 +87,7 @@ pub(crate) fn prepare_mount_point(
     for _ in 0..DEAD_MAX {
         let Some(mounted) = table::mount_at(&resolved).map_err(failed)? else { break };
         if mounted.is_gfs() && is_dead(&resolved) {
-            // Keep the dead mount's read-only flag: it may come from a remount.
+            // If the dead mount was read-only, perhaps after a remount, make the new one read-only too.
             if mounted.has_option("ro") {
                 *options = options.clone().read_only();
             }
@@ -153,8 +153,8 @@ pub fn remount(point: &Path, options: &MountOptions) -> Result<(), MountError> {
     changed.map_err(|error| MountError::System { point: point.to_owned(), error })
 }
 
-/// The options of the mount at a directory, if `gfs mount` may have made it. The kernel doesn't know how `close` works
-/// or the memory limit, so these two have their defaults.
+/// The options of the mount at a directory, if `gfs mount` may have made it. The kernel's mount table doesn't show
+/// `--fast-close` or the memory limit, so these two have their defaults.
 pub fn options_of_mount(point: &Path) -> Option<MountOptions> {
     let mounted = table::mount_at(&resolve_links(point).ok()?).ok()??;
     mounted.may_be_gfs().then(|| MountOptions::of_mounted(&mounted))

@@ -3,9 +3,9 @@
 //! The kernel uses attributes for up to a second ([`FRESH`]). If another host has changed the file since, a program that opens
 //! the file would read the new content up to the old length.
 //!
-//! A notice also makes the kernel discard the replies to its pending requests for the file's attributes. The waiting
-//! programs then use the old length. So a notice is sent only once, and only while the kernel may still use wrong
-//! attributes.
+//! A *notice* is a FUSE invalidation message. It also makes the kernel discard the replies to its pending requests
+//! for the file's attributes, so the waiting programs use the old length. Therefore a notice is sent only once,
+//! and only while the kernel may still use wrong attributes.
 //!
 //! [`FRESH`]: crate::attributes::FRESH
 
@@ -33,7 +33,7 @@ pub(crate) struct KernelCacheInvalidator {
     answers: Mutex<RecentMap<INodeNo, SentAttributes>>,
 }
 
-/// The attributes of one entry that the kernel has got since the last notice.
+/// The attributes of one entry that were sent to the kernel since its cache was last invalidated.
 #[derive(Clone, Copy, Debug)]
 struct SentAttributes {
     /// Checksum of the last attributes.
@@ -42,7 +42,7 @@ struct SentAttributes {
     length: u64,
     /// Until when the kernel may use the last attributes.
     last_until: Instant,
-    /// Until when it may use earlier attributes that were different.
+    /// Until when the kernel may still use earlier attributes that differ from the last ones.
     earlier_until: Option<Instant>,
 }
 
@@ -87,20 +87,20 @@ impl KernelCacheInvalidator {
     /// Invalidates the kernel's cached attributes if they may differ from these. Doesn't block, so it can be called
     /// just before an answer. Returns whether a notice was sent.
     pub(crate) fn invalidate_if_different(&self, attributes: &FileAttr) -> bool {
-        // Stay locked during the notice: a second `open` must not return before the kernel has it.
+        // Hold the lock while invalidating, so that a concurrent `open` can't return before that is done.
         let mut answers = self.answers.lock();
         let until =
             answers.find(&attributes.ino).and_then(|known| known.different_until(checksum(attributes)));
         let is_different = until.is_some_and(|until| until > Instant::now());
         if is_different {
             answers.remove(&attributes.ino);
-            // A negative offset means the attributes alone.
+            // A negative offset invalidates only the attributes, not the cached pages.
             self.send(attributes.ino, -1);
         }
         is_different
     }
-    /// Makes the kernel drop the pages of a file. The kernel waits for all reads and writes of the file, so no answer may wait
-    /// for this call.
+    /// Makes the kernel drop the pages of a file. This blocks until all reads and writes of the file are answered,
+    /// so a reply to the kernel that waits for this call could deadlock.
     pub(crate) fn drop_pages(&self, inode: INodeNo) {
         self.send(inode, 0);
     }

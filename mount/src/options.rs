@@ -69,7 +69,7 @@ impl MountOptions {
         self.closes_fast = true;
         self
     }
-    /// Takes the place of a mount that is there already. Programs go on with the files that they have open.
+    /// Replaces an existing mount at the mount point. Programs can keep using the files that they have open.
     pub fn replace(mut self) -> Self {
         self.replaces = true;
         self

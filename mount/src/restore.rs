@@ -1,4 +1,4 @@
-//! Stores changes that an earlier mount had to keep on the local disk (`kept`).
+//! Stores in the cluster the changes that an earlier mount had to keep on the local disk (see `kept.rs`).
 //!
 //! If a file has changed since, its new content stays as it is, and the changes go to a file beside it.
 
@@ -20,7 +20,7 @@ const NAME_BYTES: usize = 150;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum RestoreOutcome {
-    /// The changes are in their own file.
+    /// The changes were applied to the file that they were made for.
     Stored,
     /// The changes are in a new file with this name, because the original has changed meanwhile.
     Beside(String),
@@ -98,7 +98,7 @@ async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
     store_beside_file(fs, kept, Some(&entry)).await
 }
 
-/// Creates a file that was never announced. If its name is taken, stores the changes beside it.
+/// Creates a file that the masters never learnt of. If its name is taken, stores the changes under another name.
 async fn create_and_store(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
     let Some((directory, name)) = &kept.about.place else { return store_beside_file(fs, kept, None).await };
     let new = New::file().changes(mode_and_owner(&kept.about));

@@ -1,6 +1,6 @@
-//! What the mount's token may do (docs/permissions.md). The masters decide; the mount only foresees their refusals,
-//! because a write that is refused at `close` is lost. The kernel's own checks are not enough: it knows the local user,
-//! who may be root, and not the token.
+//! What the mount's token may do (docs/permissions.md). The masters decide, but the mount checks first: if the
+//! masters refused a buffered write at `close`, the data would be lost. The kernel's own checks are not enough: it
+//! knows the local user, who may be root, and not the token.
 
 use fuser::{Errno, Owner};
 use gfs_client::fs::{Attributes, User, UserKind};
@@ -36,11 +36,12 @@ impl Rights {
         matches!(self, Self::Full)
     }
 
-    /// Changes how a mount shows owners, so that the kernel comes to the same verdict as the masters.
+    /// Adjusts the owners that the kernel sees, so that its permission checks agree with those of the masters.
     pub(crate) fn adjust_view(&self, view: KernelView) -> KernelView {
         match self {
             Self::Full => view,
-            // Swap ids unless root mounts: root passes the kernel's checks anyway, and may mount for the token's user.
+            // Show the token's files as the mounting user's. Not if root mounts: root passes the kernel's checks
+            // anyway, and may be mounting on behalf of the token's user.
             Self::User(user) if view.owner != 0 => KernelView {
                 owner: 0,
                 group: 0,
@@ -84,7 +85,7 @@ impl Rights {
         if may { Ok(()) } else { Err(Errno::EACCES) }
     }
 
-    /// Whether the masters will accept new attributes, so that they can be saved later.
+    /// Whether the masters will allow this change of attributes. Only then is it safe to defer saving it.
     pub(crate) fn allows_update(&self, entry: &Attributes, update: &AttributeUpdate) -> bool {
         self.owns(entry)
             && update.owner.is_none_or(|owner| self.is_user(owner))

@@ -67,7 +67,7 @@ struct Quota {
 }
 
 fn count_blocks(servers: &[ServerStatus], replicas: u32, quota: Option<Quota>) -> BlockCounts {
-    // A disk of unknown size reports the largest number, so the sum must not overflow.
+    // A disk of unknown size reports `u64::MAX`, so add with saturation.
     let sum = |bytes: fn(&ServerStatus) -> u64| {
         let alive = servers.iter().filter(|server| server.alive);
         alive.map(bytes).fold(0, u64::saturating_add) / u64::from(replicas.max(1))

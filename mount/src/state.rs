@@ -29,7 +29,7 @@ impl AttributeReport {
     }
 }
 
-/// Tells whether the content of a file was changed.
+/// Identifies a state of a file's content: two values differ if the content was changed in between.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ContentVersion {
     modified: SystemTime,

@@ -32,8 +32,8 @@ use crate::update::AttributeUpdate;
 
 /// Maximum number of directories whose set-gid bits are remembered. The masters are asked about others.
 const GROUPS_MAX: usize = 50_000;
-/// Prefixes of extended attributes that are stored. Others, such as `security.`, have a meaning for this
-/// host's kernel that other hosts would not respect.
+/// Prefixes of the extended attributes that the mount stores. Others, such as `security.`, are refused: this
+/// host's kernel would act on them, but other hosts would not.
 const NAMESPACES: [&str; 2] = ["user.", TRUSTED];
 const TRUSTED: &str = "trusted.";
 
@@ -96,7 +96,7 @@ impl Tree {
         &self.files.shared.directories
     }
 
-    /// Looks up a name for the kernel. The answer may be remembered.
+    /// Looks up a name for the kernel, perhaps from the directory cache.
     pub(crate) async fn look_up(&self, directory: EntryId, name: &str) -> KernelResult<KernelEntry> {
         let found = self.look_up_cached(directory, name).await?;
         self.files.shared.names.insert(found.entry.id, (directory, name));
@@ -225,14 +225,14 @@ impl Tree {
         let (file, mut entry) = match found {
             Ok(found) if found.1.links > 0 || is_held => found,
             Err(error) if !is_not_found(&error) => return Err(into_errno(error)),
-            // Another host has deleted or replaced the file a moment ago. After this error the kernel asks for the name
-            // again, and opens the file that has it now. Otherwise a write would be lost.
+            // Another host has just deleted or replaced the file, so writes to it would be lost. After `ESTALE`,
+            // the kernel looks the name up again and opens the file that has it now.
             Ok(_) | Err(_) => {
                 self.directory_cache().record_change(id);
                 return Err(Errno::ESTALE);
             }
         };
-        // A mode that a program has just set may not be saved yet.
+        // Check the rights against unsaved attributes, if any: a program may just have changed the mode.
         let unsaved = present.filter(|present| !self.rights.is_full() && present.is_unsaved());
         let unsaved =
             unsaved.map(|present| present.visible_attributes().0).filter(|seen| self.rights.owns(seen));
@@ -251,7 +251,7 @@ impl Tree {
     pub(crate) fn record_answer(&self, shown: &KernelEntry) {
         self.files.shared.notices.record_answer(&shown.attributes, shown.validity.attributes);
     }
-    /// Makes the kernel ask for the attributes of an open file if it remembers others.
+    /// Invalidates the kernel's cached attributes of an open file if they differ from the current ones.
     pub(crate) fn invalidate_if_different(&self, id: EntryId) {
         if let Some(file) = self.files.find(id) {
             let (seen, _) = file.visible_attributes();
@@ -319,7 +319,7 @@ impl Tree {
         // Many programs call `fstat` before they write: the kernel answers that from these attributes.
         Ok(Some((self.to_kernel_entry(report.entry, Validity::both(FRESH)), handle)))
     }
-    /// The metadata that a later mount needs to store a file's kept changes.
+    /// The metadata to keep on the local disk with a file's unsaved changes, so that a later mount can store them.
     pub(crate) fn kept_file_info(&self, id: EntryId) -> KeptFileInfo {
         let places = &self.files.shared.names;
         let path = places.path(id, self.view.root);
@@ -353,7 +353,7 @@ impl Tree {
         }
         self.claims.insert(&claim, claimed);
         self.claims.release_when_wanted_or_idle(&claim).await;
-        // The claim ends when all new files in the directory are announced.
+        // Each file that the masters don't know yet keeps the claim alive, so create these files at the masters.
         self.files.announce_new_files(Some(directory)).await;
     }
 
@@ -498,7 +498,7 @@ impl Tree {
         }
     }
 
-    /// Tells the masters of a new file with this name, or of new files in the directory that has the name.
+    /// Creates pending new files at the masters: the file with this name, or the files in this directory.
     async fn announce_name_and_children(&self, at: (EntryId, &str)) {
         self.files.announce_name(at).await;
         if self.files.shared.unannounced.is_empty() || self.is_free(at) {
@@ -580,8 +580,8 @@ impl Tree {
                 Some(moved) => self.files.try_save_if_closed(moved).await,
                 None => true,
             };
-            // Programs replace a file by a new one that they have closed. After a crash of this host, there must be
-            // either the old content or the new one.
+            // Programs replace a file atomically by closing a new one and renaming it. Refuse the rename if the
+            // new content isn't saved: a crash of this host would lose both the old and the new content.
             if self.closes_fast && replace && !is_free && !is_saved {
                 return Err(Errno::EIO);
             }
@@ -650,7 +650,8 @@ impl Tree {
         self.directory_cache().record_change(id);
         self.apply_own_change(AttributeReport { entry: changed.map_err(into_errno_of_owner)?, asked }).await
     }
-    /// Prepares a change of attributes for the masters' permission checks: clears set-id bits, announces new files.
+    /// Prepares a change of attributes so that the masters' permission checks pass: clears set-id bits before a
+    /// truncation, and creates a directory's pending new files before its mode or owner changes.
     async fn prepare_restricted_update(&self, id: EntryId, update: &AttributeUpdate) -> KernelResult<()> {
         if update.length.is_some() {
             let mut entry = self.attributes(id, true).await?.entry;

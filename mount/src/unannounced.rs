@@ -15,8 +15,8 @@ use crate::update::AttributeUpdate;
 pub(crate) struct UnannouncedFile {
     pub(crate) directory: EntryId,
     pub(crate) name: String,
-    /// Keeps the directory claimed until the first attempt to announce this file. A failed attempt releases the claim
-    /// too, so that other hosts don't wait.
+    /// Keeps the directory claimed until the first attempt to create this file at the masters. A failed attempt
+    /// releases the claim too, so that other hosts don't wait.
     pub(crate) claim: Mutex<Option<Arc<Claim>>>,
     /// The attributes that the program has given the file.
     pub(crate) update: AttributeUpdate,

@@ -54,8 +54,8 @@ impl AttributeUpdate {
             modified.is_none(),
         ] == [true; 6]
     }
-    /// Whether saving this update can wait for later ones. The file must have no set-uid or set-gid bit. The masters
-    /// resolve a time of "now", so such a time can wait only if the file is unannounced.
+    /// Whether this update may be saved later, together with others. Not if it sets the length or a set-id bit. A
+    /// time of "now" would be evaluated too late, so it may wait only if the masters don't know the file yet.
     pub(crate) fn can_be_deferred(&self, is_unannounced: bool) -> bool {
         let is_now = |time: Option<TimeOrNow>| matches!(time, Some(TimeOrNow::Now));
         self.length.is_none()

@@ -2,7 +2,7 @@
 //!
 //! - Small and scattered writes are collected and sent together. The whole content of a new small file takes
 //!   one commit of the masters.
-//! - A program that writes in order gets a stream, which keeps several MiB in flight.
+//! - A program that writes sequentially gets a *stream*: a pipelined writer that keeps several MiB in flight.
 //! - Appends are collected as whole records. The cluster chooses their offsets, because other hosts may
 //!   append, too.
 //!
@@ -70,7 +70,7 @@ pub(crate) struct WriteBuffer {
     limits: Arc<WriteLimits>,
     /// `None` once the masters know the file.
     unannounced: Option<Arc<UnannouncedFile>>,
-    /// The masters' answer to the announcement.
+    /// The masters' answer when the file was created there.
     announced: Option<AttributeReport>,
 }
 
@@ -175,7 +175,7 @@ impl WriteBuffer {
         }
     }
 
-    /// Starts a stream if the collected bytes form one range. Otherwise sends them as single writes.
+    /// Starts a pipelined write (a stream) if the buffered bytes form one range. Otherwise sends each range.
     async fn begin_stream_or_save(&mut self) -> Result<()> {
         self.announce(&AttributeUpdate::default(), false).await?;
         let start = self
@@ -187,7 +187,7 @@ impl WriteBuffer {
         self.stream = Some(WriteStream { writer: self.file.writer(start), _permit: permit });
         self.continue_stream().await
     }
-    /// Passes collected bytes to the stream that has reached them.
+    /// Passes buffered bytes to the stream, as long as they begin exactly at the stream's position.
     async fn continue_stream(&mut self) -> Result<()> {
         let mut sent = Ok(());
         while let Some(stream) = self.stream.as_mut().filter(|_| sent.is_ok()) {
@@ -240,8 +240,8 @@ impl WriteBuffer {
         std::mem::take(&mut self.appended_end)
     }
 
-    /// Sends all buffered writes, and waits until they are on disk. Returns the masters' answer if they already know
-    /// the new length. After an error, unsaved data stays buffered.
+    /// Sends all buffered writes, and waits until they are on disk. Returns the masters' answer if the whole file
+    /// was stored in one step, which also told them its length. After an error, unsaved data stays buffered.
     pub(crate) async fn save(&mut self) -> Result<Option<AttributeReport>> {
         self.announce(&AttributeUpdate::default(), false).await?;
         let saved = self.try_save_whole_content().await?;
@@ -268,7 +268,7 @@ impl WriteBuffer {
         self.update_buffered_total();
         saved.map(|saved| saved.map(|entry| AttributeReport { entry, asked }))
     }
-    /// Takes the content of the file if all of it is collected.
+    /// Takes the buffered bytes if they are one range from offset 0, and nothing else is being written.
     fn take_whole_content(&mut self) -> Option<Bytes> {
         let is_whole = self.collected.range_count() == 1 && self.collected.first_offset() == Some(0);
         if !is_whole || self.stream.is_some() || self.appended_bytes() > 0 {
@@ -332,7 +332,7 @@ impl WriteBuffer {
         appended.extend_from_slice(&self.appended);
         (self.collected.copy_all(), appended.freeze())
     }
-    /// Gives up making a new file.
+    /// Gives up creating this file at the masters.
     pub(crate) fn cancel_announcement(&mut self) {
         self.unannounced = None;
     }

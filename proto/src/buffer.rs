@@ -1,5 +1,5 @@
-//! A pool of buffers for received payloads. A freed buffer often goes back to the kernel, which then has to clear its
-//! pages for the next payload.
+//! A pool of buffers for received payloads. Without it, freed buffers would often go back to the kernel, which
+//! would have to zero new pages for each payload.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

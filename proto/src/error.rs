@@ -102,7 +102,7 @@ pub enum Error {
         /// The newest version that this server knows.
         known: u32,
     },
-    /// The cluster can't do this yet: a server runs an older release, or an operator holds the cluster version.
+    /// The cluster can't do this yet: a server runs an older release, or an operator pins the cluster version.
     #[error("{what}")]
     NotUpgraded {
         /// The reason, and what to do.
@@ -150,7 +150,7 @@ pub enum Error {
         /// The version of the replica.
         here: ChunkVersion,
     },
-    /// An order was sent by a leader that has been replaced.
+    /// A command to a chunkserver was sent by a leader that has been replaced.
     #[error("order of an old leader: its term is {term}, the newest one seen is {seen}")]
     StaleTerm {
         /// The term of the order.
@@ -169,8 +169,8 @@ pub enum Error {
     /// chunk up again for a new pass.
     #[error("{handle}: the chunkserver wants a new pass")]
     PassRefused { handle: ChunkHandle },
-    /// This replica may not serve reads now, because its validation has lapsed, or it is partial or damaged.
-    /// Try another replica.
+    /// This replica may not serve reads now: no leader has confirmed it recently, or it is partial or damaged. Try
+    /// another replica.
     #[error("{handle}: this replica is {}", if *damaged { "damaged" } else { "not validated for reading" })]
     NotValidated {
         handle: ChunkHandle,
@@ -390,7 +390,7 @@ impl From<Error> for Status {
     }
 }
 
-/// What [`Error::Internal`] says if a server does not know a request.
+/// The text in [`Error::Internal`] when a server does not implement a request.
 pub const UNKNOWN_REQUEST: &str =
     "the server does not know this request: it has another role, or an older release";
 

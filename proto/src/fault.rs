@@ -46,8 +46,8 @@ pub struct Count {
     pub struck: u64,
 }
 
-/// What fail points do in a simulation, which runs many hosts in one process. These functions must not pass
-/// fail points.
+/// What fail points do in a simulation, which runs many hosts in one process. These functions must not contain
+/// fail points themselves.
 #[derive(Clone, Copy, Debug)]
 pub struct SimulationHooks {
     /// The host whose code is being executed; 0 if there is none.

@@ -61,8 +61,8 @@ pub trait Files: Send + Sync {
     }
 }
 
-/// Creates an empty file, which the caller renames when it is complete. An existing file at this path is removed, not
-/// truncated: after a power cut during an earlier rename, the old and the new path may refer to the same valid file.
+/// Creates an empty file, which the caller renames when it is complete. An existing file at this path is removed,
+/// not truncated: after a power cut during an earlier rename, it may still be a hard link to the valid target.
 pub fn create_temporary(files: &dyn Files, path: &Path) -> io::Result<Arc<dyn File>> {
     match files.remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -76,8 +76,8 @@ pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_file_in(&RealFiles, path, &path.with_extension("tmp"), |_| Ok(content.to_vec()), || Ok(()))
 }
 
-/// Makes a directory that only its owner can enter, and its missing parents with the usual mode. One that exists stays as
-/// it is.
+/// Makes a directory that only its owner can enter, and its missing parents with the usual mode. An existing
+/// directory keeps its mode.
 pub fn create_private_directory(directory: &Path) -> io::Result<()> {
     directory.parent().map_or(Ok(()), fs::create_dir_all)?;
     std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(directory)

@@ -29,14 +29,15 @@ pub use master::{
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one master may take to answer a lookup that any master can answer.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long an unresponsive master is avoided, even if other masters name it as the leader. They do so until
-/// they have elected a new leader.
+/// How long an unresponsive master is avoided, even if other masters name it as the leader. They keep naming it
+/// until they have elected a new one.
 const SILENT_PAUSE: Duration = Duration::from_secs(1);
 /// How often the remembered leader may answer "busy" in a row before another master is asked who leads.
 const BUSY_MAX: u32 = 4;
-/// How long a call is repeated although the masters' disks are full: a new leader knows only its own disk for a moment.
+/// How long a call is retried after "the masters' disks are full". That answer may be wrong for a moment after an
+/// election, when the new leader knows only about its own disk.
 const FULL_PATIENCE: Duration = Duration::from_secs(1);
-/// How long to keep asking after a minority of masters refused the credentials: those may belong to another cluster.
+/// How long to retry while only a minority of masters refuse our credentials: they may be of another cluster.
 const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of masters that are remembered.
 const MASTERS_MAX: usize = 64;
@@ -132,8 +133,8 @@ impl MasterChannel {
         }
     }
 
-    /// Calls the leader until it answers, for at most `patience`. While a snapshot holds up the call, only the time
-    /// without progress of the snapshot counts. `call` must be safe to repeat: a mutation carries its request id.
+    /// Calls the leader until it answers, with the timeout `patience`. If a snapshot blocks the call, the timeout
+    /// restarts whenever the snapshot advances. `call` must be safe to repeat: a mutation has its request id.
     ///
     /// # Errors
     /// The first error that a repeat can't change, [`Error::MastersFull`], or [`Error::DeadlineExceeded`].
@@ -148,7 +149,7 @@ impl MasterChannel {
         let mut full_since = None;
         let mut refused_login = BTreeSet::new();
         let mut refused_since = None;
-        // Names and chunks copied by the snapshot that holds up the call.
+        // How many names and chunks the snapshot that blocks this call had copied at the last attempt.
         let mut snapshot_progress = None;
         loop {
             let (address, master) = self.shared.lock().pick_leader_or_next(self.environment.clock.moment());
@@ -179,7 +180,8 @@ impl MasterChannel {
                 Err(error) => error,
             };
             tracing::debug!(%address, %error, "a call to a master failed");
-            // An attempt that had too little time proves nothing: report the error of the previous attempt.
+            // An attempt that our own deadline cut short says nothing about the master: report the previous
+            // attempt's error.
             let error = if was_cut_short { last.take().unwrap_or(error) } else { error };
             last = Some(error.clone());
             if let Error::SnapshotRuns { copied, .. } = error
@@ -241,8 +243,8 @@ impl MasterChannel {
             let (address, master) = self.shared.lock().pick_round_robin();
             match tokio::time::timeout(left.min(TURN_TIMEOUT), call(master)).await {
                 Ok(Ok(value)) => return Ok(value),
-                // The answer of a broken or older master, or of a master of another cluster, proves nothing
-                // about the request.
+                // These errors come from a master that is broken, older or of another cluster. They don't answer
+                // the request, so don't return them.
                 Ok(Err(
                     error @ (Error::Internal { .. }
                     | Error::WrongCluster { .. }

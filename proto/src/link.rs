@@ -34,7 +34,7 @@ use connection::{Body, Call, Link, SendError};
 
 /// How long a call waits for its answer if its frame has no `deadline_ms`.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long connecting and the greeting may take.
+/// How long connecting and the exchange of `Hello` frames may take.
 pub const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection without calls is closed after this long.
 pub const IDLE_CLOSE: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ struct Shared {
 
 type Peers = BTreeMap<Peer, Arc<PeerLinks>>;
 
-/// The transport that a pass names. Without a pass, the [`crate::net::Net`] decides.
+/// Whether to connect with or without TLS, as a pass says. `None` (no pass): the [`crate::net::Net`] decides.
 type Route = Option<pb::Transport>;
 
 #[derive(Clone, Copy)]

@@ -27,8 +27,8 @@ const PING_AFTER: Duration = Duration::from_millis(500);
 /// A gRPC connection is closed when a ping stays unanswered for this long, so that callers turn to another
 /// server before a new leader is elected. A paused process looks the same as a lost machine.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// TCP closes a connection whose bytes stay unacknowledged for this long. Without the limit, a connection to a lost
-/// machine stays half open for a quarter of an hour. And after a short network failure, TCP would retransmit too late.
+/// TCP closes a connection whose bytes stay unacknowledged for this long. Without the limit, a connection to a
+/// lost machine stays half open for 15 minutes, and after a short outage TCP's backoff would delay retransmission.
 ///
 /// TCP also closes the connection if the peer reads nothing for this long while more is sent. So the limit
 /// must be longer than the pauses of a server with a slow disk. Calls have shorter deadlines of their own.

@@ -1,7 +1,7 @@
 //! Tells the caller more about a failure than the error does: whether the call may have happened, and which error
 //! it met last before it gave up.
 //!
-//! [`Error::DeadlineExceeded`] has room for neither, and programs match its fields, so it can't get new ones.
+//! These facts can't be added to [`Error::DeadlineExceeded`]: new fields would break programs that match on it.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ tokio::task_local! {
     static WATCH: Watch;
 }
 
-/// Watches a call and the tasks that work for it.
+/// Collects these two facts for one call, including the tasks that the call spawns.
 #[derive(Clone, Debug, Default)]
 pub struct Watch(Arc<Mutex<Observed>>);
 

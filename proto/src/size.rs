@@ -14,7 +14,7 @@ pub const CHUNK_BYTES_DEFAULT: u32 = 64 * 1024 * 1024;
 pub const CHUNK_BYTES_MIN: u32 = 4 * BLOCK_BYTES;
 /// Largest chunk size that a cluster may have.
 pub const CHUNK_BYTES_MAX: u32 = 1024 * 1024 * 1024;
-/// A chunkserver gets new chunks only while it has room for this many.
+/// A chunkserver gets new chunks only while it has free space for this many full chunks.
 pub const ROOM_CHUNKS: u64 = 2;
 /// Largest number of chunks in a file.
 pub const CHUNKS_PER_FILE_MAX: u32 = 1 << 24;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-/// Calls `tick` every `period` until `stop` is cancelled. Calls don't overlap. Errors are only logged: `tick` keeps no
-/// state, so the next call finds the same work again.
+/// Calls `tick` every `period` until `stop` is cancelled. Calls don't overlap. Errors are only logged, so `tick`
+/// must find unfinished work again by itself at its next call.
 pub async fn every<F, T, E>(name: &'static str, period: Duration, stop: CancellationToken, mut tick: F)
 where
     F: FnMut() -> T,

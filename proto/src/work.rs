@@ -17,7 +17,7 @@ pub enum Workers {
     Inline(Pace),
 }
 
-/// Gives the time that a simulated disk needs for the next piece of work.
+/// Returns how long a simulated disk takes for its next operation.
 pub type Pace = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 impl Workers {

@@ -19,8 +19,8 @@ use tokio_util::task::AbortOnDropHandle;
 const BYTES_MAX: u32 = 8 << 20;
 /// Number of pushes whose durations are remembered.
 const RECENT: usize = 16;
-/// A push counts towards [`BYTES_MAX`] for at most this many times the duration of the fastest recent push,
-/// so that a slow client doesn't keep others waiting.
+/// An admitted push stops counting towards [`BYTES_MAX`] after this many times the duration of the fastest recent
+/// push, so that a slow client doesn't keep others waiting.
 const TIMES_FASTEST: u32 = 4;
 /// Bounds of the time for which a push counts towards [`BYTES_MAX`].
 const HOLD_MIN: Duration = Duration::from_millis(100);

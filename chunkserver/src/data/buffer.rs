@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 /// Unused data is dropped after this time: a client that still needs it pushes again (trap T42).
 const AGE_MAX: Duration = Duration::from_secs(90);
-/// If the buffer is full, data may be dropped after this time. A client writes its pushed data sooner, even
-/// with slow disks, so this mostly evicts abandoned data.
+/// If the buffer is full, unused data may be dropped after this time. A client sends the write request for its
+/// pushed data sooner, even with slow disks, so this mostly evicts abandoned data.
 const PRESSED_AGE_MAX: Duration = Duration::from_secs(20);
 /// Pause between the attempts of a push that waits for room.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -77,7 +77,8 @@ impl PushBuffer {
         Ok(Reservation { buffer: self.clone(), bytes })
     }
 
-    /// Like [`PushBuffer::reserve`], but waits up to `patience` for room.
+    /// Like [`PushBuffer::reserve`], but if the buffer is full, waits for room until the timeout `patience` has
+    /// passed.
     pub async fn reserve_within(self: &Arc<Self>, bytes: usize, patience: Duration) -> Result<Reservation> {
         let began = self.clock.moment();
         loop {
@@ -111,7 +112,8 @@ impl PushBuffer {
         self.inner.lock().remove((handle, data));
     }
 
-    /// Drops aged data; called periodically, so that an idle server holds nothing.
+    /// Drops data that was unused for `AGE_MAX`. Called periodically, so that an idle server frees this memory
+    /// too.
     pub fn drop_expired(&self) {
         self.inner.lock().drop_older_than(self.clock.moment(), AGE_MAX, |_| true);
     }

@@ -23,7 +23,8 @@ use super::handler::Handler;
 pub(super) const NEWCOMERS_MAX: usize = 512;
 /// In a closed cluster, how long a new connection may stay open without a valid pass or certificate.
 pub(super) const UNPROVED_MAX: Duration = Duration::from_secs(6);
-/// How long a connection may stay after its last frame was refused. Its earlier requests have ended by then.
+/// How long an authenticated connection stays open after its latest frame was refused. This is long enough for its
+/// earlier requests to finish.
 pub(super) const REFUSED_MAX: Duration = Duration::from_secs(120);
 /// How often `UNPROVED_MAX` and `REFUSED_MAX` are checked.
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
@@ -36,7 +37,7 @@ pub(super) struct Newcomers {
     waiting: Mutex<BTreeMap<u64, CancellationToken>>,
 }
 
-/// A connection's place among the [`Newcomers`], until this is dropped.
+/// A connection's entry in [`Newcomers`]. Dropping this value removes the entry.
 #[derive(Debug)]
 pub(super) struct Newcomer<'a> {
     all: &'a Newcomers,
@@ -101,7 +102,8 @@ pub(super) struct Guard<'a, H> {
     passes: PassChecker,
     /// Whether the peer's greeting says that it is a chunkserver. The claim is not verified.
     claims_to_be_server: bool,
-    /// Whether the greeting named another server or cluster. The error was withheld from the unauthenticated peer.
+    /// Whether the peer's greeting was meant for another server or cluster. The peer got no error for that,
+    /// because an unauthenticated peer must not learn which server this is.
     is_misdirected: bool,
 }
 
@@ -214,8 +216,9 @@ impl<'a, H: Handler> Guard<'a, H> {
         check.is_some_and(|check| self.passes.admits(frame, &check.key, check.oldest_epoch))
     }
 
-    /// In a prepared cluster, records clients that show no pass: closing the cluster would lock them out. Skips clients
-    /// with an old pass, which would get a new one, and chunkservers, which the masters track themselves.
+    /// In a prepared cluster, records clients that show no pass: closing the cluster would lock them out. Clients
+    /// with an outdated pass are not recorded, since they can get a new one. Nor are chunkservers: the masters
+    /// track those.
     fn note_credentials(&mut self, frame: &Frame) {
         if self.has_valid_pass(frame) {
             self.mark_proved();

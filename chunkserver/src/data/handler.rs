@@ -10,8 +10,8 @@ use super::request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
 
 /// Carries out the requests that the data plane receives. All methods may be called concurrently and in any order.
 ///
-/// The future of a method always runs to its end, even if the peer has disconnected. `patience` is how long
-/// the peer waits, counted from the call.
+/// The future of a method always runs to its end, even if the peer has disconnected. A request's `patience` is the
+/// peer's timeout for the answer, counted from the call.
 ///
 /// The payload of a mutation is a `Result`, because pushed data is dropped once it is applied, but a repeated
 /// mutation must still succeed. So look up the request id or serial first, and use `payload?` only for a new

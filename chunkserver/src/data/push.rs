@@ -150,7 +150,7 @@ impl Push {
 
     /// Makes the error for the client when the next server has failed. The error names that server.
     fn blame_next_server(&self, peer: &Peer, error: Error) -> Error {
-        // The error names the failed server already, or no server is at fault.
+        // Pass these errors on unchanged: `MemberFailed` already names a server, and with `Busy` none is at fault.
         if matches!(error, Error::MemberFailed { .. } | Error::Busy { .. }) {
             return error;
         }
@@ -197,8 +197,8 @@ fn check_push_answer(answer: &Frame) -> Result<()> {
     }
 }
 
-/// The deadline for the next server of a chain, in milliseconds. It is shorter than this server's deadline,
-/// so that this server can report in time if a later server of the chain fails.
+/// The deadline for the next server of a chain, in milliseconds. It is shorter than this server's deadline, so
+/// that if a later server hangs, this server can still tell its own caller before that caller gives up.
 fn deadline_for_next_server(deadline_ms: u32) -> u32 {
     let given = match deadline_ms {
         0 => u32::try_from(CALL_TIMEOUT.as_millis()).unwrap_or(u32::MAX),

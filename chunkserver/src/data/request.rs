@@ -11,7 +11,7 @@ use gfs_proto::{Error, Result, pb};
 #[cfg(any(test, fuzzing))]
 use super::push::Push;
 
-/// How long a peer waits if its request names no deadline.
+/// How long a peer is assumed to wait for the answer if its request names no deadline.
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -160,7 +160,8 @@ pub(super) fn parse_apply(frame: &Frame) -> Result<ApplyRequest> {
     })
 }
 
-/// Parses a draft. A draft from another member must name no further servers: members must never wait for each other.
+/// Parses a request to store a draft. If another member sent it, it must name no servers to forward the draft to:
+/// members must never wait for each other.
 pub(super) fn parse_draft(frame: &Frame, is_from_member: bool) -> Result<DraftRequest> {
     let Head { handle, version, offset, length, .. } = frame.head;
     let meta: pb::DraftMeta = frame.meta()?;
@@ -179,7 +180,7 @@ pub(super) fn parse_draft(frame: &Frame, is_from_member: bool) -> Result<DraftRe
     Ok(DraftRequest { handle, others, patience: timeout_of(&frame.head) })
 }
 
-/// A read or a fetch. A fetch is always verified.
+/// Parses a client's read, or a fetch: the read of a member that adopts content. A fetch always has `verify` set.
 pub(super) fn parse_read(frame: &Frame) -> Result<ReadRequest> {
     let Head { kind, handle, version, offset, length, .. } = frame.head;
     if length > PAYLOAD_BYTES_MAX || offset.checked_add(length).is_none() {

@@ -37,7 +37,7 @@ const STREAMS_MAX: usize = 64;
 /// Runs `fadvise`, which sometimes waits for the disk.
 static AHEAD: AdaptiveDiskCalls = AdaptiveDiskCalls::new();
 
-/// An answer, and the permits that are released when it is sent.
+/// An answer, and the semaphore permits (request slot, memory) that are released once it is sent.
 pub(super) struct Answer {
     frame: Frame,
     parts: Vec<ReadPart>,
@@ -72,7 +72,8 @@ impl Answer {
     }
 }
 
-/// Sends answers until the queue is closed or the peer stops reading. Sends signs of life while no answer is ready.
+/// Sends answers until the queue is closed or the peer stops reading. While requests are in progress, also sends
+/// signs of life: frames that tell the peer to keep waiting.
 pub(super) async fn send_answers<H: Handler>(
     handler: Arc<H>,
     writer: WriteHalf,
@@ -92,7 +93,8 @@ pub(super) async fn send_answers<H: Handler>(
                     sender.write_answer_buffered(&*handler, Answer::failed(request, &error).with_permits([slot])).await?;
                 }
                 if is_held {
-                    // The peer has to send its other requests over a new connection.
+                    // The task that reads this connection is stuck on a hanging disk. Close the connection, so
+                    // that the peer sends its other requests over a new one.
                     sender.flush().await?;
                     return sender.writer.shutdown().await;
                 }
@@ -169,7 +171,7 @@ impl AnswerWriter {
 
     async fn flush(&mut self) -> io::Result<()> {
         self.write_gathered().await?;
-        // TLS keeps the last bytes back if the socket is full.
+        // Flush, because the TLS layer buffers the last bytes if the socket is full.
         with_stall_timeout(self.writer.flush()).await
     }
 
@@ -229,8 +231,8 @@ impl AnswerWriter {
                 (offset, end)
             }
         };
-        // Reading ahead is only a hint: if this fails, the read is slower. The call waits if the disk has too
-        // many requests.
+        // Reading ahead is only a hint: if it fails, the read is just slower. `fadvise` can block while the disk's
+        // queue is full, so it runs through `AHEAD`.
         let length = std::num::NonZeroU64::new(to.saturating_sub(from));
         if let Err(error) = AHEAD.run(|| rustix::fs::fadvise(file, from, length, Advice::WillNeed)) {
             tracing::trace!(%error, "read-ahead failed");

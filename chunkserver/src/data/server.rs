@@ -49,21 +49,22 @@ const MEMBER_PAYLOAD_BYTES: usize = 64 << 20;
 const ANSWER_BYTES: usize = 64 << 20;
 /// Memory for answers on one connection, so that a few slow readers can't hold all of it.
 const CONNECTION_ANSWER_BYTES: usize = PAYLOAD_BYTES_MAX as usize;
-/// Memory is counted in pages, so that its limits fit a semaphore.
+/// The memory semaphores count pages of this size, not bytes, so that the limits fit their counters.
 const PAGE_BYTES: usize = 4096;
 /// A connection without requests is closed after this long; our own clients close it much earlier.
 const IDLE_MAX: Duration = Duration::from_secs(5 * IDLE_CLOSE.as_secs());
-/// Minimum deadline, in milliseconds, for the requests of a peer that gets signs of life. Such a peer waits
-/// as long as the signs arrive.
+/// Minimum deadline, in milliseconds, for requests of a peer that gets signs of life (a "still working" frame
+/// every second). That peer keeps waiting as long as these frames arrive.
 const PATIENCE_MS: u32 = 60_000;
 /// How long a client's push may wait for its turn and for room in the buffer.
 const CLIENT_PUSH_WAIT: Duration = Duration::from_secs(60);
 /// How long a push that another chunkserver forwards may wait. Short, because it delays other requests on its
 /// connection.
 const MEMBER_PUSH_WAIT: Duration = Duration::from_secs(5);
-/// How long a push of an older client may wait: such a client gives up after five seconds without a sign of life.
+/// How long a push may wait if its client is too old to understand signs of life: it gives up after five seconds.
 const OLD_CLIENT_PUSH_WAIT: Duration = Duration::from_secs(2);
-/// Size of the read buffer: room for several small requests. A larger buffer would copy more of each payload twice.
+/// Size of the read buffer: room for several small requests. Payload bytes that land in this buffer have to be
+/// copied once more, so a larger one would cost time.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -351,7 +352,7 @@ impl<H: Handler> DataPlane<H> {
         if kind == Kind::Apply {
             let request = parse_apply(&frame)?;
             let data = request.data;
-            // The length of a seal is its padding, which is not sent.
+            // A seal has no payload: its `length` is the size of the padding, which is not sent.
             let length = if carries_bytes(request.kind) { request.length } else { 0 };
             let payload = self.pushed_or_inline_payload(
                 handle,
@@ -419,8 +420,8 @@ impl<H: Handler> DataPlane<H> {
         };
         let accepted = async {
             let push = Push::parse(&frame)?;
-            // The data stays in the connection until the push is admitted. After `wait`, it is received without a
-            // permit.
+            // The data stays unread in the socket until the push is admitted. If that takes longer than `wait`,
+            // the push is received anyway.
             let place = match tokio::time::timeout(wait, self.admission.admit(length, peer.is_member)).await {
                 Ok(place) => place?,
                 Err(_) => None,

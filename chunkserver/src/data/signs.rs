@@ -1,4 +1,5 @@
-//! Tracks a connection's requests in progress. While there are any, the peer gets a sign of life every second.
+//! Tracks a connection's requests in progress. While there are any, the peer gets a sign of life every second: a
+//! frame that tells it to keep waiting.
 //! Also closes connections whose peer stops sending.
 
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ pub(super) struct RequestTracker {
 /// The value of `RequestTracker::blocking_request` when no request blocks the reading task.
 const NO_REQUEST: u64 = u64::MAX;
 
-/// A request that waits for a chunk. Its permits are kept here, because its thread may hang on a disk for ever.
+/// A request in progress on a chunk. Its permits are kept here, not by its thread, so that they can be released
+/// even if that thread hangs on a disk for ever.
 #[derive(Debug)]
 struct PendingRequest {
     handle: ChunkHandle,
@@ -78,8 +80,8 @@ impl RequestTracker {
         self.waiting.lock().insert(head.request, PendingRequest { handle: head.handle, slot, room });
     }
 
-    /// Ends a request that is to be answered now, and frees the room for its payload. `None` if the request was
-    /// answered already, because its disk hangs.
+    /// Ends a request that is about to be answered, frees its payload's memory, and returns its permit. `None` if
+    /// the request was already answered with an error because its disk hangs.
     pub(super) fn end_request(&self, request: u64) -> Option<OwnedSemaphorePermit> {
         let ended = self.waiting.lock().remove(&request)?;
         drop(ended.room);

@@ -32,8 +32,8 @@ impl Grant {
     /// Whether the members may adopt this server's content. The replica must be undamaged, and either whole, restored
     /// from an older copy of its directory, or accepted by an operator with this grant.
     pub(crate) fn accepts_as_source(&self, server: ServerId, held: &ReplicaSummary) -> bool {
-        // Guard partial_forgotten, power_cut_ignored: a partial replica stays partial until it has adopted. The only
-        // exception is an operator's decision about this version and this server (docs/decisions/0020).
+        // Guard partial_forgotten, power_cut_ignored: a partial replica must not be the source until it has
+        // adopted. An operator can override this, for this version and this server only (docs/decisions/0020).
         let decided = self.accepted && self.base == [server] && self.primary == server;
         (!held.partial || held.restored || decided) && !held.corrupt
     }
@@ -52,8 +52,8 @@ pub(crate) struct ReplicaSummary {
     pub(crate) partial: bool,
     /// A checksum did not match: treated like a partial replica until it has adopted anew.
     pub(crate) corrupt: bool,
-    /// The replica is partial only because its data directory was restored from an older copy. It may still
-    /// be in the base: if another member has more mutations, that member's content is chosen.
+    /// The replica is partial only because its data directory was restored from an older copy. It may still be in
+    /// the base: it may lack recent mutations, but then a member that has them is chosen as the source.
     pub(crate) restored: bool,
 }
 

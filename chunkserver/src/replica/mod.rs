@@ -87,7 +87,7 @@ pub(crate) struct Replica {
     grant: Option<Grant>,
     progress: CommitProgress,
     validation: ChunkValidation,
-    /// The oldest version that readers may name.
+    /// The oldest chunk version that a read request may name and still be served.
     readable_from: ChunkVersion,
     /// At the primary: the source of the content that all members adopt at this version.
     source: Option<ContentSource>,
@@ -228,9 +228,9 @@ impl Replica {
             self.progress = CommitProgress::starting_at(held.end, commit);
             self.validation.void_until = Some(now);
         }
-        // Readers may still name an older version, because the chunk is still the same part of the file. A grant
-        // without a writer ends this: it revokes the lease, and a copy may then replace this chunk in the file
-        // (guard copy_without_bump; trap T15).
+        // Reads that name an older version are normally still served, because the chunk is still the same part of
+        // the file. After a grant without a writer they are refused: a copy may then replace this chunk in the
+        // file (guard copy_without_bump; trap T15).
         if !grant.writer || starts_empty {
             self.readable_from = grant.version;
         }
@@ -330,7 +330,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Ends this server's role, as a restart would. The next grant may keep all members.
+    /// Ends this server's role as primary, as a restart would. No member is blamed, so the next grant may keep
+    /// all.
     pub(crate) fn resign(&mut self) {
         self.role = Role::None;
     }
@@ -440,7 +441,7 @@ impl Replica {
     pub(crate) fn check_validated(&self, fence: &Fence, now: Moment) -> Result<(), Error> {
         self.check_validated_within(VALIDITY, fence, now)
     }
-    /// Like [`Replica::check_validated`], for a reader that accepts data of this age.
+    /// Like [`Replica::check_validated`], but the leader's last validation may be up to `age` old.
     fn check_validated_within(&self, age: Duration, fence: &Fence, now: Moment) -> Result<(), Error> {
         let whole = !self.summary.partial && !self.summary.corrupt;
         if whole && fence.allows_read(now, age, self.handle, &self.validation, self.summary.version) {

@@ -10,9 +10,9 @@ use gfs_proto::size::ChunkBytes;
 
 use super::Grant;
 
-/// Maximum number of request ids in a chunk. When it is reached, the next append seals the chunk as if the
-/// chunk were full. Normally a client has two entries (decision 0018), so this takes very many clients, or a
-/// client that never confirms its answers.
+/// Maximum number of request ids in a chunk. When it is reached, the next append seals the chunk as if it were
+/// full. A client normally takes two entries (decision 0018), so the limit is reached only with very many clients,
+/// or with a client that never says which answers it has received.
 pub(crate) const REQUESTS_MAX: usize = 60_000;
 /// Maximum number of mutations of one chunk that are in flight.
 pub(crate) const OPEN_MAX: usize = 1024;
@@ -34,7 +34,7 @@ pub(crate) struct OrderedMutation {
 pub(crate) struct StoredRequest {
     /// First byte of the request's mutation, if it was applied.
     pub(crate) offset: Option<u32>,
-    /// The client has given the request up and will not repeat it.
+    /// The client has said that it will not repeat this request, so the request's outcome was forgotten.
     pub(crate) given_up: bool,
     /// Number of request ids in the chunk.
     pub(crate) entry_count: usize,
@@ -44,8 +44,8 @@ pub(crate) struct StoredRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Outcome {
     pub(crate) offset: u32,
-    /// The serial of the request's mutation, which may not be committed yet; zero if the mutation is older
-    /// than the activation.
+    /// The serial of the request's mutation, which may not be committed yet; zero if the mutation was applied
+    /// before this server became the active primary.
     pub(crate) serial: Serial,
 }
 
@@ -94,7 +94,8 @@ pub(crate) struct Primary {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FailedMember {
     pub(crate) server: ServerId,
-    /// Whether the member gave no answer. Then the fault may be this primary's connection.
+    /// Whether the member gave no answer at all. If so, this primary's own network may be at fault, not the
+    /// member.
     pub(crate) silent: bool,
 }
 
@@ -164,8 +165,8 @@ impl Primary {
         id: RequestId,
         recorded: StoredRequest,
     ) -> Result<Option<Outcome>, Error> {
-        // Guard given_up_repeated: a late copy of a request that was given up must not be executed as a new
-        // one, and its result is not known any more.
+        // Guard given_up_repeated: the client has said that it won't repeat this request, so its result was
+        // forgotten. A delayed duplicate must be refused, not executed as a new request.
         if recorded.given_up {
             return Err(Error::bad_argument(format!("request {id} was given up by its client")));
         }

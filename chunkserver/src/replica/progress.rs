@@ -77,8 +77,9 @@ impl CommitProgress {
 
     /// Learns that everything up to a serial is committed.
     pub(crate) fn mark_committed(&mut self, committed: Serial) {
-        // A serial below `base` says nothing about the mutations in between. If the serial is above the last one
-        // applied here, this replica has lost mutations, and nothing is known (guard restart_is_clean).
+        // Ignore a serial below `base`: it doesn't show that `base` is committed. Ignore one above the last
+        // applied serial too: this replica has then lost mutations, so its content is not certain
+        // (guard restart_is_clean).
         if committed < self.base.serial || committed > self.applied_position().serial {
             return;
         }

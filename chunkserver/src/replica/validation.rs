@@ -29,11 +29,12 @@ pub(crate) struct HeartbeatAnswer {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ChunkValidation {
-    /// The change that added the replica to the reports. Only answers that cover it validate the replica.
+    /// The change that first reported this replica to the masters. A heartbeat answer validates the replica only
+    /// if the master had received this change.
     pub(crate) first_change: ChangeNumber,
     /// Answers to heartbeats sent up to this moment don't validate this chunk.
     pub(crate) void_until: Option<Moment>,
-    /// The newest pending version that left this server out.
+    /// The newest version whose grant left this server out, as the leader said before it confirmed that grant.
     pub(crate) excluded: ChunkVersion,
 }
 
@@ -99,7 +100,7 @@ impl Fence {
             return false;
         }
         self.term = answer.term;
-        // When a validation expires, its epoch ends. Ignore all further answers of that epoch.
+        // The last accepted answer has expired, which ends its epoch. Ignore all further answers of that epoch.
         if self.answer.as_ref().is_some_and(|known| now >= known.sent.plus(VALIDITY)) {
             return false;
         }
@@ -107,7 +108,8 @@ impl Fence {
         if self.answer.as_ref().is_some_and(|known| known.sent >= answer.sent) {
             return false;
         }
-        // Guard from_receipt: the validity counts from the sending of the heartbeat, so a late answer may be useless.
+        // Guard from_receipt: an answer is valid for a time counted from when its heartbeat was sent, not from its
+        // arrival. Ignore it if that time is already over.
         if now >= answer.sent.plus(VALIDITY) {
             return false;
         }

@@ -1,10 +1,10 @@
 //! Adoption: a replica takes over reconciled content in a new file and switches to it in one step
 //! (protocol.md, Grant 4).
 //!
-//! Existing content is kept if it has the same history: the same mutations after the same adoption. Otherwise
-//! all of it is fetched again, into a new file. Comparing checksums would not be enough: all records that end
-//! with their own CRC-32 have the same CRC-32 (docs/decisions/0022). The switch is one log record. Guard
-//! *adopt_in_place*: the replica stays as it was until this record is written.
+//! A replica keeps its content if it has applied the same mutations after the same adoption as the source.
+//! Otherwise all content is fetched again, into a new file. Comparing checksums would not be enough: blocks of
+//! records that end with their own CRC-32 can differ and still have the same CRC-32 (docs/decisions/0022). The
+//! switch is one log record. Guard *adopt_in_place*: the replica stays as it was until this record is written.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -134,7 +134,7 @@ pub(crate) fn begin_adoption(
         Ok(())
     } else {
         adoption.missing = (0..adoption.content.length.div_ceil(BLOCK_BYTES)).collect();
-        // An empty replica can take the new bytes in place.
+        // An empty replica has no content to protect, so the new bytes can go straight into its own file.
         if state.length() == 0 { Ok(()) } else { adoption.create_and_prefill_replacement(&mut state) }
     };
     // Unlock the chunk first: if `begun` is an error, the adoption is dropped, which locks the chunk again.
@@ -207,7 +207,7 @@ impl Adoption {
         Ok(())
     }
 
-    /// Switches the replica to the content, durably, and clears `partial`.
+    /// Switches the replica to the adopted content, durably. The replica is then no longer partial.
     /// Fails with [`Error::BadContent`] if blocks are missing, [`Error::AdoptionOvertaken`], and errors of the disk.
     pub fn commit(mut self) -> Result<ReplicaState> {
         let handle = self.chunk.handle;
@@ -270,8 +270,8 @@ impl Adoption {
         let mut state = chunk.state.lock();
         self.check_not_overtaken(&state)?;
         let start = block::start_of(index);
-        // Reserve space block by block, not once at the start: parallel adoptions would all count the same
-        // free space (trap T34).
+        // Reserve space block by block, not once at the start: otherwise parallel adoptions would each see the
+        // same free space, and together overfill the disk (trap T34).
         self.disk.reserve_space(piece.len() as u64)?;
         match &self.replacement {
             Some(replacement) => replacement.write(&self.disk, start, piece),
@@ -322,7 +322,7 @@ impl Drop for Adoption {
         let result = match &self.replacement {
             Some(replacement) => self.disk.remove_file(&replacement.path),
             // Cut off the bytes that this adoption has written past the chunk's end. If that fails, the next
-            // adoption does it. No mutation is applied before that.
+            // adoption cuts them off; the replica takes no mutation until it has adopted.
             None if self.check_not_overtaken(&state).is_ok() => {
                 self.disk.truncate_to_length(&self.chunk, &mut state)
             }

@@ -99,8 +99,8 @@ fn durability_of(mutation: &Mutation) -> Durability {
 
 fn log_bytes_needed(disk: &Disk, mutation: &Mutation, path: WritePath) -> usize {
     let data = if path == WritePath::Direct { 0 } else { mutation.data.len() };
-    // A record has the checksums of all blocks that change. A hole before the data can be as long as a chunk.
-    // An overwrite may first sync the file, which takes a record of its own.
+    // Assume a checksum for every block of a chunk: a record lists those of all changed blocks, including a hole
+    // before the data. Also leave room for the extra record of a file sync, which an overwrite may need first.
     let blocks = disk.options.chunk_bytes_max.raw() / BLOCK_BYTES;
     data + 4 * blocks as usize + 3 * SMALL_RECORD_BYTES
 }
@@ -271,8 +271,8 @@ fn apply_overwrite(
     disk.check_space(added.into())?;
     change.first_block = block::block_of(change.offset);
     change.crcs = crcs_after_overwrite(disk, chunk, state, &change, &mutation.data)?;
-    // Write the added bytes to the file now, while the mutation can still be refused: after the
-    // acknowledgement there may be no space (trap T34).
+    // Write the bytes past the old end to the file now, while the mutation can still be refused. After the
+    // acknowledgement, the disk may have no space for them (trap T34).
     let (_, behind) = mutation.data.split_at(mutation.data.len() - added as usize);
     if !behind.is_empty() {
         disk.reserve_space(added.into())?;

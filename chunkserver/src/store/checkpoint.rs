@@ -91,19 +91,20 @@ fn write_table(
         clean: checkpoint.kind == CheckpointKind::Final,
         boot_id: tables.boot_id.clone(),
     };
-    // A sync in another thread may have failed since an entry was written. Then the log must be kept.
+    // A sync in another thread may have failed since the table's entries were written. The table could then
+    // describe lost bytes, so it must not replace the log.
     disk.check_not_failed()?;
     writer.finish(header).map_err(failed)
 }
 
-/// Number of files that are written to the disk together, before the first of them is synced.
+/// Number of files whose writeback is started at once, before the first of them is synced.
 const WRITTEN_TOGETHER: usize = 256;
 
-/// Syncs the files of many chunks in parallel. One at a time would take so long that the log could fill up. A
-/// failed sync stops the disk, after which no chunk is synced and no table finished.
+/// Syncs the files of many chunks in parallel. One at a time would take so long that the log could fill up. Errors
+/// are not returned: a failed sync marks the disk as failed, which makes the checkpoint fail later.
 ///
-/// The system starts to write all files before the first one is synced. Then one commit of the filesystem's
-/// journal serves many of them.
+/// Writeback is started for a whole group of files before the first one is synced, so that one commit of the
+/// filesystem's journal serves many of them.
 fn presync_files_if_many(disk: &Disk, chunks: &[Arc<Chunk>]) {
     if chunks.len() < SYNCS * SYNCS || matches!(disk.options.workers, Workers::Inline(_)) {
         return;
@@ -130,7 +131,8 @@ fn sync_and_make_entry(disk: &Disk, chunk: &Chunk) -> Result<TableEntry> {
     let mut meta = state.meta.clone();
     let mut state = disk.sync_file(chunk, state)?;
     if state.last_sequence == as_of {
-        // All acknowledged data is on the disk now. The next acknowledgement of unsynced data must be logged again.
+        // All acknowledged data is on the disk now, so clear the flag. The next acknowledgement of unsynced data
+        // sets it again, with a log record.
         state.meta.has_unsynced_acks = false;
         meta.has_unsynced_acks = false;
     }

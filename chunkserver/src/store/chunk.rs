@@ -25,11 +25,11 @@ pub(crate) struct Chunk {
     pub(crate) handle: ChunkHandle,
     /// Held while a mutation is applied, including its write to the page cache. The log thread never takes this lock.
     pub(crate) state: Mutex<State>,
-    /// Whether a job that writes the overlays to the file is already queued.
+    /// Whether a job is already queued that writes this chunk's logged overwrites (`State::overlays`) to its file.
     pub(crate) write_back_queued: AtomicBool,
-    /// Held during a sync of the file. After a failed sync, held until the disk has stopped. Otherwise a
-    /// parallel sync could succeed although bytes are lost, because the kernel reports a write error only
-    /// once (trap T32). Never wait for `state` while holding this lock.
+    /// Held during a sync of the file, and after a failed sync until the disk is marked as failed. Otherwise a
+    /// parallel sync could succeed although bytes are lost, because the kernel reports a write error only once
+    /// (trap T32). Never wait for `state` while holding this lock.
     pub(crate) syncing: Mutex<()>,
 }
 
@@ -51,7 +51,8 @@ pub(crate) enum LentBlocks {
     None,
     /// Blocks in this range were lent, and the file has not changed since.
     Lent(Range<u32>),
-    /// Blocks in this range were lent, and the file has changed since. No further blocks may be lent.
+    /// Existing bytes of the chunk have been overwritten, so no further blocks may be lent. The range has the
+    /// blocks that were lent before that.
     Over(Range<u32>),
 }
 
@@ -62,7 +63,8 @@ pub(crate) struct State {
     /// The data directory is an older copy, so the replica may lack mutations. The next adoption ends this state.
     pub(crate) restored: bool,
     pub(crate) created: bool,
-    /// Value of `Disk::name_changes` after the file's name was added to the directory.
+    /// Value of `Disk::name_changes` after this chunk's file was created. The file's name is durable once the
+    /// directory is synced up to this number.
     pub(crate) name_change: u64,
     pub(crate) overlays: VecDeque<Overlay>,
     pub(crate) lent_blocks: LentBlocks,
@@ -71,7 +73,8 @@ pub(crate) struct State {
     /// Number of writes to the file, and how many of them were synced.
     pub(crate) writes: u64,
     pub(crate) writes_synced: u64,
-    /// Sequence of the log record that set `meta.has_unsynced_acks`.
+    /// Sequence of the log record that set `meta.has_unsynced_acks`. Unsynced mutations may be acknowledged only
+    /// once this record is durable.
     pub(crate) promised_at: u64,
     /// Sequence of the newest log record of this chunk.
     pub(crate) last_sequence: u64,

@@ -6,8 +6,8 @@ use gfs_proto::pb::{self, MutationKind};
 
 use super::requests::{Outcome, Requests};
 
-/// Maximum number of request outcomes in one chunk. The primary allows less than half of that: a member that
-/// forgets expired requests later than the primary still needs room for new ones (decision 0012).
+/// Maximum number of request outcomes in one chunk. The primary stops at less than half of that, so that a member
+/// still has room for new ones if it forgets expired sessions later than the primary (decision 0012).
 pub const REQUESTS_MAX: usize = 128 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,7 +146,7 @@ pub struct DiskSpaceReport {
     pub directory: std::path::PathBuf,
     /// Size of the filesystem in bytes. All sizes are 0 if the disk has failed.
     pub total_bytes: u64,
-    /// Bytes free for chunks, without the headroom.
+    /// Bytes free for chunks. Excludes the headroom: space that is kept free for the log and its checkpoints.
     pub free_bytes: u64,
     /// Free bytes that chunks may not use: the headroom, and what the filesystem reserves.
     pub reserved_bytes: u64,

@@ -29,7 +29,8 @@ use crate::quick::AdaptiveDiskCalls;
 /// Maximum size of a log record without its data and its lists (checksums, requests, clients).
 pub(crate) const SMALL_RECORD_BYTES: usize = 256;
 
-/// Maximum number of bytes that are written between two checks of the free space: far less than the headroom.
+/// Maximum number of bytes written between two checks of the free space: far less than `headroom_bytes` keeps
+/// free.
 const SPACE_GRANT_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) type ChunksByHandle = BTreeMap<ChunkHandle, Arc<Chunk>>;
@@ -46,7 +47,8 @@ pub(crate) struct Disk {
     pub(crate) options: Options,
     pub(crate) files: Arc<dyn Files>,
     pub(crate) failure: FirstFailure,
-    /// Whether the disk hangs: it completes nothing although calls are waiting (`hang.rs`).
+    /// Whether the disk hangs: it completes no reads or writes although calls are waiting for it. Set in
+    /// `hang.rs`.
     pub(crate) hangs: AtomicBool,
     /// Runs short disk calls of async tasks, and moves other tasks off the thread if the disk was slow lately.
     pub(crate) quick: AdaptiveDiskCalls,
@@ -54,7 +56,7 @@ pub(crate) struct Disk {
     pub(crate) work: Arc<WorkQueue>,
     /// The chunks by handle. Never wait for a chunk's lock while this is locked.
     pub(crate) chunks: RwLock<ChunksByHandle>,
-    /// Chunks that changed since the last table.
+    /// Chunks that changed since the last checkpoint.
     pub(crate) dirty: Mutex<ChunksByHandle>,
     /// Chunks whose commit mark or `corrupt` flag is not in the log yet.
     pub(crate) unlogged_marks: Mutex<ChunksByHandle>,
@@ -65,7 +67,7 @@ pub(crate) struct Disk {
     /// Number of names added to the directory of chunks, and how many of them are durable.
     pub(crate) name_changes: AtomicU64,
     pub(crate) names_synced: Mutex<u64>,
-    /// Size of the tables. `headroom_bytes` keeps twice as much free.
+    /// Size of the checkpoint files (tables) on this disk. `headroom_bytes` keeps twice as much free.
     pub(crate) table_bytes: AtomicU64,
     /// Held while a chunk's file is replaced by a copy.
     pub(crate) renewing: Mutex<()>,
@@ -73,7 +75,8 @@ pub(crate) struct Disk {
     pub(crate) space_granted: AtomicU64,
     /// Held while the history file is written.
     pub(crate) history: Mutex<History>,
-    /// The log's next sequence when the directory was last stamped (`stamp.rs`). Unchanged means no writes since.
+    /// The log's next sequence number when the directory last got a stamp (see `stamp.rs`). If the log is still at
+    /// this number, no chunk has changed since, and no new stamp is needed.
     pub(crate) stamped_at: AtomicU64,
     /// The lock of the directory, held until the store is closed.
     pub(crate) lock: Mutex<Option<Box<dyn Lock>>>,
@@ -135,15 +138,16 @@ impl Disk {
         }
     }
 
-    /// Space that chunks may not use: the configured headroom, and twice the size of the tables. Half of that
-    /// is for tables of changes, the other half for the full table that then replaces them. On a large disk
-    /// the tables need more than the configured headroom (trap T34).
+    /// Space that chunks may not use: the configured headroom, plus twice the size of the checkpoint files
+    /// (tables): once for incremental tables, once for the full table that then replaces them. On a large disk the
+    /// tables need more than the configured headroom (trap T34).
     fn headroom_bytes(&self) -> u64 {
         let tables = self.table_bytes.load(Ordering::Relaxed);
         self.options.headroom_bytes.saturating_add(tables.saturating_mul(2))
     }
 
-    /// Fails if this many more bytes would reach the headroom (trap T34).
+    /// Fails if writing this many more bytes would use space that is kept free for the log and checkpoints
+    /// (trap T34).
     pub(crate) fn check_space(&self, bytes: u64) -> Result<()> {
         self.check_free_space_after(bytes).map(drop)
     }
@@ -177,7 +181,8 @@ impl Disk {
         self.chunks.read().values().cloned().collect()
     }
 
-    /// Counts a new name in the directory of chunks. Returns the number for [`Self::sync_chunk_directory`].
+    /// Counts a newly created or renamed chunk file. Pass the result to [`Self::sync_chunk_directory`] to make the
+    /// file's name durable.
     pub(crate) fn count_name_change(&self) -> u64 {
         self.name_changes.fetch_add(1, Ordering::SeqCst) + 1
     }
@@ -266,7 +271,8 @@ impl Disk {
         let file = self.open_file_or_stop(chunk, &mut state)?;
         drop(state);
         let turn = chunk.syncing.lock();
-        // Guard failed_sync_repeated: a sync after a failed one would succeed, although bytes are lost.
+        // Guard failed_sync_repeated: never sync again after a failed sync. It would succeed, although bytes are
+        // lost.
         self.check_not_failed()?;
         fault::try_at("store::file::before_sync")
             .and_then(|()| file.sync_data())
@@ -326,7 +332,8 @@ impl Disk {
         state.writes += 1;
         let written = file.write_at(data, offset.into()).map_err(failed);
         if matches!(written, Err(Error::DiskFull { .. })) {
-            // Use the open file: opening it again may fail.
+            // Cut off the partly written bytes. Use the file that is already open, because opening it again may
+            // fail.
             self.truncate_file(chunk, &*file, state.length())?;
         }
         written
@@ -356,7 +363,8 @@ impl Disk {
         cut().map_err(|error| self.fail("truncating a chunk", &error))
     }
 
-    /// Writes overlays whose records are durable into the file of a locked chunk, in order.
+    /// Writes a locked chunk's overlays (overwrites that only the log has so far) to its file, in order, as far as
+    /// their log records are durable.
     pub(crate) fn write_back_durable_overlays(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
         let durable = self.log.durable_sequence();
         while let Some(overlay) = state.overlays.front().filter(|overlay| overlay.sequence <= durable) {
@@ -373,8 +381,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes an acknowledged overlay, whose space was reserved (`apply`). If the disk is full nevertheless,
-    /// or too many files are open, the log keeps the bytes and every checkpoint tries again.
+    /// Writes the bytes of a logged overwrite to the chunk's file; `apply.rs` has reserved the space. If the disk
+    /// is full nevertheless, or too many files are open, the log keeps the bytes and every checkpoint tries again.
     fn write_overlay(&self, chunk: &Chunk, state: &mut State, offset: u32, data: &Bytes) -> Result<()> {
         state.writes += 1;
         fault::try_at("store::settle::before_write")
@@ -383,7 +391,8 @@ impl Disk {
             .map_err(|error| self.stop_disk_unless_full("writing a logged change to its chunk", &error))
     }
 
-    /// Waits until the overlays of a locked chunk are durable in the log, and writes them to its file.
+    /// Waits until the log records of a locked chunk's pending overwrites are durable, then writes these to its
+    /// file.
     pub(crate) fn await_log_and_write_overlays(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
         if let Some(last) = state.overlays.back() {
             self.log.wait_durable(last.sequence)?;

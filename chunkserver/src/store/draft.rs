@@ -28,7 +28,8 @@ pub(crate) fn create_with_content(
     let version = ChunkVersion::NONE.next();
     let serial = Serial::default().next();
     let empty = Meta::empty(version, disk.next_generation());
-    // Nobody reads this replica before the masters have created the file. By then the content is committed.
+    // The commit mark can be set already: nobody reads this replica before the masters have created its file, and
+    // by then the content is committed.
     let meta = Meta { adopted: version, commit_mark: Some(serial), ..empty };
     let state = State { meta, ..State::default() };
     let added = replica::add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, AppendOptions::without_sync())?;

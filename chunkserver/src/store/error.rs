@@ -79,7 +79,7 @@ pub enum Error {
     Busy { what: &'static str },
 
     // ---- about a disk ----
-    /// The disk has no free space above its headroom.
+    /// The disk is full, except for the space that is kept free for the log and its checkpoints.
     #[error("no space left on {disk}")]
     DiskFull { disk: String },
     /// The disk failed and stays stopped until the server restarts. Its chunks are not served.
@@ -123,7 +123,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// [`Error::DiskFailed`] with the text of its cause; [`Error::NoAccess`] if the disk works, but may not be used.
+    /// Makes an [`Error::DiskFailed`] from an I/O error, or [`Error::NoAccess`] if the cause is "permission
+    /// denied".
     pub(crate) fn failed(disk: &Path, doing: &str, cause: &io::Error) -> Self {
         if cause.kind() == io::ErrorKind::PermissionDenied {
             let reason = access::explain_permission_denied(disk);

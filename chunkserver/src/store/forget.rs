@@ -20,12 +20,12 @@ pub(super) fn forget_requests(
 ) -> Result<()> {
     for some in clients.chunks(FORGET_CLIENTS_MAX) {
         let mut permit = disk.log.reserve(8 * some.len() + SMALL_RECORD_BYTES)?;
-        // Change the memory before the log. Otherwise a checkpoint in between could write the requests to its
-        // table, and free the log record that forgets them.
+        // Forget the requests in memory first, then log that. In the other order, a checkpoint in between could
+        // save the requests and discard the log record that forgets them.
         let mut any = false;
         for chunk in disk.all_chunks() {
             let mut state = chunk.state.lock();
-            // A removed chunk must not replace a new one with the same handle in the list of dirty chunks.
+            // Skip a removed chunk: inserting it into `dirty` could replace a new chunk with the same handle.
             if !state.removed && state.meta.content.requests.forget_clients(some) {
                 disk.dirty.lock().insert(chunk.handle, chunk.clone());
                 changed.insert(chunk.handle);

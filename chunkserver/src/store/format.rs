@@ -10,8 +10,8 @@
 //! 36 part           index of the part in its record, from 0
 //! 38 last           1 if the record ends here
 //! ```
-//! Each write ends with a head of zeros, unless the segment ends there, and the next write starts at that
-//! head. If a log ends with anything else, its last records may be lost, even if they were durable.
+//! Each write ends with an all-zero head, unless the segment ends there; the next write overwrites that head. If a
+//! log ends with anything else, its end is damaged, and its last records may be lost even if they were durable.
 //!
 //! A table's header:
 //! ```text
@@ -70,7 +70,8 @@ pub(crate) struct Change {
     pub(crate) generation: u64,
     pub(crate) serial: Serial,
     pub(crate) commit_mark: Option<Serial>,
-    /// Only the chunk's file has the data, and a power cut may lose it until there is a later [`Record::Synced`].
+    /// The data is only in the chunk's file, not in the log. Until a [`Record::Synced`] follows, a power cut may
+    /// lose it.
     pub(crate) in_file: bool,
     pub(crate) acked_unsynced: bool,
     pub(crate) sealed: bool,
@@ -83,7 +84,7 @@ pub(crate) struct Change {
     pub(crate) first_block: u32,
     pub(crate) crcs: Vec<u32>,
     pub(crate) request: Option<RequestId>,
-    /// The client has given up its requests below this number.
+    /// The client will not repeat its requests below this number, so their outcomes can be forgotten.
     pub(crate) first_unacked: u64,
 }
 
@@ -186,7 +187,7 @@ impl Record {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FormatVersion {
-    /// Format 1, which does not record that requests were given up.
+    /// Format 1, which does not record the request number below which a client will repeat no request.
     V1,
     V2,
 }

@@ -84,7 +84,8 @@ impl History {
         }
     }
 
-    /// Adds the stamp that the masters remember from an earlier start, and that this history lacks.
+    /// Adds a stamp that the masters remember and this history lacks. The stamp of the current start stays the
+    /// newest.
     pub(crate) fn insert_missing_stamp(&mut self, stamp: Uuid) {
         let newest = self.stamps.pop();
         self.stamps.retain(|known| known.bytes()[..RANDOM_BYTES] != stamp.bytes()[..RANDOM_BYTES]);

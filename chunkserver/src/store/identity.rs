@@ -30,8 +30,8 @@ pub(crate) struct IdentityFile {
     pub(crate) directory: Uuid,
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) server: Option<ServerId>,
-    /// The file's inode number. Older releases refuse a directory if this number has changed. This release
-    /// ignores the number, so that a directory can be copied.
+    /// The identity file's inode number, written only for older releases, which refuse a directory if the number
+    /// has changed. This release ignores it, so that a directory can be copied.
     number: u64,
 }
 

@@ -78,7 +78,7 @@ pub(crate) struct Log {
     shared: Arc<SharedLogState>,
     thread: Mutex<Option<JoinHandle<()>>>,
     inline_writer: Option<InlineWriter>,
-    /// Wakes the keeper thread, which makes room in the log.
+    /// Wakes the disk's keeper thread, which makes room in the log by adding a segment or writing a checkpoint.
     want_room: Box<dyn Fn() + Send + Sync>,
     /// Maximum space for one record: all segments but one, because a checkpoint can't free the current segment.
     cost_max: u64,
@@ -213,7 +213,7 @@ impl Log {
         self.shared.room.notify_all();
         self.shared.work.notify_all();
     }
-    /// Frees segments whose records are all before `cut`.
+    /// Frees the segments whose records all have a sequence number below `cut`.
     pub(crate) fn recycle_segments_before(&self, cut: u64) {
         let mut queue = self.shared.queue.lock();
         debug_assert!(cut <= queue.next_sequence, "a table can only replace records that exist");
@@ -349,8 +349,8 @@ impl Writer {
                 }
             }
         }
-        // End with a head of zeros instead of the remains of an older record, so that a damaged record is
-        // never taken for the end of the log (`segment::ends_clean`). The next write starts there.
+        // End with an all-zero record head, which hides the remains of older records. Recovery can then tell the
+        // end of the log from a damaged record (see `segment::ends_clean`). The next write overwrites this head.
         let end = self.buffer.len();
         let room = usize::try_from(left).unwrap_or(usize::MAX);
         self.buffer.resize((end + HEAD_BYTES).min(room), 0);

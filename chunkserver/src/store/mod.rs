@@ -238,8 +238,8 @@ impl Store {
             }
         }
     }
-    /// Starts the adoption of reconciled content at the stored version. Existing content is kept if it has
-    /// the same history.
+    /// Starts the adoption of reconciled content at the stored version. The replica keeps its content if it has
+    /// applied the same mutations after the same adoption as the source.
     /// Fails with [`Error::VersionMismatch`], [`Error::AlreadyAdopted`] (guard *adopt_twice*),
     /// [`Error::BadContent`], [`Error::DiskFull`] and errors of the disk.
     pub fn begin_adoption(

@@ -36,7 +36,8 @@ const LOCK_NAME: &str = "lock";
 /// Files that show that a directory belongs to a master (`master/src/identity.rs`).
 const MASTER_IDENTITY: &str = "identity.json";
 const MASTER_LOCK: &str = "LOCK";
-/// Minimum size of a log segment. A record can take a quarter of it, and a checkpoint needs space beside that record.
+/// Minimum size of a log segment. One record can take a quarter of this size, and the log must still have room for
+/// what a checkpoint needs.
 const SEGMENT_BYTES_MIN: u32 = 64 * 1024;
 /// Maximum number of disks that are recovered at the same time. Each recovery reads segments of a log into memory.
 const RECOVERIES: usize = 4;
@@ -76,7 +77,8 @@ pub(crate) fn open(
             Err(error) => failed.push((path.clone(), error)),
         }
     }
-    // A new server needs all its directories: a directory that is missing at the first start would be refused later.
+    // A new server fails unless all its directories work. If it started without one, later starts would refuse
+    // that directory as empty.
     let is_new = !locked.is_empty() && locked.iter().all(|directory| directory.identity.is_none());
     let lose =
         |path: PathBuf, error| if is_new { Err(error) } else { tolerate_only_disk_failure(&path, error) };
@@ -107,8 +109,9 @@ pub(crate) fn open(
     let stamp = Uuid::from_bytes(random.bits128());
     for (mut directory, identity, recovered, life) in all {
         let path = directory.path.clone();
-        // Write the identities only when all directories have tables. So a directory with an identity but no
-        // tables was emptied later, not left behind by an interrupted first start.
+        // Write the identity files only after every directory has its first checkpoint. A directory with an
+        // identity but no checkpoint must then have been emptied; an interrupted first start can't leave it like
+        // that.
         let is_saved = directory.identity.as_ref() == Some(&identity);
         let saved = if is_saved { Ok(()) } else { identity.save(&**files, &path) };
         let saved = saved.and_then(|()| directory.mark_restored_and_add_stamp(&**files, &recovered, stamp));
@@ -193,8 +196,8 @@ fn lock_directory(files: &dyn Files, path: &Path) -> Result<LockedDirectory> {
 }
 
 impl LockedDirectory {
-    /// Marks the replicas that still have to be compared with other members, and adds the stamp of this start
-    /// to the history.
+    /// Marks the replicas that come from an older copy of the directory and have not been compared with other
+    /// members yet. Also adds this start's stamp to the directory's history (see `history.rs`).
     fn mark_restored_and_add_stamp(
         &mut self,
         files: &dyn Files,
@@ -222,8 +225,8 @@ impl LockedDirectory {
 fn belongs_to_a_master(files: &dyn Files, path: &Path) -> io::Result<bool> {
     let names = files.list(path)?;
     let has = |name: &str| names.iter().any(|known| known == name);
-    // This process has locked the directory already. A master takes its own lock first, and then checks the
-    // lock of this process. So at least one of the two processes notices the other.
+    // Safe even if a master starts at the same time: each process takes its own lock first and then checks the
+    // other's lock, so at least one of them notices the other.
     Ok(has(MASTER_IDENTITY) || (has(MASTER_LOCK) && files.lock(&path.join(MASTER_LOCK))?.is_none()))
 }
 
@@ -375,8 +378,8 @@ fn remove_worse_replica(both: [(&Arc<Disk>, Arc<Chunk>); 2]) {
     };
     let old = less.replica_state();
     let new = more.replica_state();
-    // The newer replica only joined a grant and is empty. Keep the content of the older one, which may be the
-    // last copy.
+    // The newer replica has joined a grant but adopted nothing, so it is empty. Keep the older one instead, which
+    // may be the last copy of the content.
     if new.adopted == ChunkVersion::NONE && old.adopted > new.adopted {
         match replica::raise_version_as_partial(worse, &less, new.version) {
             Ok(()) => {

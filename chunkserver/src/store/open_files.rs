@@ -37,8 +37,8 @@ impl OpenFileLimits {
     }
 }
 
-/// Files with unsynced bytes may exceed the limit by this factor. Otherwise small appends to many chunks
-/// would cause a sync for each file opened, although the bytes are already durable in the log.
+/// Files with unsynced bytes may exceed the limit of open files by this factor, because closing one needs a sync.
+/// Otherwise small appends to many chunks would cause a sync each, although the log already makes them durable.
 const UNSYNCED_TIMES: usize = 16;
 /// The chunk files of all disks may use 1 / `PROCESS_PART` of the process's file limit. The rest is for connections.
 const PROCESS_PART: usize = 4;
@@ -56,7 +56,7 @@ pub(crate) struct OpenFiles {
     open: Mutex<OpenFileCache>,
 }
 
-/// Paths are stored as `OsString`, because comparing two values of type `Path` splits both into their names.
+/// Paths are stored as `OsString`: comparing two `Path`s is slower, because it goes component by component.
 #[derive(Default)]
 struct OpenFileCache {
     by_path: BTreeMap<OsString, (Arc<TrackedFile>, u64)>,
@@ -79,7 +79,8 @@ impl OpenFiles {
         Self { files, limits, open: Mutex::new(OpenFileCache::default()) }
     }
 
-    /// Whether so many files have unsynced bytes that opening others will soon need a sync each.
+    /// Whether so many open files have unsynced bytes that soon one must be synced and closed for each file
+    /// opened.
     pub(crate) fn wants_sync(&self) -> bool {
         let open = self.open.lock();
         let unsynced = |(file, _): &&(Arc<TrackedFile>, u64)| file.unsynced.load(Ordering::SeqCst);
@@ -111,8 +112,8 @@ impl OpenFiles {
                             && Error::busy_if_too_many_files(&error).is_some()
                             && open.by_path.len() > self.limits.synced =>
                     {
-                        // Close several chunk files at once: the log and the tables need descriptors, too,
-                        // and can't free any.
+                        // The process is out of file descriptors. Close several chunk files, not just one: the log
+                        // and checkpoints need descriptors too, and have none that they could close.
                         too_many = CANDIDATES;
                     }
                     opened => return Ok(open.add(path, opened?)),
@@ -220,7 +221,8 @@ impl TrackedFile {
         let synced = sync(&*self.file);
         if synced.is_err() {
             *lost = true;
-            // Mark the file as unsynced, so that it stays open: a new handle would not get the error.
+            // Mark the file as unsynced, so that it stays open: after reopening, syncs would succeed despite the
+            // loss.
             self.unsynced.store(true, Ordering::SeqCst);
         }
         synced
@@ -254,7 +256,8 @@ impl File for TrackedFile {
         self.sync(|file| file.sync_all())
     }
     fn start_writeback(&self, offset: u64, bytes: u64) {
-        // Write back only unsynced bytes: synced ones would be dropped from the page cache, and readers may need them.
+        // Limit the range to unsynced bytes: starting writeback also drops clean pages from the page cache, and
+        // readers may need those.
         let from = offset.max(self.from.load(Ordering::Relaxed));
         let to = offset.saturating_add(bytes).min(self.to.load(Ordering::Relaxed));
         if from < to {

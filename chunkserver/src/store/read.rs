@@ -66,8 +66,8 @@ fn read_locked(disk: &Disk, chunk: &Arc<Chunk>, offset: u32, length: u32) -> Res
     result
 }
 
-/// Whole blocks, to be sent from the file. Refused if existing bytes of the file have been overwritten.
-/// Appends don't matter.
+/// Whole blocks, to be sent straight from the file. Refused if existing bytes of the chunk have been overwritten.
+/// Appends are no obstacle, because they change no whole block.
 pub(crate) fn file_range(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -> Result<FileRange> {
     disk.check_not_failed()?;
     let mut state = chunk.state.lock();
@@ -139,13 +139,14 @@ fn take_read_snapshot(disk: &Disk, chunk: &Chunk, state: &State, blocks: Range<u
     })
 }
 
-/// Reads bytes from the file and the overlays without the chunk's lock, and verifies them.
+/// Reads bytes from the file, applies the overwrites that only the log has so far, and verifies the result. Needs
+/// no lock of the chunk.
 fn read_and_verify(disk: &Disk, chunk: &Chunk, snapshot: &ReadSnapshot) -> Result<Vec<u8>> {
     let mut bytes = vec![0; snapshot.length as usize];
     let start = block::start_of(snapshot.first_block);
     if let Some(file) = &snapshot.file {
-        // If the file is too short, the missing bytes stay zero. The checksums reveal that, unless an overlay
-        // has the bytes.
+        // If the file is too short, the missing bytes stay zero. Unless a logged overwrite supplies them, the
+        // checksums reveal that.
         file.read_at(&mut bytes, start.into()).map_err(|error| {
             tracing::warn!(disk = %disk.directory.display(), handle = %chunk.handle, %error, "read failed");
             Error::Corrupt { handle: chunk.handle, block: snapshot.first_block }

@@ -1,9 +1,10 @@
 //! Recovery of a disk when it is opened, from its tables, its log and the page cache.
 //!
-//! After a crash, the log's records are replayed over the tables. Bytes that only the file has, without a record that
-//! it was synced (*pending*), are kept as far as their checksums match. If only the process died, all of them match,
-//! since the page cache has survived. Bytes after the last kept one are cut off. Then everything is synced and a full
-//! table written, after which the old log is not needed. After a crash during the recovery, the next start repeats it.
+//! After a crash, the log's records are replayed over the last checkpoint (the tables). A change is *pending* if
+//! its bytes went only to the chunk's file and no record says that the file was synced. Pending changes are kept
+//! as far as their checksums match; if only the process died, all match, since the page cache has survived. Later
+//! bytes are cut off. Then everything is synced and a full table is written, which replaces the old log. After a
+//! crash during the recovery, the next start repeats it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -69,7 +70,8 @@ struct ReplayedChunk {
     /// The file was changed or has unsynced bytes.
     touched: bool,
     created: bool,
-    /// The file could not be opened or read: pending changes count as lost, and all other bytes as damaged.
+    /// The file could not be opened or read. Changes not known to be synced count as lost, all other bytes as
+    /// damaged.
     unreadable: bool,
 }
 
@@ -169,8 +171,9 @@ impl Recovery<'_> {
         let failed = |error| self.recovery_error(&error);
         let scanned = Replay::scan(segments, header.life, header.log_from).map_err(failed)?;
         let mut replay = scanned.map_err(|_| damaged())?;
-        // The records may be in the page cache only. Make them durable before files are changed or removed because of
-        // them: a second crash could take back the record, but not the change (guard logged_first).
+        // The records may be in the page cache only. Make them durable before changing or removing chunk files
+        // because of them: otherwise a power cut could lose a record but keep its effect on the file
+        // (guard logged_first).
         replay.make_durable()?;
         while let Some((sequence, bytes)) = replay.next_record().map_err(failed)? {
             let record = Record::decode(&mut &bytes[..]).ok_or_else(damaged)?;
@@ -179,7 +182,8 @@ impl Recovery<'_> {
         Ok(replay)
     }
 
-    /// Applies the log to the chunk files. Returns the next unused generation (`Meta::generation`).
+    /// Applies the log to the chunk files, and removes unused ones. Returns the next unused generation: the number
+    /// in the name of a new chunk file.
     fn restore_and_prune_chunk_files(
         &self,
         chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
@@ -376,7 +380,8 @@ impl ReplayedChunk {
         self.has_unsynced_acks = promised;
     }
 
-    /// Keeps or drops the pending changes, cuts the file to the content's length, and syncs it.
+    /// Keeps the changes that are not known to be synced as far as their checksums match, and drops the rest. Then
+    /// cuts the file to the content's length, and syncs it.
     fn keep_valid_changes_and_sync(
         &mut self,
         handle: ChunkHandle,
@@ -391,7 +396,8 @@ impl ReplayedChunk {
         if self.verify_and_rewrite_blocks(handle, &kept, &pending, file)? {
             self.meta = kept;
         } else {
-            // Don't copy the requests for every change: there may be many, and the check ignores them.
+            // Try each change on a copy without the request ids: there may be many, and checking blocks doesn't
+            // need them.
             let bare = |content: &Content| Content {
                 length: content.length,
                 block_crcs: content.block_crcs.clone(),
@@ -466,7 +472,8 @@ impl ReplayedChunk {
             if read < bytes.len() || crc32fast::hash(bytes) != *crc {
                 return Ok(false);
             }
-            // Don't rewrite a block of zeros: it may be a hole, for which no space was reserved.
+            // Don't rewrite a block of zeros, except the last one: it may be a hole, and filling it needs disk
+            // space.
             let is_last = block::start_of(index) + block::block_length(index, meta.content.length)
                 == meta.content.length;
             if is_last || bytes.iter().any(|byte| *byte != 0) {

@@ -1,8 +1,8 @@
 //! Moves replicas from one disk of this server to another, so that a new disk fills and a full one gets room.
 //!
-//! At first no log record names the copy. Then the new disk logs the whole replica, and after that the old
-//! disk logs its removal. After a crash in between, both disks have the replica, and the next start removes
-//! one of the two (`open.rs`).
+//! The replica's file is first copied to the new disk. Then the new disk logs the whole replica, and after that
+//! the old disk logs its removal. After a crash in between, both disks have the replica, and the next start
+//! removes one of the two (see `open.rs`).
 
 use std::sync::Arc;
 

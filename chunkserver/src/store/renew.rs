@@ -22,8 +22,8 @@ impl Disk {
         let file = self.open_file_or_stop(chunk, state)?;
         // Sync the old file first: the kernel reports failed writes only to processes that have it open (trap T32).
         file.sync_data().map_err(|error| self.fail("syncing a chunk", &error))?;
-        // The copy may use the headroom. Check first that it fits: an attempt that fills the disk would take
-        // the space that other acknowledged changes need.
+        // The copy may use the space that is kept free for the log. Check first that it fits: a failing attempt
+        // would fill the disk, and take the space that other acknowledged changes need.
         let space =
             self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))?;
         if space.free_bytes < u64::from(state.length()) {

@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, RequestId};
 
-/// A reserved client id. Its entry holds the file and chunk index for which the chunk was copied. Storing these as a
-/// fake request makes them reach every replica with the content, and makes older releases keep them.
+/// A reserved client id for a fake request, whose entry says for which file and chunk index this chunk was made as
+/// a copy. As a request, this reaches every replica with the content, and older releases keep it.
 pub(crate) const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
 
 /// Where the data of a request is in the chunk.
@@ -23,7 +23,7 @@ pub enum RequestStatus {
     New,
     /// The request has been applied.
     Known(Outcome),
-    /// The client has given the request up. The chunk no longer knows whether it was applied.
+    /// The client has said that it will not repeat the request, so the chunk has forgotten whether it was applied.
     GivenUp,
 }
 
@@ -32,8 +32,8 @@ pub enum RequestStatus {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Requests {
     outcomes: BTreeMap<RequestId, Outcome>,
-    /// The lowest request number that is kept for each client. The first mutation of a client adds no such
-    /// entry, so that a client with a single mutation costs one entry in total.
+    /// For each client, the lowest request number whose outcome is still kept. A client gets an entry here only
+    /// from its second mutation on, so that a single mutation costs just its entry in `outcomes`.
     first_kept: BTreeMap<ClientId, u64>,
     #[cfg(test)]
     copies: super::tests::tally::Tally,
@@ -64,7 +64,7 @@ impl Requests {
         let written = self.outcomes().filter(|(request, _)| request.client != FILE_POSITION_CLIENT);
         written.map(|(_, at)| u64::from(at.offset) + u64::from(at.length)).max().unwrap_or(0)
     }
-    /// The clients that have given up requests, each with the lowest request number that is still kept.
+    /// The clients whose older outcomes were forgotten, each with the lowest request number that is still kept.
     pub fn first_kept(&self) -> impl ExactSizeIterator<Item = (ClientId, u64)> {
         self.first_kept.iter().map(|(client, first)| (*client, *first))
     }

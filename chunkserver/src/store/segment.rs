@@ -97,14 +97,14 @@ struct PartPosition {
     length: u32,
 }
 
-/// The records written since the log was last opened, in order and without gaps. They all have the same
-/// `life`, a random number.
+/// The records that the previous process wrote to the log, in order and without gaps. They all have the same
+/// `life`: a random id that is chosen each time the log is opened.
 pub(crate) struct Replay {
     segments: Vec<Arc<Segment>>,
     places: Vec<PartPosition>,
     next: usize,
-    /// One more than the highest sequence of a record with this `life`, including records after a gap, which
-    /// are not replayed.
+    /// One more than the highest sequence number that the previous process wrote to the log. Records after a gap
+    /// count too, although they are not replayed.
     pub(crate) next_unused_sequence: u64,
     /// Whether the log ends cleanly ([`ends_clean`]). Otherwise its last records may be lost, even if they
     /// were durable.
@@ -121,8 +121,9 @@ impl Replay {
     /// Finds the log's records from sequence number `from` on. Ignores records with another `life` (the random id of
     /// one opening of the log).
     ///
-    /// Every part has a checksum, so parts that are found are whole. The log ends before the first missing record. If a
-    /// later record says that the missing one was durable, the log is damaged, not just torn at its end (trap T32).
+    /// Each part of a record has a checksum, so the parts that are found are intact. The log ends before the first
+    /// missing record. If a later record says that the missing one was durable, the log is damaged, not just cut
+    /// short by the crash (trap T32).
     pub(crate) fn scan(
         segments: Vec<Arc<Segment>>,
         life: u64,
@@ -249,8 +250,8 @@ fn ends_clean(segments: &[Arc<Segment>], index: u32, end: u64) -> io::Result<boo
     others.map(|(segment, _)| nothing(segment, 0)).try_fold(true, |all, one| Ok(all && one?))
 }
 
-/// Calls `found` for every part with this `life` in a segment. Client data may look like a part, but clients can't know
-/// the random `life`, so such data is skipped without computing its checksum.
+/// Calls `found` for every part of a record in a segment that has this `life`, the log's random id. Client data
+/// may look like a part, but clients can't know the id, so such data is skipped without computing its checksum.
 fn for_each_part(bytes: &[u8], life: u64, mut found: impl FnMut(u64, PartHead)) {
     let mut at = 0;
     while at + HEAD_BYTES <= bytes.len() {

@@ -21,7 +21,7 @@ pub struct Directory {
     /// Chosen when the directory is created. A copy of the directory has the same id.
     pub uuid: Uuid,
     pub path: PathBuf,
-    /// Whether the directory is on another disk than the root directory.
+    /// Whether the directory is on another disk than the machine's `/`.
     pub own_disk: bool,
     /// One stamp for each start, the newest last. The masters use them to recognise an older copy.
     pub stamps: Vec<Uuid>,
@@ -59,8 +59,9 @@ impl Store {
         Ok(any)
     }
 
-    /// Handles a directory that lacks a stamp that the masters know: it is an older copy. Marks all its
-    /// replicas as restored, durably, and then adds the stamp. Returns the chunks.
+    /// Handles a directory that is an older copy: it lacks `stamp`, which the masters know. Durably marks its
+    /// replicas as restored, so that they serve nothing until compared with other members. Adds the stamp, and
+    /// returns the chunks.
     /// Fails with [`Error::DiskFailed`], also if there is no such directory.
     pub fn mark_directory_outdated(&self, directory: Uuid, stamp: Uuid) -> Result<Vec<ChunkHandle>> {
         let index = {

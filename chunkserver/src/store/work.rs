@@ -16,8 +16,8 @@ pub(crate) const LAZY_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) enum Job {
     /// Syncs the file for its waiting mutations. At most one per chunk is queued (`State::sync_queued`).
     Sync(Arc<Chunk>),
-    /// Writes logged bytes into the file. There is at most one such job per logged overwrite, so the log
-    /// limits their number.
+    /// Writes a chunk's logged overwrites to its file. There is at most one job per logged overwrite, so the size
+    /// of the log limits the number of these jobs.
     WriteBack(Arc<Chunk>),
 }
 
@@ -49,7 +49,8 @@ impl WorkQueue {
         self.push(Job::Sync(chunk));
     }
     pub(crate) fn queue_write_back(&self, chunk: Arc<Chunk>) {
-        // The worker clears the flag before it reads the overlays, so that no overlay is missed.
+        // The worker clears the flag before it looks at the chunk's logged overwrites. So an overwrite is either
+        // seen by the queued job, or queues a new one.
         if !chunk.write_back_queued.swap(true, Ordering::SeqCst) {
             self.push(Job::WriteBack(chunk));
         }

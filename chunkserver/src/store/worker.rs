@@ -147,7 +147,8 @@ fn sync_and_log_for_waiters(disk: &Arc<Disk>, chunk: &Arc<Chunk>) -> Result<()> 
     let mut state = match disk.sync_file(chunk, state) {
         Ok(state) => state,
         Err(error) => {
-            // The caller reports the error after clearing `sync_queued`, so that later mutations queue a new attempt.
+            // Put the waiters back. The caller fails them after clearing `sync_queued`, so that later mutations
+            // queue a new sync.
             chunk.state.lock().sync_waiters.extend(waiters);
             return Err(error);
         }
@@ -157,7 +158,7 @@ fn sync_and_log_for_waiters(disk: &Arc<Disk>, chunk: &Arc<Chunk>) -> Result<()> 
         complete_waiters(waiters, &Err(Error::AdoptionOvertaken { handle: chunk.handle }));
     } else {
         let all = state.meta.content.serial == through;
-        // A mutation after the start of the sync may have been acknowledged without being synced.
+        // Keep the flag if a mutation was applied during the sync: it may be acknowledged, but is not synced.
         let promised = state.meta.has_unsynced_acks && !all;
         state.meta.has_unsynced_acks = promised;
         state.unsynced &= !all;
@@ -194,7 +195,8 @@ fn checkpoint_and_log_marks(disk: &Arc<Disk>, room_wanted: bool) {
     {
         tracing::warn!(disk = %disk.directory.display(), %error, "could not make room in the log");
     }
-    // A checkpoint syncs all files together, which costs less than a sync for each file opened.
+    // If too many open files have unsynced bytes, make a checkpoint. It syncs them all together, which costs less
+    // than syncing and closing one of them for each file that is opened.
     if disk.open_files.wants_sync()
         && let Err(error) = checkpoint::checkpoint(disk, checkpoint::CheckpointKind::Periodic)
     {
@@ -239,8 +241,8 @@ fn make_room_in_log(disk: &Arc<Disk>) -> Result<()> {
 fn log_pending_marks(disk: &Arc<Disk>) {
     let mut lazy = std::mem::take(&mut *disk.unlogged_marks.lock());
     while let Some((handle, chunk)) = lazy.pop_first() {
-        // Don't wait for space: only this thread makes room, and others may have filled the log while it
-        // waited for a chunk's lock.
+        // Don't wait for log space: only this thread makes room, so it would wait for ever. The log can be full
+        // here, because others may have filled it while this thread waited for a chunk's lock.
         let Ok(Some(mut permit)) = disk.log.try_reserve(SMALL_RECORD_BYTES) else {
             lazy.insert(handle, chunk);
             break;

@@ -118,7 +118,7 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     }
     let servers: Vec<ServerId> = status.servers.iter().map(|server| ServerId::from_raw(server.id)).collect();
     prepare_with_proof(&session, &data, &servers).await?;
-    // This session has no credentials, so from now on its calls would count as unauthenticated.
+    // Drop this session: it has no token, so the cluster would record its further calls as unauthenticated.
     drop(session);
 
     let name = login::name_of_this_login();

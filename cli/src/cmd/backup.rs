@@ -70,8 +70,8 @@ async fn choose_public_keys(session: &Session, args: &Backup) -> Result<Vec<Publ
     Ok(keys)
 }
 
-/// Writes a backup to a new file. If the leader fails meanwhile, starts over with the next one, until the command's
-/// time limit has passed since the first failure.
+/// Writes a backup to a new file. If the leader fails meanwhile, starts over with the next leader. Gives up when
+/// `--timeout` has passed since the first failure.
 async fn write_backup_with_retries(
     session: &Session,
     keys: &[PublicKey],

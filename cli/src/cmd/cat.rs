@@ -61,7 +61,7 @@ async fn print_without_padding(admin: &Admin, file: &File) -> Result<()> {
         let Some(piece) = reader.next().await? else { break };
         let (index, within) = (start / chunk_bytes, start % chunk_bytes);
         let mut length = piece.len();
-        // Unused space reads as zeros, so only a piece that ends with a zero can contain some.
+        // Padding reads as zeros, so ask where the chunk's content ends only if this piece ends with a zero.
         if index < last && piece.last() == Some(&0) {
             let end = match known {
                 Some((chunk, end)) if chunk == index => end,

@@ -13,7 +13,8 @@ use crate::cmd::widths::ColumnWidths;
 use crate::cmd::{Session, access, df, escape_controls, servers};
 use crate::units::show_bytes;
 
-/// The status warns if the cluster's date, by which trash expires, is further ahead of the clocks than this.
+/// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
+/// clocks.
 const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn print_status(session: &Session, _: &ClusterStatus) -> Result<()> {

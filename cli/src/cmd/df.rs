@@ -33,7 +33,7 @@ pub(crate) async fn run(session: &Session, _: &Df) -> Result<()> {
 /// The total of all live chunkservers.
 pub(crate) fn describe_totals(servers: &[ServerStatus]) -> String {
     let alive = || servers.iter().filter(|server| server.alive);
-    // A disk of unknown size counts as u64::MAX.
+    // Add without overflow: a disk of unknown size counts as u64::MAX.
     let all = |bytes: fn(&ServerStatus) -> u64| alive().map(bytes).fold(0, u64::saturating_add);
     let used = all(|server| server.used_bytes);
     let free = all(|server| server.free_bytes);

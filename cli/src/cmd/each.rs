@@ -58,7 +58,8 @@ impl PathTally {
     }
 }
 
-/// Runs `run` for each path. Returns the error itself for a single path, else the number of failed paths.
+/// Runs `run` for each path. With a single path, fails with that path's error. With several, prints each error,
+/// and fails with an error that counts the failed paths.
 pub(crate) async fn for_each_path(
     paths: Vec<Result<String>>,
     is_reachable: impl AsyncFn() -> bool,

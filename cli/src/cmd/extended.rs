@@ -1,5 +1,5 @@
-//! Extended attributes. `put -a` stores those of users (`user.*`), and `get -a` restores them. All others
-//! belong to the system.
+//! Extended attributes. `put -a` stores those named `user.*`, and `get -a` restores them. All others belong to the
+//! operating system, and are not copied.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;

@@ -29,7 +29,7 @@ pub(crate) async fn run(session: &Session, args: &Find) -> Result<()> {
         let mut table = EntryTable::new(false);
         let mut rows = 0;
         while let Some(one) = found.try_next().await? {
-            // The search reports its starting point as `/`. `--max-depth 0` wants only that entry.
+            // The search reports the directory it starts in as `/`. With `--max-depth 0`, print only that entry.
             if args.max_depth == Some(0) && one.path != "/" {
                 break;
             }

@@ -30,7 +30,7 @@ use crate::cmd::{Session, base_name, join_path, shell_quote, utf8_remote_path};
 use crate::exit::{IfFound, print_to_stderr, usage_error};
 use fetch::fetch_until_stopped;
 
-/// Prefix of the marker files in local directories that are incomplete (`resume.rs`).
+/// Prefix of the marker file that shows that a local directory is not completely fetched yet (see `resume.rs`).
 const MARKER_PREFIX: &str = ".gfs-resume-";
 
 struct FetchJob {
@@ -57,7 +57,7 @@ struct FetchContext {
 /// Work that remains for the local directories once their content is written.
 #[derive(Default)]
 struct DirectoryFixups {
-    /// The marker files to remove (`resume.rs`).
+    /// The files that mark directories as incomplete (see `resume.rs`). They are removed at the end.
     markers: Vec<PathBuf>,
     /// The attributes that the directories get at the end: writing a file in a directory changes its modification time.
     attributes: Vec<(PathBuf, Attributes)>,
@@ -156,7 +156,8 @@ async fn job_for_argument(fs: &Gfs, args: &Get, path: &str, local: &OsStr) -> Re
         return Ok(job(target.to_owned()));
     }
     let below = target.join(base_name(remote));
-    // The target exists because an earlier run has made it. This run continues there.
+    // If the target has this source's marker file, an interrupted run made it. Continue there, not in a
+    // subdirectory.
     if entry.is_directory() && target.join(resume_marker_name(fs, remote)).exists() {
         return Ok(job(target.to_owned()));
     }

@@ -61,8 +61,8 @@ pub(crate) fn save_token(file: &Path, token: &Token) -> Result<()> {
     tokens::save(file, token).with_context(|| format!("can't save the token in {}", file.display()))
 }
 
-/// The user name for this login: `USER@MACHINE`. With separate names, a login does not replace the tokens of other
-/// operators or machines, and the audit log tells them apart.
+/// The user name under which this login is registered: `USER@MACHINE`. Each operator and machine thus has its own
+/// name, so a login does not replace others' tokens, and the audit log tells them apart.
 pub(crate) fn name_of_this_login() -> String {
     let user = NameCache::default().user_name(Some(rustix::process::getuid().as_raw())).to_owned();
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();

@@ -79,8 +79,8 @@ pub(crate) async fn add_quorum_advice(settings: &CommandSettings, error: anyhow:
     }
 }
 
-/// The networks over which to try the masters: one with the user's tokens, if there are any, and a plain one, unless
-/// tokens are required.
+/// The ways to connect to the masters: with the user's tokens, if there are any, and without authentication,
+/// unless tokens are required.
 fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
     let plain = Environment::real().net;
     let candidates = settings.token_source().candidates(&settings.masters).unwrap_or_default();
@@ -89,7 +89,8 @@ fn nets_of(settings: &CommandSettings) -> Vec<Arc<dyn Net>> {
     with_tokens.into_iter().chain((!candidates.are_required).then_some(plain)).collect()
 }
 
-/// Asks each master for the current leader. The reply is `None` if a master answers over none of `nets`.
+/// Asks each master for the current leader. A master's reply is `None` if it can't be reached in any way in
+/// `nets`.
 async fn ask_each_for_leader(
     nets: &[Arc<dyn Net>],
     masters: &[String],

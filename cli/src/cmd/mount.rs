@@ -22,8 +22,8 @@ use wanted::MountRequest;
 /// The settings file of the Debian package. It is read if neither masters nor another settings file are
 /// given, because `mount` runs this program without the variables of a shell, such as `GFS_MASTERS`.
 const MACHINE_SETTINGS: &str = "/etc/gfs/client.toml";
-/// A mount in the background waits this long for the masters, or for the time limit of calls if that is shorter. Then it
-/// mounts without them. systemd gives up after 90 s.
+/// A background mount waits this long for the masters, or for its timeout if that is shorter, and then mounts
+/// without them. This must be less than the 90 s after which systemd gives up on a mount.
 const BOOT_PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Appended to the message "is mounted at" if no master answers yet.
@@ -122,7 +122,8 @@ fn print_mounted(line: &str) {
 
 /// Waits until a user unmounts the file system, or a signal ends this process. Then saves everything.
 async fn serve_then_save_and_unmount(mut mount: Mount, mut stop: StopSignal) -> Result<()> {
-    // A process that works in a mounted directory keeps it in use: `umount` fails, and a replaced mount does not end.
+    // Leave the working directory, which may be inside a mount. It would keep that mount busy: `umount` would
+    // fail, and a mount that this one replaces would not end.
     std::env::set_current_dir("/")?;
     let is_stopped = tokio::select! {
         () = mount.wait_until_unmounted() => false,

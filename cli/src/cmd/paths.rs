@@ -18,8 +18,8 @@ const MATCHES_MAX: usize = 1_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PathUse {
     Look,
-    /// The command changes or removes the paths. Brackets alone are no pattern here: `gfs rm '/report [1].pdf'`
-    /// removes the file of that name, and a second run must not remove `/report 1.pdf` instead.
+    /// The command changes or removes the paths. An argument whose only wildcards are brackets is taken literally:
+    /// `gfs rm '/report [1].pdf'` removes that file, and a second run must not remove `/report 1.pdf` instead.
     Change,
     /// The command changes the paths, and creates missing ones.
     Create,

@@ -33,8 +33,8 @@ use crate::cmd::{
 use crate::exit::{self, IfFound, failed_with, print_to_stderr, usage_error};
 use store::{store_job, store_stdin};
 
-/// Prefix of the marker files in remote directories that are incomplete (`resume.rs`). Incomplete files have
-/// the same prefix.
+/// Prefix of the marker file that shows that a remote directory is not completely stored yet (see `resume.rs`).
+/// Files that are still being uploaded have the same prefix.
 const MARKER_PREFIX: &str = ".gfs-put-";
 /// Maximum number of entries of a remote directory that are kept in memory to compare them with local files.
 const LISTED_MAX: usize = 100_000;
@@ -103,7 +103,7 @@ struct RemoteTarget<'a> {
 /// Work that remains for the directories once their content is stored.
 #[derive(Default)]
 struct DirectoryFixups {
-    /// The marker files to remove (`resume.rs`).
+    /// The files that mark directories as incomplete (see `resume.rs`). They are removed at the end.
     markers: Vec<(String, EntryId)>,
     /// The attributes that the directories get at the end: storing a file in a directory changes its modification time.
     changes: Vec<(String, Metadata)>,
@@ -207,7 +207,8 @@ async fn job_for_argument(fs: &Gfs, args: &Put, path: &Path, target: &RemoteTarg
     if !metadata.is_dir() {
         return Ok(job(remote));
     }
-    // The target exists because an earlier run has made it. This run continues there.
+    // If the target has this source's marker file, an interrupted run made it. Continue there, not in a
+    // subdirectory.
     if fs.exists(join_path(&target.path, &resume_marker_name(path)?)).await? {
         return Ok(job(target.path.clone()));
     }
@@ -239,7 +240,7 @@ async fn create_or_find_resume_marker(context: &StoreContext, job: &StoreJob) ->
     Ok(begun)
 }
 
-/// Removes the markers, also from the trash.
+/// Removes the files that mark directories as incomplete, and deletes them from the trash too.
 async fn remove_markers(context: &StoreContext) {
     let fs = &context.fs;
     let markers = std::mem::take(&mut context.fixups.lock().markers);
@@ -312,7 +313,8 @@ async fn find_local_files(
     }
 }
 
-/// Reports a file. For a directory, makes the remote one and adds the entries to `waiting`.
+/// Passes a file on to the transfer. For a directory, makes the remote directory and adds its entries to
+/// `waiting`.
 async fn visit_and_create_remote_dir(
     context: &StoreContext,
     mut job: StoreJob,

@@ -10,7 +10,7 @@ use std::path::Path;
 use gfs_proto::random::{Random, SystemRandom};
 
 /// The name of the marker file for a source. `source` identifies the source, for example by host and path.
-/// The marker looks like an incomplete file, so `get` skips it.
+/// The name has the form of an unfinished upload's temporary name, so `get` skips the marker.
 pub(crate) fn marker_name(prefix: &str, source: &[&[u8]]) -> String {
     // FNV-1a. The length of each part is hashed, too, so that the parts "ab", "c" and "a", "bc" give different names.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
@@ -26,7 +26,7 @@ pub(crate) fn marker_name(prefix: &str, source: &[&[u8]]) -> String {
     format!("{prefix}{hash:016x}")
 }
 
-/// A temporary path beside a remote path. It looks like an incomplete file, so that `get` skips it.
+/// A temporary path in the directory of `remote`. It is named like an unfinished upload, so that `get` skips it.
 pub(crate) fn remote_temporary_path_beside(remote: &str) -> String {
     let directory = remote.rsplit_once('/').map_or("", |(directory, _)| directory);
     format!("{directory}/.gfs-put-{:016x}", SystemRandom.bits64())

@@ -47,8 +47,8 @@ pub(crate) struct EntryJson<'a> {
 }
 
 impl<'a> EntryJson<'a> {
-    /// Describes an entry. `measured` says whether the command has asked the chunkservers for the length. If
-    /// the length is still missing, it can't be read.
+    /// Describes an entry. `measured` says whether the command has asked the chunkservers for the file's length.
+    /// If it has and the length is still unknown, the JSON shows `null`.
     pub(crate) fn new(path: &'a str, entry: &'a Attributes, measured: bool) -> Self {
         let is_file = entry.is_file();
         let has_length = !entry.is_directory() && (entry.length.is_some() || (is_file && measured));

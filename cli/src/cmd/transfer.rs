@@ -21,8 +21,8 @@ use crate::units::show_bytes;
 
 /// Maximum number of files that were found and wait for their transfer.
 const FOUND_MAX: usize = 1024;
-/// If no master answers, running transfers have this time to remove their incomplete files. The client's own
-/// time limit for a removal is shorter.
+/// If no master answers, running transfers get this long to remove their incomplete files before they are aborted.
+/// It is longer than the client library's timeout for such a removal.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The result of a transfer, as printed by --json.
@@ -183,9 +183,9 @@ pub(crate) fn progress_bar(is_quiet: bool, length: Option<u64>, template: &str) 
     bar
 }
 
-/// Transfers every file found, at most `args.jobs` at a time. If a file fails because the cluster is
-/// unavailable, `is_reachable` gets the time without any progress, and decides whether the other files are
-/// tried. With `is_single_file`, the result has the error of the only file, otherwise the number of failures.
+/// Transfers every file found, at most `args.jobs` at a time. If a file fails because the cluster is unavailable,
+/// `is_reachable` is called with the time since the last progress; false skips the other files. The report's error
+/// is that of the only file if `is_single_file`, and otherwise counts the failures.
 pub(crate) async fn transfer_all<J, F>(
     mut search: FileSearch<J>,
     is_reachable: impl AsyncFn(Duration) -> bool,

@@ -27,7 +27,7 @@ pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
     let restored = session.fs.restore(target).id(id).await;
     restored.map_err(|error| explain_restore_error(path, target, error))?;
     session.print(&json!({"path": path, "target": target, "id": id.raw()}), String::new)?;
-    // A directory that was emptied before it was deleted comes back without its files.
+    // If the restored directory is empty, its files may have been deleted one by one before it: restore them too.
     if args.id.is_none()
         && trashed.entry.is_directory()
         && session.fs.list(target).stream().try_next().await?.is_none()
@@ -141,7 +141,8 @@ async fn not_in_trash_error(session: &Session, path: &str, id: Option<u64>) -> R
     Ok(error_with_advice(exit::NOT_FOUND, what, "`gfs trash list` shows what can be restored"))
 }
 
-/// Whether a restore failed because the entry has left the trash. A missing target directory is `NotFound`, too.
+/// Whether a restore failed because the entry has left the trash. Checks the error's text, because a missing
+/// target directory gives `NotFound` too.
 fn has_left_trash(error: &Error) -> bool {
     matches!(error.cause(), Some(Cause::NotFound { what }) if what.ends_with("in the trash"))
 }
@@ -183,13 +184,14 @@ async fn kind_of(session: &Session, trashed: &Trashed) -> Result<Kind, Error> {
         return Ok(Kind::File);
     }
     match session.fs.attributes(trashed.entry.id).await {
-        // The entry has just been restored or collected, or older masters know only files.
+        // Assume a file if the entry has just left the trash, or if older masters can't look it up: they have only
+        // files.
         Err(error) if failed_with!(error, NotFound | NotUpgraded) => Ok(Kind::File),
         found => Ok(found?.kind),
     }
 }
 
-/// Deletes entries of the trash for good. Deleting a second time skips the rest of the trash period (GFS §4.4).
+/// Deletes entries of the trash for good, without waiting until they expire (GFS §4.4).
 pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
     let path = &*normalize_path(&args.path);
     let mut trash = session.fs.trash(path).stream();

@@ -87,8 +87,9 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
 }
 
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
-    // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do it first, because
-    // administrators may remove themselves. Only administrators may list users, so other callers fail before this.
+    // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do that before removing
+    // the user, who may be the caller. Callers that are not administrators fail at `list_users`, before any
+    // change.
     if session.fs.admin().list_users().await?.iter().any(|user| user.name == args.name) {
         gfs_gateway::keys::remove_of_user(&session.fs, &args.name).await?;
     }

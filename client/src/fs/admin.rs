@@ -30,7 +30,7 @@ pub struct Admin {
     core: Arc<Core>,
 }
 
-/// Runs an operator's change. These have no request id, so any call that gave up may have taken effect.
+/// Runs an operator's change. It has no request id, so after any error it is reported as possibly made.
 async fn run_admin_change<T>(path: &str, call: impl Future<Output = Result<T, Cause>>) -> Result<T> {
     run_change(path, async { call.await.inspect_err(|_| mark_in_doubt()) }).await
 }
@@ -142,7 +142,8 @@ impl Admin {
         /// Sets how many bytes per second each chunkserver may send, and receive, to replace and move replicas; 100 MB
         /// by default. A copy for which a client waits is not limited.
         set_repair_rate(bytes_per_second: u64) -> (), fails "`InvalidInput` for less than 1 MB; `Unsupported`.";
-        /// Sets how many live replicas are needed to write a chunk, unless its file wants fewer; 2 by default.
+        /// Sets the minimum number of live replicas for writing to a chunk; 2 by default. A file's lower
+        /// replication wins.
         set_min_replicas(replicas: u32) -> (), fails "`InvalidInput`.";
         /// Accepts the replica on `server` as the content of a chunk of which no replica is known to be complete. Data
         /// that only other replicas have is lost for good. Nothing is accepted if the chunk has a newer version than
@@ -160,12 +161,14 @@ impl Admin {
         /// Makes another master the leader, and returns its address. With `None`, the most up-to-date one is chosen.
         transfer_leader(master: Option<MasterId>) -> String,
             fails "`NotFound`; `InvalidInput` if the master can't lead, or there is no other one; `Unsupported`.";
-        /// Keeps the cluster version from rising, or lets it rise, and returns it. After it has risen, the cluster can't
-        /// go back to older releases. So hold it before the last master is upgraded.
+        /// Keeps the cluster version from rising, or lets it rise, and returns the version. A cluster whose
+        /// version has risen can't go back to older releases. To keep that option, call this before the last
+        /// master is upgraded.
         hold_version(hold: bool) -> u32,
             fails "`Unsupported` if all masters are too old; `Unavailable` if a silent master may still hold the version.";
-        /// Gives an open cluster its keys, and lets these chunkservers fetch a certificate. The directory of a master
-        /// must have the file that [`proof_path`](gfs_proto::access::proof_path) names for the random bytes `proof`.
+        /// Gives an open cluster its keys, and lets these chunkservers fetch a certificate. To prove its right,
+        /// the caller first creates the file that [`proof_path`](gfs_proto::access::proof_path) names for the
+        /// random bytes `proof`, in a master's data directory.
         prepare_access(proof: &[u8], servers: &[ServerId]) -> (),
             fails "`PermissionDenied` without that file; `Unsupported`.";
         /// Closes or opens the cluster, or changes how it is protected.

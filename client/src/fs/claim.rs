@@ -28,17 +28,17 @@ impl Claim {
     pub fn was_empty(&self) -> bool {
         self.0.was_empty
     }
-    /// Whether only this client can add names now, and nobody else wants to.
+    /// Whether the claim still holds, and no other client is waiting to add a name.
     pub fn is_valid(&self) -> bool {
         self.0.is_valid()
     }
-    /// Waits until another client wants to add a name, or may have done so.
+    /// Waits until another client wants to add a name to the directory, or the claim is lost.
     pub async fn wait_until_wanted(&self) {
         self.0.wait_until_wanted().await;
     }
 
-    /// Makes a file locally; [`File::publish`] tells the masters later. The caller must know that the name is free,
-    /// from an answer that is not older than the claim. Returns `None` if the claim is not valid, or has no ids left.
+    /// Makes a file locally; [`File::publish`] tells the masters later. The caller must have seen, since the claim
+    /// began, that the name is free. Returns `None` if the claim is not valid, or no reserved file id is left.
     ///
     /// # Errors
     /// [`InvalidInput`](super::ErrorKind::InvalidInput) if the name is not allowed.

@@ -77,7 +77,7 @@ pub struct Connect {
 
 impl Connect {
     /// How long a call tries without any progress before it fails; 30 seconds if not set. A transfer that keeps
-    /// moving never fails for its length. With [`Duration::MAX`], calls wait until the cluster works again.
+    /// moving may take any time. With [`Duration::MAX`], calls wait until the cluster works again.
     pub fn patience(mut self, time: Duration) -> Self {
         self.options.patience = time;
         self
@@ -104,8 +104,9 @@ impl Connect {
         self.options.max_staleness = age;
         self
     }
-    /// Logs in with this token instead of a saved one. If the cluster renews its authority, the connection follows,
-    /// but the program's copy of the token does not: prefer [`Connect::token_file`].
+    /// Logs in with this token instead of a saved one. If the cluster replaces its certificate authority, this
+    /// connection keeps working, but the program's token becomes outdated. Prefer [`Connect::token_file`], which
+    /// is updated.
     pub fn token(mut self, token: Token) -> Self {
         self.tokens = Some(TokenSource::Given(token));
         self

@@ -22,7 +22,7 @@ pub struct Create {
 }
 
 impl Create {
-    /// Replaces a file that exists already. The new one keeps its attributes; the old one goes to the trash.
+    /// Replaces a file that exists already. The new file inherits its attributes; the old one goes to the trash.
     pub fn replace(mut self) -> Self {
         self.replaces = true;
         self
@@ -170,7 +170,7 @@ impl Gfs {
         self.make(link, New::symlink(target)).await
     }
 
-    /// Gives a file a further name.
+    /// Gives a file an additional name (a hard link).
     ///
     /// # Errors
     /// [`NotFound`](ErrorKind::NotFound); [`AlreadyExists`](ErrorKind::AlreadyExists) if the name is taken.

@@ -47,13 +47,13 @@ pub enum ErrorKind {
     Full,
     /// Fewer chunkservers are alive and have room than the file wants replicas.
     TooFewServers,
-    /// Servers did not answer, or could not do this, for as long as the client has patience.
+    /// Servers did not answer, or could not serve the call, before the client's timeout (`patience`).
     Unavailable,
     /// No replica has undamaged data.
     Damaged,
     /// The servers are too old for this call, or the client is too old for the servers.
     Unsupported,
-    /// The program's own source or sink has failed.
+    /// Reading the program's own source (upload) or writing its sink (download) has failed.
     Local,
     /// A bug, or an answer that this release can't read.
     Internal,
@@ -127,7 +127,7 @@ impl Error {
             ErrorSource::Local(_) => None,
         }
     }
-    /// Whether the client gave up: it ran out of patience, or could not learn the outcome of an earlier attempt.
+    /// Whether the client gave up: the call timed out, or the outcome of an earlier attempt could not be learned.
     /// [`Error::kind`] and [`Error::cause`] then describe the last attempt.
     pub fn is_timeout(&self) -> bool {
         matches!(self.0.cause, ErrorSource::Cluster(Cause::DeadlineExceeded { .. }))
@@ -166,8 +166,8 @@ impl Error {
         error.0.may_have_happened = may_have_happened;
         error
     }
-    /// The last error before the client gave up. Its text must match the one in the timeout error, because `watch` may
-    /// hold the error of an earlier step from which the call has recovered.
+    /// For a timeout: the error of the last attempt, as `watch` recorded it. `None` if its text differs from the
+    /// one in the timeout error: it is then from an earlier step, from which the call had recovered.
     fn last_reason(&self, watch: &Watch) -> Option<Cause> {
         match &self.0.cause {
             ErrorSource::Cluster(Cause::DeadlineExceeded { last, .. }) => {

@@ -88,7 +88,7 @@ impl File {
     }
     /// Reads the whole file right after it was opened.
     pub(super) async fn read_after_open(&self) -> Result<Bytes> {
-        // No client can be writing the file if its length is settled.
+        // `settled` means that no client can be writing the file, so the length from the open can be used.
         let length = self.seen().filter(|seen| seen.settled).and_then(|seen| seen.length);
         self.run_read(self.read_whole(length)).await
     }
@@ -139,9 +139,9 @@ impl File {
         let content = content.into().0;
         self.run_change(self.inner.write_at(offset, content)).await
     }
-    /// Stores the whole content of an empty file with one commit of the masters; [`File::write_at`] needs about four for
-    /// the first bytes. Returns `None` and changes nothing if that is not possible: the file is not empty, the content is
-    /// empty or longer than 1 MiB, or a server fails or is too old.
+    /// Stores the whole content of an empty file with one entry in the masters' log; a first [`File::write_at`]
+    /// needs about four. Returns `None` and changes nothing if that is not possible: the file is not empty, the
+    /// content is empty or longer than 1 MiB, or a server fails or is too old.
     ///
     /// # Errors
     /// As [`File::write_at`].
@@ -221,8 +221,8 @@ impl File {
         self.run_change(self.inner.report_length()).await
     }
 
-    /// The same file, kept by the masters until the result is dropped: it can be read and written although its last name
-    /// is deleted or replaced.
+    /// Returns a handle that holds the file: until it is dropped, the file can be read and written even if its
+    /// last name is deleted or replaced.
     ///
     /// # Errors
     /// [`NotFound`](ErrorKind::NotFound) if the file is deleted already.
@@ -230,7 +230,7 @@ impl File {
         let held = self.run_change(self.inner.hold()).await?;
         Ok(Self { held: Some(held), ..self.clone() })
     }
-    /// Ends a hold from [`File::hold`], and waits until the masters know this. The hold lasts while a clone exists.
+    /// Ends a hold from [`File::hold`], and waits until the masters know this. A clone keeps the hold alive.
     ///
     /// # Errors
     /// [`Unavailable`](ErrorKind::Unavailable).

@@ -114,7 +114,7 @@ impl Find {
     pub fn modified_until(self, time: SystemTime) -> Self {
         self.add_condition(|search| search.modified_until(time))
     }
-    /// How many levels below the start to search: 1 for the directory alone.
+    /// How many directory levels to search: 1 finds only the entries directly in the start directory.
     pub fn depth_max(self, levels: u32) -> Self {
         self.add_condition(|search| search.depth_max(levels))
     }

@@ -48,7 +48,8 @@ impl<'a, S: AsyncWrite + Unpin + Send + 'a> IntoFuture for Download<'a, S> {
             let watch = Watch::default();
             let core = fs.core();
             let download = async {
-                // Only the leader counts all acknowledged writes.
+                // Only the leader can return attributes that reflect all acknowledged writes; `max_staleness`
+                // allows others.
                 let is_exact = core.options.max_staleness.is_zero();
                 let (file, attributes) = if is_exact {
                     core.open_with_exact_version(&at).await?
@@ -114,8 +115,8 @@ impl Gfs {
         let text = String::from_utf8(bytes.into());
         text.map_err(|error| Error::invalid_input(format!("the file is no text: {error}")).with_path(at))
     }
-    /// Writes a file to any `AsyncWrite`, and returns the attributes that it had at the start. They count all writes that
-    /// were acknowledged before, unless the connection has a `max_staleness`.
+    /// Writes a file to any `AsyncWrite`, and returns the attributes that it had at the start. They reflect all
+    /// writes that were acknowledged before the call, unless the connection has a `max_staleness`.
     ///
     /// ```no_run
     /// # use gfs_client::fs::{self, Gfs};

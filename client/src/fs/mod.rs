@@ -120,7 +120,7 @@ impl Gfs {
     /// This client's identity at the masters, and whether the cluster is closed. Older masters count as open.
     ///
     /// # Errors
-    /// [`PermissionDenied`](ErrorKind::PermissionDenied) if the token has ended.
+    /// [`PermissionDenied`](ErrorKind::PermissionDenied) if the token is no longer valid.
     pub async fn identity(&self) -> Result<Identity> {
         run_read("", self.core().identity()).await
     }
@@ -185,7 +185,8 @@ macro_rules! impl_into_future {
 }
 use impl_into_future;
 
-/// Options of calls that make an entry or replace it: its attributes. They need a field `changes`.
+/// Adds the setters for attributes to a call that makes or replaces an entry. The call's struct needs a field
+/// `changes`.
 macro_rules! attribute_options {
     () => {
         /// Sets the permission bits, for example `0o640`.

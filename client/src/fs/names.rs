@@ -197,7 +197,7 @@ impl Copy {
         let hidden_path = hidden.to_string();
         let renamed = match run_change(to, fs.core().snapshot(from, &hidden_path, &**progress)).await {
             Ok(_) => run_change(to, fs.core().move_to(&hidden, to, MoveOptions::new().replace(true))).await,
-            // At most the hidden copy was made, so the target is unchanged.
+            // The snapshot goes to a hidden name, so the target is unchanged whatever its outcome.
             Err(error) => Err(error.without_effect()),
         };
         if renamed.is_err()

@@ -13,7 +13,7 @@ use crate::changes::Condition;
 /// An entry and the state in which a program has seen it. Calls with `if_unchanged` fail with
 /// [`Changed`](super::ErrorKind::Changed) if another entry is there, or if the content or an attribute has changed.
 ///
-/// As text it can be stored, or sent as the tag of an HTTP answer.
+/// Its text form can be stored, or sent as an HTTP ETag.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Version {
     id: EntryId,
@@ -23,7 +23,7 @@ pub struct Version {
 impl Version {
     pub(super) fn condition(self) -> Result<Condition> {
         if self.change == 0 {
-            // The masters would take 0 for "any version".
+            // Older masters report the change counter as 0, and in a condition 0 would mean "any version".
             let what =
                 "the masters don't count changes yet, so no call can depend on them: upgrade the masters";
             return Err(Cause::NotUpgraded { what: what.to_owned() }.into());

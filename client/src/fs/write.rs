@@ -43,7 +43,8 @@ impl OverwriteOptions {
     }
 }
 
-/// Options of calls that store a file. They need the fields `changes`, `existing` and `parents`.
+/// Adds the options of calls that store a file. The call's struct needs the fields `changes`, `existing` and
+/// `parents`.
 macro_rules! store_options {
     () => {
         /// Also makes the missing directories of the path.

@@ -86,8 +86,8 @@ impl Writer {
         poll_fn(|cx| self.poll_flush_steps(cx)).await?;
         Ok(self.position())
     }
-    /// After a failure: the accepted data that may not be stored, with its offsets. Writing it again changes nothing
-    /// that is stored already.
+    /// After a failure: the data that the writer accepted but has perhaps not stored, with its offsets. It is safe
+    /// to write all of it again.
     pub fn into_unstored(self) -> Vec<(u64, Bytes)> {
         self.stream.into_unstored()
     }

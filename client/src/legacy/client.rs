@@ -282,7 +282,7 @@ impl Client {
         self.core.remove_extended(at, name).await
     }
     /// The number of files and directories below a directory, and their bytes. The call is cheap, because the
-    /// masters always keep these sums up to date. Only during an upgrade of the masters the entries are counted one by
+    /// masters keep these totals up to date. Only during an upgrade of the masters are the entries counted one by
     /// one.
     #[deprecated(note = "use `Gfs::usage`")]
     pub async fn usage(&self, at: impl Into<At>) -> Result<Usage> {

@@ -121,8 +121,8 @@ impl File {
     pub async fn attributes(&self) -> Result<Attributes> {
         self.inner.attributes().await
     }
-    /// Stores the whole content of an empty file with one commit of the masters; [`File::write_at`] needs about
-    /// four for the first bytes. Afterwards the data is on the disks of all replicas.
+    /// Stores the whole content of an empty file with one entry in the masters' log; a first [`File::write_at`]
+    /// needs about four. Afterwards the data is on the disks of all replicas.
     #[deprecated(note = "use `fs::File::try_write_whole`")]
     pub async fn write_whole(&self, content: Bytes) -> Result<Option<Attributes>> {
         self.inner.write_whole(content).await
@@ -239,12 +239,12 @@ impl Claim {
     pub fn was_empty(&self) -> bool {
         self.inner.was_empty
     }
-    /// Whether only this client can add names now, and nobody else wants to.
+    /// Whether the claim still holds, and no other client is waiting to add a name.
     #[deprecated(note = "use `fs::Claim::is_valid`")]
     pub fn is_valid(&self) -> bool {
         self.inner.is_valid()
     }
-    /// Waits until another client wants to add a name, or may have done so.
+    /// Waits until another client wants to add a name to the directory, or the claim is lost.
     #[deprecated(note = "use `fs::Claim::wait_until_wanted`")]
     pub async fn wanted(&self) {
         self.inner.wait_until_wanted().await;

@@ -1,4 +1,4 @@
-//! The calls of releases 0.1 and 0.2. They keep their errors and defaults, and only wrap the modules below.
+//! The API of releases 0.1 and 0.2, with the errors and defaults it had then. It only wraps the same code as `fs`.
 
 #![allow(deprecated, reason = "the older calls use each other")]
 #![expect(clippy::missing_errors_doc, reason = "the calls of `fs` that replace these name the errors")]

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use gfs_proto::id::{ClientId, RequestId};
 use gfs_proto::time::Moment;
 
-/// This bit marks the ids of data mutations. Chunks keep these ids; the masters don't know them.
+/// This bit marks the request ids of data mutations. Only chunkservers store them, not the masters.
 const DATA: u64 = 1 << 63;
-/// How many changes at the masters may follow an unanswered one within a session. The masters keep 1,024
-/// replies, so this leaves a margin.
+/// How many later changes a session may send while an earlier one is unanswered. The masters keep at most 1,024
+/// replies for a session, so this leaves a margin.
 const LATER_MAX: u64 = 768;
 
 /// The request ids of one session that are in use.
@@ -16,7 +16,7 @@ const LATER_MAX: u64 = 768;
 pub(super) struct RequestIds {
     /// The session's id; `None` before the first session and after a session has expired.
     pub(super) client: Option<ClientId>,
-    /// Until this time on the client's clock, the session certainly exists. Some time later, chunks forget
+    /// Until this time on the client's clock, the session certainly exists. Some time later, chunkservers forget
     /// the ids of its mutations, and would treat a repeat as a new mutation (decision 0012).
     open_until: Moment,
     /// The previous session, and the time until which it certainly exists. Only set if that session was
@@ -69,8 +69,8 @@ impl RequestIds {
         let first = self.data_outstanding.first().copied().unwrap_or(request.sequence);
         if self.client == Some(request.client) { first.min(request.sequence) } else { 0 }
     }
-    /// A new id for a change at the masters. `None` if there is no session, or if an unanswered change would
-    /// soon block later ones.
+    /// A new id for a change at the masters. `None` if a new session is needed: there is none, or `LATER_MAX`
+    /// changes have followed one that is still unanswered.
     pub(super) fn begin_change(&mut self) -> Option<RequestId> {
         let client = self.client.filter(|_| self.next.saturating_sub(self.first_unacked()) < LATER_MAX)?;
         let sequence = self.next;

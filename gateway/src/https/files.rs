@@ -31,7 +31,8 @@ impl CertificateFiles {
         Ok((files, first))
     }
 
-    /// Compares contents, not times: programs that renew certificates replace links, or keep the times of files.
+    /// Returns the certificate if the files have changed. Compares their contents, not their times: renewal tools
+    /// may only replace a symbolic link, or keep the modification time.
     pub(super) async fn load_if_changed(&mut self) -> Result<Option<CertifiedKey>, Cause> {
         let found = read_both(&self.chain, &self.key).await;
         if found == self.seen {
@@ -62,7 +63,7 @@ impl CertificateFiles {
         let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| {
             file_error(&self.key, "the key must be RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
         })?;
-        // Some authorities deliver the chain with their own certificate first.
+        // Find the gateway's certificate by its key: some authorities put their own first in the chain.
         let has_key = |one: &CertificateDer<'static>| {
             CertifiedKey::new(vec![one.clone()], key.clone()).keys_match().is_ok()
         };
@@ -91,7 +92,7 @@ async fn read_pem(file: &Path) -> Result<String, Cause> {
     let read =
         async { tokio::fs::File::open(file).await?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).await };
     read.await.map_err(|error| file_error(file, &error.to_string()))?;
-    // `cat` joins two lines if a file lacks its last line break.
+    // Split an END and a BEGIN line that `cat` has joined, because the first file had no final line break.
     let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "").replace("----------", "-----\n-----");
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }

@@ -1,4 +1,4 @@
-//! Keeps fresh invitations in files, so that packages and containers need no step by hand.
+//! Keeps valid invitations in files, so that servers installed from packages or in containers can join unattended.
 
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -19,8 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(10);
 
 impl Access {
-    /// Never returns. Writes the files again when they are old, when masters or authorities have changed, and
-    /// when a revocation has ended them.
+    /// Keeps valid invitations in the files at `path`; never returns. Writes new ones when they are old, when
+    /// masters or authorities have changed, and when a server was revoked, which invalidates the old ones.
     pub(crate) async fn keep_invitations(&self, path: &Path) {
         let mut written = None;
         loop {

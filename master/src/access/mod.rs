@@ -1,5 +1,5 @@
-//! A master's part in access control: it keeps its [`Gate`] in step with the replicated state, signs its own
-//! certificates, and finds the users of tokens (docs/security.md).
+//! A master's part in access control: it updates its [`Gate`] (its credentials and access policy) from the
+//! replicated state, signs its own certificates, and finds the users of tokens (docs/security.md).
 
 mod invitations;
 mod start;
@@ -26,13 +26,13 @@ pub(crate) use start::open_gate;
 
 /// How often this master checks the validity dates of its certificates.
 const DATES_PERIOD: Duration = Duration::from_secs(2);
-/// The cache of users is emptied when it has this many. Also the longest list of outdated users.
+/// The cache of users is emptied when it has this many. `outdated_users` has the same limit.
 const USERS_MAX: usize = 4096;
 
 /// The access control options with which a master is started.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccessConfig {
-    /// Whether a new cluster is closed (bootstrap only).
+    /// Whether the cluster starts closed. Used only when this master creates a new cluster.
     pub closed: bool,
     /// Where to get the invitation for joining a cluster that has keys.
     pub invitation: InvitationSource,
@@ -46,10 +46,10 @@ pub(crate) struct Access {
     pub(crate) gate: Arc<Gate>,
     /// The data directory.
     pub(crate) dir: PathBuf,
-    /// Set at the start, except in simulations.
+    /// The audit log. Set when the master starts; simulations have none.
     pub(crate) audit: std::sync::OnceLock<crate::audit::AuditLog>,
     cache: Mutex<Cache>,
-    /// Held during `follow_state`. Contains when the certificates' validity dates were last checked.
+    /// Locked while `follow_state` runs. Holds the time of the last check of the certificates' dates.
     following: tokio::sync::Mutex<Option<Moment>>,
     /// The last report of each chunkserver; only the leader gets them.
     pub(crate) reports: Mutex<BTreeMap<ServerId, (pb::AccessReport, Moment)>>,
@@ -139,8 +139,8 @@ impl Access {
         let mut checked_at = self.following.lock().await;
         let Some(settings) = self.settings()? else { return Ok(()) };
         let serial = self.gate.policy().serial;
-        // Guard policy_goes_back: just after a join or a start, the replicated state can be older than the gate's
-        // policy.
+        // Guard policy_goes_back: never replace the gate's policy by an older one. Just after a join or a start,
+        // this master's replicated state can lag behind the policy.
         if settings.serial.raw() < serial {
             return Ok(());
         }
@@ -172,7 +172,7 @@ impl Access {
             .or(Ok(()))
     }
 
-    /// For how long this master has seen this epoch of passes.
+    /// How long ago this master first saw `epoch`, the counter that is raised to revoke all older passes.
     pub(crate) fn age_of_pass_epoch(&self, epoch: u64) -> Duration {
         let now = self.environment.clock.moment();
         let mut seen = self.pass_epoch.lock();
@@ -190,8 +190,8 @@ impl Access {
         if let Some(caller) = self.look_up_secret(*hash, acting_for.as_ref())? {
             return Ok(caller);
         }
-        // The secret may be newer than this master's state: catch up, then look again. The caller is not
-        // authenticated, so the error does not reveal the leader.
+        // The secret may have been issued after this master's last applied entry: catch up, then look again. The
+        // error does not name the leader, because the caller is not authenticated.
         if Box::pin(self.node.read_index()).await.is_err() {
             return Err(Error::unavailable("this master can't check the token: it has no leader"));
         }
@@ -236,7 +236,8 @@ impl Access {
         Ok(Some(Caller::User(cache.users.entry(key).or_insert(Arc::new(user)).clone())))
     }
 
-    /// Records whether a user's saved token lacks the newest authority, and so would stop working after the renewal.
+    /// Records whether a user's saved token lacks the newest certificate authority, and so will stop working when
+    /// the old one is dropped.
     pub(crate) fn note_saved_authorities(&self, user: &str, saved: &[Fingerprint]) {
         let mut outdated = self.outdated_users.lock();
         if self
@@ -287,7 +288,7 @@ fn act_for(holder: &User, wanted: User) -> Result<User> {
     match (holder.kind, wanted.kind) {
         (UserKind::User | UserKind::Host | UserKind::Monitor, _) => denied("it needs the token of a gateway"),
         (_, UserKind::User) => Ok(wanted),
-        // Guard gateway_as_admin: a gateway gets an administrator's rights to files, but not those to the cluster.
+        // Guard gateway_as_admin: acting for an administrator gives all rights to files, none to the cluster.
         (_, UserKind::Admin | UserKind::Gateway) => Ok(User { kind: UserKind::Gateway, ..wanted }),
         (_, UserKind::Host | UserKind::Monitor) => denied("that is a host or a monitor"),
     }

@@ -52,8 +52,8 @@ pub(crate) async fn open_gate(
         access::enroll(&gate, environment, &applicant, Some(&invitation), &invitation.authorities).await
     };
     if !is_new {
-        // The cluster may have been closed, or its authority renewed, while this master was down. An outdated
-        // invitation must not prevent the start.
+        // Try the invitation, as the cluster may have been closed, or its authority renewed, while this master was
+        // down. If that fails, start anyway: the invitation may just be outdated.
         if let Ok(Some(invitation)) = source.load()
             && let Err(error) = enroll(invitation).await
         {

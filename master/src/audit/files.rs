@@ -12,11 +12,11 @@ use super::count_lost_lines;
 
 const FILES_MAX: usize = 10;
 const FILE_BYTES_MAX: u64 = 100 << 20;
-/// Maximum number of lines that wait for the disk: about a second of a busy master.
+/// Maximum number of lines that wait to be written. A busy master produces that many in about a second.
 const QUEUE_LINES_MAX: usize = 16 * 1024;
 /// Pause after a write, so that a busy master wakes the thread and opens the file once for many lines.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
-/// How many bytes at the end of a file are searched for the last line break. More than any line has.
+/// How many bytes at the end of a file are searched for the last line break. No line is this long.
 const TAIL_BYTES: u64 = 256 << 10;
 
 pub(super) enum Message {
@@ -90,7 +90,8 @@ impl AuditFiles {
         file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
     }
 
-    /// Fails if less than twice the master's headroom is free, so that the audit log never causes refused changes.
+    /// Fails if the disk has less than twice `headroom_bytes` free. So the audit log never fills the disk so far that
+    /// the master refuses changes.
     fn check_room(&self) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.directory)?;
         let headroom = self.headroom_bytes.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);

@@ -35,7 +35,7 @@ pub(super) struct ServerProcesses {
     boot: BootId,
     /// Processes at other addresses that want to register, and since when.
     waiting: BTreeMap<BootId, Moment>,
-    /// The process that the registered one replaced at the same address.
+    /// The previous process at the same address, which the registered one has replaced.
     replaced: Option<BootId>,
     refused: BTreeSet<BootId>,
 }

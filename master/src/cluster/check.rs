@@ -21,8 +21,8 @@ pub(crate) struct KnownReplica {
 }
 
 impl Cluster {
-    /// Live servers that have reported a whole replica of the chunk without being confirmed members, with
-    /// their racks. If the masters lost their latest state, only the newest replicas count.
+    /// Live servers that have reported a whole replica of the chunk without being confirmed members, with their racks.
+    /// If some replicas are newer than the state (the masters were restored), only the newest count.
     pub(crate) fn non_members_with_whole_replica(
         &self,
         chunk: &Chunk,
@@ -40,8 +40,8 @@ impl Cluster {
         self.servers.iter().filter(is_whole).map(|(id, server)| (*id, server.rack.clone())).collect()
     }
 
-    /// The confirmed members of a chunk and all other servers that hold a replica of it, by id. A silent
-    /// server that an operator has removed counts as empty, because its replicas won't come back.
+    /// The confirmed members of a chunk and all other servers that hold a replica of it, by id. A silent server that
+    /// an operator has removed is listed without a replica, because its replicas won't come back.
     pub(crate) fn known_replicas(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> Vec<KnownReplica> {
         let is_forgotten = |id| read::server(view, id).ok().flatten().is_some_and(|row| row.is_forgotten());
         let holds = |server: &Server| server.replicas.contains_key(&chunk.handle);

@@ -95,8 +95,8 @@ impl Cluster {
     /// Counts the current replicas of a chunk on silent servers in maintenance. Repair does not replace these replicas.
     pub(super) fn count_replicas_in_maintenance(&self, chunk: &Chunk, now: Moment) -> u32 {
         let is_there = |id: &&ServerId| {
-            // If this master started after the server fell silent, it has no reports of the server. Then the
-            // replica counts as current.
+            // If this master started after the server fell silent, it has no reports of the server. In that case,
+            // assume that the replica is current.
             chunk.members.contains(id)
                 && self.servers.get(id).is_none_or(|server| {
                     let replica = server.replicas.get(&chunk.handle);
@@ -133,7 +133,7 @@ impl Cluster {
         Some(DrainProgress::Left((members + replica.unwrap_or_default()) as u64))
     }
 
-    /// What blocks a server's drain; `None` if one of its next chunks can move now.
+    /// What blocks a server's drain; `None` if one of the first chunks that it has to hand over can move now.
     pub(crate) fn drain_obstacle(&self, server: ServerId, chunk_bytes: u32, now: Moment) -> Option<String> {
         let drain = self.plans.drains.get(&server).filter(|drain| !drain.chunks.is_empty())?;
         let takers = self.servers_that_take_replicas(chunk_bytes, now);

@@ -25,9 +25,9 @@ pub(crate) struct Reign {
     pub(crate) over: CancellationToken,
 }
 
-/// Whether a heartbeat answer validates a replica at `version` on `server`.
+/// Whether a heartbeat answer allows `server` to serve its replica of the chunk, which is at `version`.
 pub(super) fn may_serve(chunk: &Chunk, server: ServerId, version: ChunkVersion) -> bool {
-    // Guard server_fence_only: a heartbeat answer validates single replicas, not a whole server. A replica
+    // Guard server_fence_only: a heartbeat answer allows serving replica by replica, not for a whole server. A replica
     // needs the confirmed version, and its server must be a confirmed member.
     chunk.confirmed != ChunkVersion::NONE
         && chunk.members.contains(&server)
@@ -40,8 +40,8 @@ pub(super) fn may_serve(chunk: &Chunk, server: ServerId, version: ChunkVersion) 
 /// When a server that the pending grant excludes has certainly stopped serving the chunk. `prepared` is when
 /// this master began to deny the chunk to the server.
 pub(crate) fn fence_end(server: Option<&Server>, reign: &Reign, prepared: Moment) -> Moment {
-    // Guard left_ends_all_answers: a server that has left serves no reads in its current epoch, so only
-    // answers to its earlier epochs count.
+    // Guard left_ends_all_answers: a server that has announced its stop (`has_left`) serves no more reads in its
+    // current epoch. So only the heartbeat answers to its earlier epochs count.
     let last =
         server.and_then(|server| if server.has_left { server.answered_before } else { server.answered });
     // Guard no_term_wait / no_term_start: earlier leaders may have answered the server until our own term
@@ -50,8 +50,8 @@ pub(crate) fn fence_end(server: Option<&Server>, reign: &Reign, prepared: Moment
         Some((term, at)) if term == reign.term => at,
         Some(_) | None => reign.started,
     };
-    // Guard fence_before_prepare: the fence counts from the last heartbeat answer before the prepare, because
-    // later answers deny the chunk.
+    // Guard fence_before_prepare: the fence counts from the last heartbeat answer before the grant was prepared,
+    // because later answers forbid the server to serve the chunk.
     answered.min(prepared).max(reign.started).plus(FENCE)
 }
 

@@ -36,16 +36,16 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(3);
 /// If this master's own process was paused for longer than this, the pause does not count as silence of the
 /// chunkservers (trap T46).
 const OWN_PAUSE: Duration = Duration::from_millis(1500);
-/// Maximum number of chunks that one heartbeat answer may deny to a server, which must then not serve them.
-/// If there are more, the heartbeat is not answered.
+/// Maximum number of chunks that one heartbeat answer may deny to a server, that is, forbid it to serve. If there
+/// are more, the heartbeat is not answered.
 const DENIED_MAX: usize = 1 << 20;
 /// While a server has more replicas than this to delete, the leader removes no expired trash, because that
 /// would give the server even more to delete.
 const DELETION_BACKLOG_MAX: usize = 100_000;
-/// How long expired trash waits for a server that carries out no deletions. After that time, an operator has
-/// to look at the server.
+/// If a server's deletions have failed for this long, its backlog no longer delays the removal of expired trash.
+/// An operator has to look at that server.
 pub(crate) const DELETION_PATIENCE: Duration = Duration::from_secs(60);
-/// How often the counts of recent placements are halved.
+/// How often each server's count of recently placed replicas is halved, so that old placements fade.
 const RECENT_HALVING: Duration = Duration::from_secs(10);
 
 /// What the chunkservers have reported, and what the master concludes from these reports and the replicated state.
@@ -63,7 +63,7 @@ pub(crate) struct Cluster {
     plans: drain::PlannedServers,
     /// Racks with a live server that is neither slow nor being drained.
     racks: BTreeSet<String>,
-    /// Chunks to look at again, because a server came or went.
+    /// Chunks to examine again, for example because a server came up or fell silent.
     recheck: BTreeSet<ChunkHandle>,
     /// Position of the slow scan over all chunks, and whether it has completed a round.
     scan_position: ChunkHandle,
@@ -90,7 +90,7 @@ pub(crate) struct TooFewRacks {
 pub(crate) enum HeartbeatRefusal {
     /// This master has missed reports of the server, so the server must send a full one.
     ReportsMissing,
-    /// The server holds too many replicas that it may not serve: one answer can't deny them all. The sweep
+    /// The server holds more replicas that it may not serve than one answer can list. The sweep (garbage collection)
     /// finds these replicas in the server's reports and deletes them, so the server need not report again.
     DeniesTooMany,
 }
@@ -136,7 +136,7 @@ impl Cluster {
         let Some(gone) = server.apply_report(report) else { return false };
         server.remember_lost_replicas(&gone, now);
         let changed: Vec<ChunkHandle> = report.replicas.iter().map(|(handle, _)| *handle).collect();
-        // `view` may be older than a grant that is being prepared. `SoftState::with` looks at such a chunk again.
+        // A grant may have been prepared since `view` was taken. If so, `SoftState::with` refreshes its chunk again.
         for handle in changed.into_iter().chain(gone) {
             self.refresh_chunk(handle, view, now);
         }
@@ -208,8 +208,8 @@ impl Cluster {
         }
     }
 
-    /// Reads one chunk from the state, and updates what is known of it. A chunk that can't be read counts as
-    /// missing. That is good enough to deny replicas; code that deletes replicas must read the state itself.
+    /// Reads one chunk from the state, and updates what is known of it. A chunk that can't be read counts as missing.
+    /// That is safe for forbidding servers to serve it, but code that deletes replicas must read the state itself.
     pub(crate) fn refresh_chunk(&mut self, handle: ChunkHandle, view: &dyn View, now: Moment) {
         self.update_chunk(handle, read::chunk(view, handle).ok().as_ref(), now);
     }
@@ -289,8 +289,8 @@ impl Cluster {
         chunk.members.iter().filter_map(usable).collect()
     }
 
-    /// Confirmed members that a grant can start from: the current ones, and members that run on an older copy
-    /// of their data directory. The grant compares the content of both.
+    /// Confirmed members that can be the base of a grant: those with a current replica, and those whose data directory
+    /// was restored from an older copy. The grant compares the content of all of them.
     pub(crate) fn base_members(
         &self,
         chunk: &Chunk,
@@ -310,9 +310,9 @@ impl Cluster {
         base
     }
 
-    /// Whether all confirmed members have reported and none is current, but some run on an older copy of
-    /// their data directory. Then the longest of these replicas is the best one left. All members must have
-    /// reported, because a missing one might have more mutations.
+    /// Whether all confirmed members have reported, none is current, and some have a data directory that was restored
+    /// from an older copy. Then the longest restored replica is the best one left. All members must have reported,
+    /// because a silent one might have more mutations.
     pub(crate) fn has_only_restored_replicas(&self, chunk: &Chunk, now: Moment) -> bool {
         let mut copies = 0;
         for id in &chunk.members {
@@ -357,7 +357,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Counts new replicas, so that the next ones go elsewhere (GFS §4.2).
+    /// Counts a newly placed replica on each of these servers, so that the next ones go elsewhere (GFS §4.2).
     pub(crate) fn count_placements(&mut self, members: &[ServerId]) {
         for id in members {
             if let Some(server) = self.servers.get_mut(id) {

@@ -19,7 +19,7 @@ impl Cluster {
     }
 
     /// Whether a whole replica has a version that this state never gave out. Then the masters lost their latest state,
-    /// and the chunk needs a grant: until then readers can be refused, because they name an older version.
+    /// and the chunk needs a grant. Until that grant, servers may refuse readers, who ask for the older version.
     pub(crate) fn has_version_newer_than_state(&self, chunk: &Chunk) -> bool {
         self.version_newer_than_state(chunk) != ChunkVersion::NONE
     }

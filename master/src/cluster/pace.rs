@@ -13,7 +13,7 @@ use super::Cluster;
 const PERIOD: Duration = Duration::from_secs(10);
 /// A server is not judged by a period with fewer mutations than this.
 const MUTATIONS_MIN: u64 = 10;
-/// Number of bad periods in a row after which a server counts as slow.
+/// A server counts as slow after this many bad periods in a row. `SLOW_TIMES` and `SLOW_MIN` define a bad period.
 const SLOW_PERIODS: u32 = 3;
 /// In a bad period, mutations take at least this many times as long on a server as on the slowest other member.
 const SLOW_TIMES: u32 = 5;
@@ -22,10 +22,10 @@ const SLOW_MIN: Duration = Duration::from_millis(50);
 /// A slow server counts as normal again when its mutations take less than this many times the slowest other
 /// member's time.
 const FINE_TIMES: u32 = 2;
-/// A slow server counts as normal again if nobody has reported its pace for this long.
+/// A slow server counts as normal again if no primary has reported its mutation times for this long.
 const REMEMBERED: Duration = Duration::from_secs(600);
 
-/// Mutations of one server's replicas, and how long they took.
+/// A server's pace: a number of mutations, and how long they took on this server and on its peers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Pace {
     pub(crate) mutations: u64,
@@ -47,7 +47,7 @@ impl Pace {
 pub(super) struct PaceTracker {
     /// The last period that each primary has reported.
     last_periods: BTreeMap<ServerId, u64>,
-    /// For each server, the sum of its reported paces since the last evaluation.
+    /// For each server, the total of the mutation counts and times that were reported since the last evaluation.
     sums: BTreeMap<ServerId, Pace>,
     judged: Moment,
     verdicts: BTreeMap<ServerId, PaceVerdict>,

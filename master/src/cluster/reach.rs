@@ -6,7 +6,7 @@ use gfs_proto::time::Moment;
 
 use super::Cluster;
 
-/// A server counts as unreachable after this many attempts in a row: a single one may fail by chance.
+/// A server counts as unreachable after this many failed probes in a row: a single one may fail by chance.
 const TRIES: u32 = 3;
 
 /// What the leader knows of a server's address.

@@ -11,7 +11,7 @@ use super::reach::Reachability;
 use crate::plan::placement::Candidate;
 use crate::state::Chunk;
 
-/// Maximum number of lost replicas remembered for one server. Only grants that are under way need them.
+/// Maximum number of lost replicas remembered for one server. Only grants that are under way need to know them.
 const LOST_MAX: usize = 10_000;
 
 /// What a server reported of one replica.
@@ -23,8 +23,8 @@ pub(crate) struct ReportedReplica {
     pub(crate) partial: bool,
     /// A checksum did not match.
     pub(crate) corrupt: bool,
-    /// The replica is partial only because its data directory is an older copy. The next grant compares its
-    /// content with that of the other replicas.
+    /// The replica is partial only because its data directory was restored from an older copy. The next grant compares
+    /// its content with that of the other replicas.
     pub(crate) restored: bool,
     /// Length in bytes, as reported. While clients write, the replica may be longer.
     pub(crate) length: u32,
@@ -62,7 +62,7 @@ pub(crate) struct DiskSpace {
     /// Bytes that are free for chunks.
     pub(crate) free_bytes: u64,
     pub(crate) used_bytes: u64,
-    /// The data directories of the server; empty if its release doesn't report them.
+    /// The data directories of the server; empty if the server's software is too old to report them.
     pub(crate) disks: Vec<Disk>,
 }
 
@@ -137,7 +137,7 @@ pub(crate) struct Server {
     /// Whether the server was alive at the last check.
     pub(super) was_alive: bool,
     pub(crate) space: DiskSpace,
-    /// Software release and commit; empty for release 5ff9131 and older.
+    /// Software release and commit; empty if the server is too old to report them (commit 5ff9131 or earlier).
     pub(crate) release: String,
     /// Number of replicas placed on the server recently.
     pub(crate) recent: u64,
@@ -175,8 +175,8 @@ impl Server {
         Self { address, rack, epoch, registered: now, last_heard: now, was_alive: true, ..Self::default() }
     }
 
-    /// Records a registration, which may begin a new epoch. The old reports stay until the full report of the new epoch
-    /// is in, so that a restart does not look like the loss of a disk. `answered` stays, because fences count from it.
+    /// Records a registration, which may begin a new epoch. The old reports stay until the new epoch's full report
+    /// arrives, so that a restart doesn't look like a lost disk. `answered` stays, because fences count from it.
     pub(super) fn register(&mut self, registration: Registration, now: Moment) {
         if self.address != registration.address || self.epoch != registration.epoch {
             self.reach = Reachability::Unproven;
@@ -234,8 +234,8 @@ impl Server {
         if report.epoch != self.epoch {
             return None;
         }
-        // A server of release 5ff9131 counts from 1 again when it registers again in the same epoch. So the
-        // first batch of a full report is new, even if a batch with the same number was taken before.
+        // Old servers (commit 5ff9131) number their batches from 1 again when they register again in the same epoch. So
+        // the first batch of a full report is new, even if a batch with the same number was applied before.
         let restarts =
             report.full.is_some_and(|part| part.first) && report.sequence >= self.reports.last_sequence;
         // This batch was taken already. The server repeats it, because the answer was lost.

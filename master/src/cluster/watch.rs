@@ -8,7 +8,7 @@ use gfs_proto::time::Moment;
 use super::{Cluster, OWN_PAUSE, RECENT_HALVING};
 use crate::state::{View, read};
 
-/// Maximum number of chunks examined in one step because a server came or went.
+/// Maximum number of chunks that one step examines again because a server came up or fell silent.
 const RECHECK_BATCH: usize = 2000;
 /// Maximum number of chunks examined in one step of the first scan over all chunks.
 const FAST_SCAN_BATCH: usize = 4096;
@@ -64,8 +64,8 @@ impl Cluster {
         }
     }
 
-    /// Notes the racks that have a usable server. If these racks have changed, other chunks may be misplaced,
-    /// so all chunks are examined again.
+    /// Notes the racks that have a usable server. If this set has changed, any chunk may now be in fewer racks than it
+    /// could be, so all chunks are examined again.
     fn update_racks(&mut self, now: Moment) {
         // A rack doesn't count if all its servers are slow or being drained, because no replica should move there.
         let alive = self.servers.iter().filter(|(_, server)| server.is_alive(now));

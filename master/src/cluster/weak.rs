@@ -10,7 +10,7 @@ use super::{Cluster, ReportedReplica, Server};
 use crate::plan::repair::RepairRank;
 use crate::state::{Chunk, View, read};
 
-/// How a chunk falls short of its goal.
+/// A chunk's lack of replicas: how many it has, and how many are wanted (`goal`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Weakness {
     /// Number of current replicas on live servers.
@@ -32,8 +32,8 @@ impl Weakness {
         self.repair_rank().is_some()
     }
 
-    /// The chunk's place in the order of repairs; `None` if repair can't or needn't add a replica. Replicas
-    /// that are away for maintenance are not replaced.
+    /// The chunk's place in the order of repairs; `None` if repair can't or needn't add a replica. Replicas on silent
+    /// servers in maintenance are not replaced.
     fn repair_rank(&self) -> Option<RepairRank> {
         let is_short = self.live + self.in_maintenance < self.goal;
         RepairRank::new(self.live, self.goal, self.deleted).filter(|_| is_short)
@@ -165,7 +165,7 @@ impl Cluster {
         chunk.members.iter().filter_map(length).max().unwrap_or_default()
     }
 
-    /// Whether one of these live servers has no usable replica of a chunk yet, so that it could take one.
+    /// Whether one of `servers`, which are alive, has no usable replica of a chunk yet, so that it could take one.
     /// `live` is the number of current replicas.
     pub(crate) fn any_can_take_replica(&self, handle: ChunkHandle, live: u32, servers: &[ServerId]) -> bool {
         let holds = |id: &ServerId| {

@@ -29,8 +29,8 @@ impl OperatorDecisions {
     /// Checks that an operator may make one server's replica the chunk's content: no replica may be whole.
     /// Returns whether the chosen replica is an older one, from before the last confirmed grant.
     ///
-    /// Asks the servers again, because their reports may be old. After this check, a replica can only become
-    /// whole at a new version, and the operator's decision does not apply to that version.
+    /// Asks the servers again, because their reports may be old. The result stays valid: a replica can only become
+    /// whole through a new grant, and the operator's decision does not apply to that grant's version.
     pub(crate) async fn check_decision_and_is_older(
         &self,
         reign: &Reign,
@@ -91,7 +91,8 @@ impl OperatorDecisions {
         Ok(older)
     }
 
-    /// Drives the grant that a decision has prepared. The grant goes on after [`Error::GrantPending`].
+    /// Carries out the grant that an operator's decision has prepared. After [`Error::GrantPending`], the grant
+    /// continues in the background.
     pub(crate) async fn carry_out_decision(
         &self,
         reign: &Reign,

@@ -19,8 +19,8 @@ use crate::state::{Chunk, View, read};
 
 /// A repair holds up less urgent repairs for at most this long, so that a stuck repair does not stop all others.
 const STAGE_PATIENCE: Duration = Duration::from_secs(30);
-/// Maximum number of chunks that one step examines. At most half as many chunks can be waiting after a failed
-/// repair, so a step always reaches other chunks.
+/// Maximum number of chunks that one step examines. This is twice the number of chunks that can be in backoff
+/// after a failed repair, so a step always gets past those.
 const SEARCHED_MAX: usize = 2 * BACKOFFS_MAX;
 /// A step ends when it has found this many chunks that belong only to deleted files. They are repaired last.
 const DELETED_MAX: usize = 1024;
@@ -28,7 +28,7 @@ const DELETED_MAX: usize = 1024;
 /// The repair rate is divided by this number for rebalancing, which is not urgent.
 const BALANCE_PART: u64 = 10;
 
-/// The repairs that begin in one step.
+/// Plans the repairs that begin in one step.
 pub(super) struct RepairPlanner<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) view: &'a dyn View,
@@ -67,7 +67,7 @@ impl From<RepairPurpose> for RepairRequest {
 }
 
 impl RepairPlanner<'_> {
-    /// Plans a repair of a chunk, if its servers have room for more copies.
+    /// Plans a repair of a chunk, unless the servers that it needs are busy with other copies.
     pub(super) fn plan_repair(&mut self, handle: ChunkHandle, wanted: RepairRequest) -> Result<PlanOutcome> {
         let RepairRequest { purpose, leaves, joins } = wanted;
         if self.traffic.free_slots() == 0 || self.jobs.iter().any(|(planned, _)| *planned == handle) {
@@ -149,7 +149,7 @@ fn next_weak_chunks_marking_trash(
             failed.push((rank, handle));
         }
     }
-    // Guard unrepairable_first: if none of these chunks can be repaired, the next step continues behind them.
+    // Guard unrepairable_first: if none of these chunks can be repaired, the next step skips them.
     *passed = if looked_at == SEARCHED_MAX && fresh.is_empty() { *passed + looked_at } else { 0 };
     deleted.into_iter().for_each(|handle| cluster.set_only_in_trash(handle, true));
     // Of chunks with equal rank, those whose repair has failed come last.
@@ -158,8 +158,8 @@ fn next_weak_chunks_marking_trash(
     fresh
 }
 
-/// The next chunks without a current replica. The next search continues behind them, and begins again after
-/// the last chunk.
+/// The next chunks without a current replica, from `searched` on. The next search continues after them, and wraps
+/// around after the last chunk.
 fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
     let unreadable = cluster.unreadable_chunks().range(*searched..).copied();
     let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
@@ -168,8 +168,8 @@ fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<
     unreadable
 }
 
-/// The next chunks that drained servers hand over. Chunks with too few replicas are repaired first. Chunks that
-/// lack only replicas in maintenance are not repaired, so they are handed over without these replicas.
+/// The next chunks to move off drained servers. A weak chunk must be repaired before it moves. But repair doesn't
+/// replace replicas on servers in maintenance, so a chunk that lacks only those may move.
 fn next_chunks_to_drain(
     cluster: &Cluster,
     view: &dyn View,
@@ -216,7 +216,7 @@ fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHandle, now: M
     })
 }
 
-/// The members that a chunk can lose. The remaining members are certainly whole.
+/// The members to remove from a chunk with too many replicas. The remaining members are certainly whole.
 fn surplus_members(
     cluster: &Cluster,
     chunk: &Chunk,
@@ -241,7 +241,8 @@ impl RepairPlanner<'_> {
     ) -> Result<()> {
         let mut first = running;
         for (rank, handle) in weak {
-            // Guard third_before_second: a later stage begins only when the earlier stages are finished.
+            // Guard third_before_second: less urgent repairs wait for more urgent ones. So every chunk gets its second
+            // replica before any gets its third.
             if first.is_some_and(|first| first < rank.stage) {
                 break;
             }

@@ -68,8 +68,8 @@ impl Rebalancing {
         }
     }
 
-    /// Compares the loads of the servers. Moves under way count as done. Returns `None` if the servers are
-    /// evenly filled, or if nothing can move now.
+    /// Compares how full the servers are. Moves under way count as done. Returns `None` if the servers are evenly
+    /// filled, or if nothing can move now.
     pub(super) fn measure_imbalance(
         &mut self,
         cluster: &Cluster,

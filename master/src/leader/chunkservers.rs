@@ -1,4 +1,4 @@
-//! Addresses the leader's orders to chunkservers, and finds out which server is cut off.
+//! Sends the leader's orders to chunkservers, and finds out which server is cut off from the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Chunkservers {
         self.orders.reconcile(self.soft.address_of(primary), request)
     }
 
-    /// Activates a primary. This changes nothing if it is active already, so callers also use the order as a check.
+    /// Activates a primary. This changes nothing if it is active already, so callers also use it to check a primary.
     pub(super) fn activate_primary(
         &self,
         reign: &Reign,
@@ -85,7 +85,7 @@ impl Chunkservers {
         self.orders.copy_replica(self.soft.address_of(server), request)
     }
 
-    /// If the replica has joined a grant meanwhile, its version is above `version_max`, and the server keeps it.
+    /// Deletes a replica, unless its version is above `version_max`, which means that it has joined a grant meanwhile.
     pub(super) fn delete_replica(
         &self,
         reign: &Reign,
@@ -112,7 +112,7 @@ impl Chunkservers {
         self.soft.with(|cluster, _, now| cluster.server(server).is_some_and(|known| known.is_usable(now)))
     }
 
-    /// Unlike `inspect_replicas`, doesn't ask for the file and index that a copied chunk was made for.
+    /// Asks one server about its replica. Unlike `inspect_replicas`, doesn't ask for the chunk's place in a file.
     pub(super) fn inspect_replica(
         &self,
         reign: &Reign,
@@ -138,9 +138,9 @@ impl Chunkservers {
         .await
     }
 
-    /// The servers to leave out if a primary reaches none of the other members. These are all members that
-    /// don't answer the leader either, or have lost their content. If there are none, the primary itself is
-    /// cut off and left out, unless no other member has the content.
+    /// The servers to leave out of the next grant if a primary reaches none of the other members: those that don't
+    /// answer the leader either, or have lost their content. If all of them are fine, the primary itself is cut off
+    /// and is left out, unless no other member has the content.
     pub(super) async fn find_cut_off_servers(
         &self,
         reign: &Reign,
@@ -158,8 +158,8 @@ impl Chunkservers {
         let bad: BTreeSet<ServerId> = bad.map(|(server, _)| *server).collect();
         if !bad.is_empty() {
             bad
-        // Guard one_accused: if the cut-off primary stayed as the only member, new members could not reach
-        // it.
+        // Guard one_accused: leave out the primary, not the others. If the cut-off primary stayed as the only member,
+        // new members could not reach it.
         } else if others.iter().any(|server| base.contains(server)) {
             BTreeSet::from([primary])
         } else {

@@ -1,8 +1,8 @@
 //! Repairs replicas from data directories that were restored from an older copy. A grant to all members of a
 //! chunk gives each member the longest content. Until then the restored replicas serve nothing.
 //!
-//! Chunks whose grants are newer than the masters' own restored state get a new grant as well, so that
-//! readers, chunkservers and masters agree on a version.
+//! If the masters' own state was restored, chunks whose replicas have newer versions than the state get a new
+//! grant as well, so that readers, chunkservers and masters agree on a version.
 
 use gfs_proto::Result;
 use gfs_proto::id::ChunkHandle;
@@ -13,7 +13,7 @@ use super::parts::LeaderParts;
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
 
-/// No further comparison starts while this many grants are under way.
+/// No further grant for restored replicas starts while this many grants are under way.
 const RUNNING_MAX: usize = 64;
 
 /// Starts the next grants that are needed because something was restored from an older copy: a member's
@@ -28,7 +28,7 @@ pub(super) fn start_grants_for_restored(
     let from = *compared.lock();
     let next: Vec<_> =
         context.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());
-    // The comparison of a chunk can fail while a member is away. So the next tick continues with later chunks.
+    // A chunk's grant can keep failing while a member is silent. So the next tick continues with later chunks.
     *compared.lock() = next.last().copied().filter(|_| next.len() == room).unwrap_or_default();
     for handle in next.into_iter().filter(|handle| !grants.is_running(*handle)) {
         let chunk = context.chunk(handle)?;

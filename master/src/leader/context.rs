@@ -1,4 +1,4 @@
-//! What the parts of the leader work with.
+//! The dependencies that all parts of the leader share.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(super) struct Context {
     pub(super) soft: Arc<SoftState>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) servers: Arc<Chunkservers>,
-    /// All tasks that go on without their callers.
+    /// Tracks the spawned tasks, which continue even if their callers are cancelled.
     pub(super) tasks: TaskTracker,
 }
 

@@ -22,12 +22,13 @@ use crate::state::{Applied, Chunk, Command, Rejected, build, read};
 
 /// Maximum number of copies under way at one time. For each copy, every server of the chunk reads and writes a replica.
 const COPIES_MAX: usize = 64;
-/// Maximum number of reserved handles. The sweep spares their replicas, because the state may get these chunks later.
+/// Maximum number of handles reserved for unfinished copies. The sweep (garbage collection) keeps their replicas,
+/// because the state may get these chunks later.
 const RESERVED_MAX: usize = 10_000;
-/// Maximum number of copies that one tick detaches from their originals.
+/// Maximum number of copied chunks for which one tick starts the grant that detaches them from their originals.
 const DETACHED_MAX: usize = 256;
 
-/// The place of a chunk in a file.
+/// The place of a chunk: its file and its index in that file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ChunkPosition {
     pub(crate) file: EntryId,
@@ -41,7 +42,7 @@ pub(super) struct CopySource<'a> {
     pub(super) version: ChunkVersion,
     /// How many bytes to copy from the beginning; `None` copies all.
     pub(super) length: Option<u32>,
-    /// The place that the copy takes.
+    /// The file and index at which the copy replaces the original.
     pub(super) position: ChunkPosition,
 }
 
@@ -56,9 +57,9 @@ pub(crate) struct Copies {
     context: Arc<Context>,
     grants: Arc<Grants>,
     running: SharedTasks<ChunkPosition, ()>,
-    /// Handles whose replicas are not garbage although the state has no such chunk (trap T16).
+    /// Handles of unfinished copies. Their replicas are not garbage, although the state has no such chunk (trap T16).
     reserved: Mutex<BTreeSet<ChunkHandle>>,
-    /// Copies that referred to their original at the last tick.
+    /// Copied chunks that still referred to their original at the last tick, because they had no grant of their own.
     attached: Mutex<BTreeSet<ChunkHandle>>,
 }
 
@@ -84,7 +85,7 @@ impl Copies {
         self.reserved.lock().remove(&handle);
     }
 
-    /// The chunk at an index of a file, after a copy on write if other files share it.
+    /// The chunk at an index of a file. If other files share the chunk, it is copied first, and the copy is returned.
     ///
     /// # Cancel safety
     /// The copy continues without the caller.
@@ -94,8 +95,8 @@ impl Copies {
         position: ChunkPosition,
         handle: ChunkHandle,
     ) -> Result<ChunkHandle> {
-        // The caller's handle may be old: a repeated request gets the stored answer from before a copy on
-        // write. By now that old chunk may belong to the snapshot alone.
+        // The caller's handle may be outdated: a repeated request gets its stored answer, which may predate a copy on
+        // write. By now that old chunk may belong only to the snapshot.
         let present = chunk_at(&*self.context.log, position)?;
         if present.references < 2 {
             return Ok(present.handle);
@@ -132,7 +133,7 @@ impl Copies {
         if shared.references < 2 {
             return Ok(());
         }
-        // This also waits for other grants of the chunk, as for a repair or for the copy of another file.
+        // This also waits for other grants of the chunk, such as those of a repair or of another file's copy on write.
         self.grants.revoke_lease(reign, shared.handle).await?;
         shared = self.context.chunk(shared.handle)?;
         let copy = self.reserve_handle().await?;
@@ -246,8 +247,8 @@ impl Copies {
         Ok(members)
     }
 
-    /// Starts the first grant of a copied chunk. Until this grant, the copy refers to the original, which can't be
-    /// deleted.
+    /// Starts the first grant of a copied chunk. Until this grant, the copy refers to the original chunk, and that
+    /// keeps the original from being deleted.
     pub(super) fn start_detaching_copy(&self, reign: &Reign, copy: ChunkHandle) {
         let grants = self.grants.clone();
         let reign = reign.clone();
@@ -259,8 +260,8 @@ impl Copies {
         });
     }
 
-    /// Starts a grant for each copy that already referred to its original at the last tick. Its first grant has
-    /// failed, perhaps because servers were away.
+    /// Starts a grant for each copied chunk that has referred to its original since the last tick. The first grant of
+    /// these chunks has failed, perhaps because servers were down.
     pub(super) fn detach_remaining_copies(&self, reign: &Reign) -> Result<()> {
         let copies = read::copies_with_origin(&*self.context.log.view(), DETACHED_MAX)?;
         let before = std::mem::replace(&mut *self.attached.lock(), copies.clone());

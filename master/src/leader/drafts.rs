@@ -1,8 +1,8 @@
 //! Handles for drafts: the content of small files, which clients send to chunkservers before the state has
 //! the file (docs/protocol.md, Small files).
 //!
-//! One commit makes many handles available, so that giving out a handle needs no commit. A handle may outlive
-//! the leader that gave it out: the state refuses to publish a draft that was given up.
+//! One commit makes many handles available, so that giving out a handle needs no commit. A client may still use a
+//! handle after a change of leader. That is safe, because the state refuses to publish a draft that was given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::state::{Applied, Command, DraftRange, read};
 
 /// Number of handles that one commit makes available for drafts.
 const OPENED: u32 = 4096;
-/// How long a client has to publish a draft. After that, the client has to start again.
+/// How long a client has to publish a draft, that is, to make it a file. After that, it has to start again.
 const LIFE: Duration = Duration::from_secs(60);
-/// A range of handles that nobody has used for this long is given up. Until then, the sweep may mistake
-/// replicas of deleted files for drafts, and keep them.
+/// A range of handles is given up after this long without use, if all its drafts are published. While a range is
+/// open, garbage collection may mistake replicas of deleted files in it for drafts, and keep them.
 const IDLE: Duration = Duration::from_secs(5);
 
 /// The ranges of handles that this leader gives out, by their first handle.
@@ -62,8 +62,8 @@ impl HandleRanges {
         taken
     }
 
-    /// Notes that a file refers to this draft. Returns a time before the draft was stored; `None` if an
-    /// earlier leader gave out the handle.
+    /// Notes that a file refers to this draft. Returns when the handle became available, which is before the draft was
+    /// stored; `None` if an earlier leader gave out the handle.
     fn mark_published(&self, handle: ChunkHandle) -> Option<Moment> {
         let mut ranges = self.0.lock();
         let (_, range) = ranges.range_mut(..=handle).next_back()?;
@@ -106,7 +106,7 @@ impl DraftHandles {
         Self { context, ranges: HandleRanges::default(), opening: tokio::sync::Mutex::default() }
     }
 
-    /// Forgets the handles of earlier reigns. They are given up after a while.
+    /// Forgets the handles of earlier reigns. They are given up `LIFE` after the start of this reign.
     pub(super) fn begin_reign(&self) {
         self.ranges.0.lock().clear();
     }

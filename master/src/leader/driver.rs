@@ -30,13 +30,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of chunks for which the last grant that allows no writes is remembered.
 const READ_ONLY_GRANTS_MAX: usize = 10_000;
 
-/// Why an attempt at a grant failed, and what the driver does next.
+/// Why an attempt at a grant failed, and what the grant driver does next.
 #[derive(Debug)]
 enum Setback {
     /// These members failed: prepare anew without them.
     Members(Vec<(ServerId, Error)>),
-    /// This primary has reported all other members as failed, but they work: prepare anew with them and
-    /// without this primary.
+    /// This primary has reported all other members as failed, but they work, so the primary is cut off: prepare anew
+    /// with them and without this primary.
     CutOff(ServerId, Error),
     /// The chunk has a newer version, or the primary restarted after the confirm: read the chunk again, and
     /// prepare a new grant. The members are still good.
@@ -71,8 +71,8 @@ pub(super) struct GrantDriver {
     context: Arc<Context>,
     gates: Arc<FreezeGates>,
     older: OlderReplicas,
-    /// For each chunk, the last grant that allows no writes, and its primary. Such a grant is not repeated
-    /// while its primary is active.
+    /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
+    /// without writes while that primary is active.
     read_only_grants: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, ServerId)>>,
 }
 
@@ -236,8 +236,8 @@ impl GrantDriver {
         handle: ChunkHandle,
         options: &GrantOptions,
     ) -> Result<(), Setback> {
-        // From here on, our heartbeat answers deny the chunk to the servers that are left out: the prepare
-        // has been applied, and `update_chunk` runs under the lock that these answers take.
+        // From here on, our heartbeat answers forbid the left-out servers to serve the chunk: the grant's prepare is
+        // applied, and `update_chunk` runs under the same lock as the code that computes these answers.
         let (chunk, denied_since) = self.context.soft.with(|cluster, view, now| {
             let chunk = read::chunk(view, handle)?;
             cluster.update_chunk(handle, Some(&chunk), now);
@@ -257,9 +257,9 @@ impl GrantDriver {
             sources = futures::try_join!(self.reconcile_members(reign, &chunk, &pending), fences)?.0;
             fault::try_reach("grant::reconciled").await?;
         }
-        // Guard cut_with_some_left_out: a truncation stops a grant here, before the confirm. But if this
-        // grant leaves out a server and is then abandoned, that server could serve its old version again. So
-        // such a grant is confirmed at once, and the truncation starts another one.
+        // Guard cut_with_some_left_out: a truncation pauses a grant here, before the confirm. But if the grant left out
+        // a server and were abandoned during the pause, that server could serve its old version again. So a grant that
+        // leaves out a server doesn't pause, and the truncation starts another grant.
         let leaves_out = chunk.members.iter().any(|server| !pending.members.contains(server));
         if !pending.writer && !leaves_out {
             self.gates.check_in_and_wait_if_frozen(handle, pending.version).await;
@@ -271,9 +271,9 @@ impl GrantDriver {
         self.activate_primary(reign, &chunk, &pending).await
     }
 
-    /// Grant step 2. A joiner drops its content, so it is told the version only after every base member has
-    /// stored the version and has answered that its replica is whole (trap T21). Otherwise the joiner might
-    /// drop the last good copy.
+    /// Grant step 2: all members store the version. A joining member drops its content when it does so. So it gets the
+    /// order only after every base member has stored the version and has answered that its replica is whole (trap
+    /// T21). Otherwise the joining member might drop the last good copy.
     async fn store_version_on_all(
         &self,
         reign: &Reign,
@@ -287,7 +287,7 @@ impl GrantDriver {
         self.store_version_on(reign, chunk, pending, &joiners).await
     }
 
-    /// Grant step 2 at some members, in parallel.
+    /// Grant step 2 for some members: tells them in parallel to store the version.
     async fn store_version_on(
         &self,
         reign: &Reign,
@@ -324,8 +324,8 @@ impl GrantDriver {
             self.context.servers.store_version(reign, *server, request)
         }))
         .await;
-        // A replica from an older copy of a data directory may be in the base if another member is whole, or
-        // if all members have only such replicas.
+        // A replica in a restored data directory may be in the base if another member is whole, or if restored replicas
+        // are all that is left of the chunk.
         let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !reply.partial));
         let may_compare = has_whole
             || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
@@ -354,16 +354,16 @@ impl GrantDriver {
         if failed.is_empty() { Ok(()) } else { Err(Setback::Members(failed)) }
     }
 
-    /// Grant steps 3 and 4: the primary answers when every member has adopted the content. Returns the points
-    /// (version and mutation count) at which an older replica has the same content.
+    /// Grant steps 3 and 4: the primary answers when every member has adopted the content. Returns the points (version
+    /// and mutation count) that a left-out replica must have reached to hold the same content.
     async fn reconcile_members(
         &self,
         reign: &Reign,
         chunk: &Chunk,
         pending: &PendingGrant,
     ) -> Result<Vec<Point>, Setback> {
-        // Guard alone_unverified: after the confirm the other replicas no longer count, so the only member of
-        // a base must verify its checksums first (docs/decisions/0021).
+        // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
+        // after the confirm the other replicas no longer count (docs/decisions/0021).
         let alone = pending.base.len() == 1 && chunk.members.len() > 1;
         let request = pb::ReconcileRequest {
             head: None,
@@ -391,8 +391,8 @@ impl GrantDriver {
         Ok(if pending.writer { 0 } else { rate })
     }
 
-    /// Grant step 5. `sources` is the result of `reconcile_members`. If it is not empty, replicas that the grant
-    /// leaves out stay current until a client gets the lease.
+    /// Grant step 5: commits the confirm. `sources` are the points from `reconcile_members`. If there are any,
+    /// replicas that the grant leaves out stay current until a client gets the lease.
     async fn confirm_grant(
         &self,
         handle: ChunkHandle,
@@ -465,8 +465,8 @@ impl GrantDriver {
         }
     }
 
-    /// Decides which server failed, from the error of a pending grant's primary: the member that the error
-    /// names, or the primary itself.
+    /// Decides which server is at fault when the primary of a pending grant returns an error: the member that the
+    /// error names, or the primary itself.
     async fn blame_server(
         &self,
         reign: &Reign,
@@ -484,8 +484,8 @@ impl GrantDriver {
         if let Error::MemberFailed { server, .. } = error
             && pending.members.contains(&server)
         {
-            // A primary that is cut off from the network may report the other members one by one. So after it
-            // has reported the last one, check whether the primary itself is cut off.
+            // A primary that is cut off from the network may report the other members as failed, one by one. So after
+            // it has reported the last one, check whether the primary itself is cut off.
             let is_last = pending.base.iter().all(|member| *member == primary || *member == server);
             if is_last && server != primary && chunk.members.len() > 2 {
                 let Chunk { handle, members, .. } = chunk;

@@ -40,7 +40,7 @@ const STALLED_PERIOD: Duration = Duration::from_millis(500);
 const RESUMED_MAX: usize = 64;
 /// How often the leader probes chunkservers that have not answered at their address yet.
 const REACH_PERIOD: Duration = Duration::from_secs(1);
-/// How often repair and sweep take a step.
+/// How often repair and the sweep (the deletion of garbage replicas) take a step.
 const REPAIR_PERIOD: Duration = Duration::from_millis(100);
 pub(super) const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of replicas that a step of the sweep examines on one server, and of chunks that a search for
@@ -50,8 +50,8 @@ pub(super) const SWEEP_BATCH: usize = 2000;
 const BUILD_PERIOD: Duration = Duration::from_millis(50);
 /// How often the leader records what clients have written, and asks for the lengths of chunks whose leases have ended.
 const WRITES_PERIOD: Duration = Duration::from_secs(1);
-/// Period of two tasks: adding entries from before cluster version 2 to the sums of their directories, and
-/// applying a file's changed replication to its chunks.
+/// Period of two tasks: counting entries from before cluster version 2 in their directories' totals of files and
+/// bytes, and applying a file's changed replication to its chunks.
 const FILES_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of chunks to which one step applies the changed replication of their files.
 const GOALS_MAX: u32 = 1000;
@@ -62,10 +62,10 @@ const TRASH_PERIOD: Duration = Duration::from_secs(1);
 /// How often expired trash and sessions are looked for, and how many one command removes.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const EXPIRY_BATCH: u32 = 1000;
-/// How often the leader looks for copies of chunks that still refer to their originals.
+/// How often the leader looks for copied chunks that have had no grant, and so still refer to their originals.
 const COPIES_PERIOD: Duration = Duration::from_secs(15);
-/// Maximum number of expiry commands of one kind per tick. Each command is small, so that it doesn't hold up
-/// the log. A single command per tick would remove less than many clients add.
+/// Maximum number of expiry commands of one kind per tick. Each command is small, so that it doesn't hold up the
+/// log. With one command per tick, many clients could add trash and sessions faster than they are removed.
 const EXPIRY_ROUNDS_MAX: usize = 32;
 
 /// A lease in use is extended when less time than this is left of it (GFS §3.1).
@@ -129,7 +129,7 @@ impl Duties {
         self.repairer.repairs.lock().balance.progress(self.clock.moment())
     }
 
-    /// Requests the extension of a lease in use. If the list is full, the next heartbeat requests it again.
+    /// Queues the extension of a lease in use. If the queue is full, the next heartbeat requests it again.
     pub(crate) fn request_extension(&self, handle: ChunkHandle, version: ChunkVersion) {
         let mut inbox = self.inbox.lock();
         if inbox.extensions.len() < EXTENSIONS_MAX {
@@ -235,13 +235,13 @@ impl Duties {
         Ok(leases)
     }
 
-    /// Resumes pending grants that lost their driver when a leader died, and replaces silent primaries of
-    /// leased chunks.
+    /// Resumes pending grants that were abandoned, as when a leader died, and replaces silent primaries of leased
+    /// chunks.
     pub(super) fn resume_grants_and_fix_primaries(&self, reign: &Reign) -> Result<()> {
         let mut room = RESUMED_MAX.saturating_sub(self.parts.grants.running_count());
         let from = self.positions.lock().pending;
         let pending = read::pending_grants(&*self.log.view(), from, RESUMED_MAX)?;
-        // Grants can fail for as long as a server is away, so the next tick continues behind these chunks.
+        // A grant can keep failing while a server is silent, so the next tick continues after these chunks.
         let next = pending.items.last().filter(|_| pending.more).map(|last| last.raw() + 1);
         self.positions.lock().pending = ChunkHandle::from_raw(next.unwrap_or_default());
         for handle in pending.items {
@@ -300,8 +300,8 @@ impl Duties {
         })
     }
 
-    /// Takes a step of two tasks: adds entries from before cluster version 2 to the sums of their
-    /// directories, and applies a file's changed replication to its chunks.
+    /// Takes a step of two tasks: counts entries from before cluster version 2 in their directories' totals of files
+    /// and bytes, and applies a file's changed replication to its chunks.
     pub(super) async fn advance_file_updates(&self) -> Result<()> {
         let (is_filling, has_goal) = {
             let view = self.log.view();
@@ -324,7 +324,7 @@ impl Duties {
         let now = self.clock.wall();
         let (sessions, trash) = {
             let view = self.log.view();
-            // The state's clock can be ahead, if most of the masters' clocks were ahead earlier.
+            // The state's clock never goes back, so it can be ahead of `now` if most masters' clocks were once ahead.
             let latest = now.max(read::clock(&*view)?);
             let due = |date: Option<UnixMs>| date.is_some_and(|date| date <= latest);
             (due(read::next_session_end(&*view)?), due(read::next_trash_expiry(&*view)?))

@@ -1,5 +1,6 @@
-//! Before a grant is confirmed, members that it leaves out must have stopped serving reads: each has
-//! acknowledged its exclusion, or its permission to serve, given with a heartbeat answer, has expired (the fence).
+//! Before a grant is confirmed, members that it leaves out must have stopped serving reads. The leader waits until
+//! each has acknowledged the order to stop (an exclusion), or until its fence: the moment when the permission to
+//! serve, which comes with each heartbeat answer, has expired.
 
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ pub(super) async fn wait_for_exclusions(
     let handle = chunk.handle;
     let exclude = |server: ServerId| async move {
         loop {
-            // Compute the end of the fence in each round, because the server may announce meanwhile that it
-            // is stopping.
+            // Compute the end of the fence in each round: it can move earlier if the server announces that it is
+            // stopping.
             let end = soft.with(|cluster, _, _| fence_end(cluster.server(server), reign, denied_since));
             let left = end.since(clock.moment());
             if left.is_zero() {

@@ -1,5 +1,5 @@
-//! Pauses the grant that revokes a lease between its two commits (prepare and confirm), so that nobody can read or
-//! write the chunk during a truncation.
+//! Freezes chunks during a truncation, so that nobody can read or write them. To do so, it pauses the grant that
+//! revokes a chunk's lease (the revocation) between its two commits, prepare and confirm.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,11 +33,11 @@ impl FreezeGates {
         self: &Arc<Self>,
         chunks: impl Iterator<Item = ChunkHandle>,
     ) -> Result<FrozenChunks> {
-        // Declared before the lock is taken: after an error, its `drop` needs the lock.
+        // Declare `frozen` before the lock is taken: after an error it is dropped, and its `drop` takes the same lock.
         let mut frozen = FrozenChunks { gates: self.clone(), chunks: BTreeMap::new() };
         let mut gates = self.0.lock();
         for handle in chunks {
-            // Another file that shares the chunk is being truncated.
+            // The chunk is frozen already: another file that shares it is being truncated.
             if gates.contains_key(&handle) {
                 return Err(Error::GrantPending { handle });
             }
@@ -50,7 +50,8 @@ impl FreezeGates {
     }
 
     /// Called by a revocation before its second commit: waits if the chunk is frozen.
-    // Guard cut_before_store: the file is changed while every replica refuses readers with an old location.
+    // Guard cut_before_store: a truncation changes the file only during this wait. By then every replica has the new
+    // version, so it refuses readers with an old location.
     pub(super) async fn check_in_and_wait_if_frozen(&self, handle: ChunkHandle, version: ChunkVersion) {
         let gate = self.0.lock().get(&handle).cloned();
         if let Some(gate) = gate {

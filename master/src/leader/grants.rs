@@ -69,7 +69,7 @@ impl Grants {
     }
 
     /// Starts a grant, or joins the one under way, and waits for its outcome. The caller must check the chunk
-    /// afterwards: the grant that it joined may have been of another kind.
+    /// afterwards: the grant that it joined may have had other options than the caller's.
     ///
     /// # Cancel safety
     /// The grant goes on without the caller.
@@ -132,10 +132,11 @@ impl Grants {
         Err(Error::GrantPending { handle })
     }
 
-    /// If a chunk is a copy, raises the version of the original chunk. Readers with a cached location then
-    /// get an error instead of old bytes (guards *copy_without_bump*, *bump_before_map*; trap T15).
+    /// If a chunk was copied from another one, raises the version of the original. Readers that have cached the
+    /// original's location then get an error instead of old bytes (guards *copy_without_bump*, *bump_before_map*; trap
+    /// T15).
     ///
-    /// Errors are ignored unless `writer` is set: the state refuses a grant for writing until the version is raised.
+    /// Errors are ignored unless `writer` is set, because only a grant for writing needs the raised version.
     async fn raise_version_of_original(
         self: &Arc<Self>,
         reign: &Reign,
@@ -189,7 +190,7 @@ impl Grants {
             tokio::select! {
                 biased;
                 arrived = arrived.wait_for(Option::is_some) => return arrived.map(drop).map_err(Error::internal),
-                // A grant of another kind was under way, and has ended: start the revocation again.
+                // The grant that we joined has ended without pausing at the gate: start the revocation again.
                 ended = wait_for_outcome(outcome) => ended?,
             }
         }

@@ -25,12 +25,12 @@ const LEASE_LEFT_MIN: Duration = Duration::from_secs(2);
 /// If clients report a primary as unreachable for this long although the leader reaches it, another member
 /// becomes the primary.
 const COMPLAINT_MIN: Duration = Duration::from_secs(4);
-/// Reports that are further apart than this are treated as separate problems.
+/// Reports of an unreachable primary that are further apart than this are treated as separate problems.
 const COMPLAINT_GAP: Duration = Duration::from_secs(10);
 /// Maximum number of chunks for which reports of unreachable primaries are kept. With more, all reports are forgotten.
 const COMPLAINTS_MAX: usize = 1024;
 
-/// A client's report that a lease failed. The leader checks the report before acting on it (trap T2).
+/// A client's report that a server of its lease has failed. The leader checks it before acting on it (trap T2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FailureHint {
     /// The version of the chunk at which the server failed.
@@ -117,7 +117,7 @@ impl Leases {
     }
 
     /// The lease of a file's chunk. A chunk that is shared with a snapshot is copied first (GFS §3.4).
-    /// Fails with [`Error::GrantPending`] while a grant or copy takes long, or while the file is blocked.
+    /// Fails with [`Error::GrantPending`] while a grant or copy takes long, or while the file's leases are blocked.
     pub(crate) async fn unshare_and_lease_chunk(
         &self,
         reign: &Reign,
@@ -132,12 +132,12 @@ impl Leases {
             let leased = self.find_or_grant_lease(reign, own, hint).await?;
             self.invalidate_older_replicas(&leased).await?;
             self.expect_writes(position, own).await?;
-            // Record the lease before the check, so that a deletion after the check finds the lease.
+            // Record the lease before `check_writable`, so that a deletion after that check finds the lease.
             self.writers.record_lease(own);
             self.check_writable(position.file, own)?;
-            // Guard leased_behind_a_copy: during the wait a snapshot may have been taken, and another writer
-            // may have got a copy. Then this chunk belongs to the snapshot alone, and the file would not show
-            // what is written to the chunk.
+            // Guard leased_behind_a_copy: while we waited, a snapshot may have been taken, and another writer may have
+            // given the file a copy of the chunk. Then our chunk belongs only to the snapshot, and writes to it would
+            // not appear in the file.
             let present = chunk_at(&*self.context.log, position)?;
             if present.handle != own || present.references > 1 {
                 return Err(Error::GrantPending { handle });
@@ -161,8 +161,8 @@ impl Leases {
         Err(Rejected::NoSuchEntry { entry: file }.into())
     }
 
-    /// Makes the replicas of former members stale. Must come before a client gets a lease, because it may write.
-    // Guard told_before_forgotten: otherwise an older replica could replace one that has acknowledged writes.
+    /// Marks the replicas of former members as stale. Must come before a client gets a lease and may write.
+    // Guard told_before_forgotten: otherwise a former member's replica could replace one with acknowledged writes.
     async fn invalidate_older_replicas(&self, leased: &ClientLease) -> Result<()> {
         let ClientLease { handle, version, .. } = *leased;
         if read::older_points(&*self.context.log.view(), handle)?.is_empty() {
@@ -241,8 +241,8 @@ impl Leases {
         }))
     }
 
-    /// Extends an expired lease if there was no new grant and its primary is still active. This is cheaper
-    /// than a new grant and as safe, because writes don't depend on clocks. If the primary reports a failed
+    /// Extends an expired lease if there was no new grant and its primary is still active. This is cheaper than a new
+    /// grant and as safe, because the correctness of writes doesn't depend on clocks. If the primary reports a failed
     /// member, that server is added to `avoid`.
     async fn renew_expired_lease(
         &self,

@@ -28,7 +28,7 @@ const WRITTEN_MAX: usize = 16 * 1024;
 const ASKED_MAX: usize = 2048;
 /// Maximum number of chunks that are asked about at the same time.
 const ASKED_AT_ONCE: usize = 64;
-/// Maximum number of revocations that one step starts because no replica can say what is committed.
+/// Maximum number of leases that one step revokes because no replica can tell its chunk's committed length.
 const REVOKED_MAX: usize = 64;
 /// How many chunks at the end of a file are checked when its exact length is needed. Earlier chunks were
 /// written so long ago that their lengths are known.
@@ -70,7 +70,7 @@ impl Lengths {
     /// The length, version and mutation count of a chunk's committed content. Clients may be writing the chunk.
     ///
     /// If the primary has failed or restarted, only a new grant can tell what is committed. This call starts that
-    /// grant. Otherwise a client that only asks for the length would wait for the end of the lease.
+    /// grant. Otherwise a client that only wants the length would have to wait until the lease ends.
     pub(crate) async fn ensure_primary_and_fetch_length(
         &self,
         reign: &Reign,
@@ -92,8 +92,8 @@ impl Lengths {
             return Ok(WriteReport { handle, point, length: 0 });
         }
         let replica = self.inspect_whole_replica(reign, chunk).await?;
-        // After a grant that allows no writes, all members have the same content, and all of it is committed.
-        // The members may not know yet that their content is committed.
+        // After a grant that allows no writes, all members have the same content, and all of it is committed. So use
+        // the whole length, even if the member doesn't know yet that all of it is committed.
         let is_read_only = chunk.lease.is_none() && chunk.pending.is_none();
         if is_read_only && replica.adopted == chunk.confirmed.raw() {
             let point = Point { version: chunk.confirmed, serial: replica.serial };
@@ -138,7 +138,7 @@ impl Lengths {
         if is_current { Ok(replica) } else { Err(Error::NoReplica { handle }) }
     }
 
-    /// Makes the recorded length of a file exact. The caller blocks the file, so that no client gets a lease meanwhile.
+    /// Makes the recorded length of a file exact. The caller must block new leases on the file during the call.
     pub(super) async fn revoke_and_record_exact_length(&self, reign: &Reign, file: EntryId) -> Result<()> {
         let uncertain = self.last_chunks_with_uncertain_length(file)?;
         if uncertain.is_empty() {
@@ -155,8 +155,9 @@ impl Lengths {
         Ok(())
     }
 
-    /// Records the length of a chunk after an operator's decision. The file may have become shorter. Without
-    /// the new length, readers would wait for the missing bytes. After a failure, the next tick asks again.
+    /// Records the length of a chunk after an operator has accepted a partial replica. The file may have become
+    /// shorter, and readers would otherwise wait for the missing bytes. After a failure, the next tick asks for the
+    /// length again.
     pub(super) async fn record_accepted_length(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
         if !self.are_lengths_tracked()? {
             return Ok(());
@@ -182,13 +183,13 @@ impl Lengths {
         Ok(uncertain)
     }
 
-    /// Records all writes to a file that were acknowledged before this call. The masters hear of writes up to
-    /// half a second late. But a condition that a file has not changed must count these writes too: a replacement
-    /// of the file would lose them. Costs nothing if no client has written the file lately.
+    /// Records all writes to a file that were acknowledged before this call. The masters normally hear of writes up to
+    /// half a second late. That is too late for "replace the file if it is unchanged", which would lose these writes.
+    /// Costs nothing if no client has written the file lately.
     pub(crate) async fn record_latest_writes(&self, reign: &Reign, file: EntryId) -> Result<()> {
         let noted = writes::watched_chunks_of(&*self.context.log.view(), file)?;
         let recording = async {
-            // Each batch is recorded at once, so that the next attempt of a request that took too long has less to do.
+            // Record each batch at once: if the request times out, its next attempt has less to do.
             for chunks in noted.chunks(ASKED_AT_ONCE) {
                 let ask = |(handle, recorded)| self.fetch_length_if_changed(reign, handle, recorded);
                 let written = futures::stream::iter(chunks.to_vec()).map(ask).buffered(ASKED_AT_ONCE);
@@ -227,8 +228,8 @@ impl Lengths {
         Ok(Some(written).filter(|written| written.point != recorded))
     }
 
-    /// Takes a primary's report of what was written to a chunk. If the list is full, the next heartbeat
-    /// repeats the report.
+    /// Queues a primary's report of what was written to a chunk. If the queue is full, the next heartbeat repeats the
+    /// report.
     pub(crate) fn add_write_report(&self, written: WriteReport) {
         let mut reports = self.reports.lock();
         let is_news = reports.recorded.get(&written.handle) != Some(&written.point);

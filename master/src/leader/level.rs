@@ -5,8 +5,8 @@ use gfs_proto::Result;
 use super::seams::Log;
 use crate::state::{Command, read};
 
-/// Checks that the cluster has this version. The error names what holds it back: a master with an older release,
-/// a silent master, or an operator.
+/// Checks that the cluster version is at least `version`. The error names what keeps it lower: a master with an
+/// older release, a silent master, or an operator.
 pub(super) fn check_level(log: &dyn Log, version: u32) -> Result<()> {
     if read::cluster_level(&*log.view())? >= version {
         Ok(())
@@ -24,7 +24,7 @@ pub(super) async fn raise_and_check_level(log: &dyn Log, version: u32) -> Result
     check_level(log, version)
 }
 
-/// Allows newer commands if every master knows them, as after an upgrade.
+/// Raises the cluster version to the highest one that every master allows, as after an upgrade.
 pub(super) async fn raise_level(log: &dyn Log) -> Result<()> {
     let level = log.common_level();
     if level > read::cluster_level(&*log.view())? {

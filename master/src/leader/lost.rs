@@ -1,8 +1,8 @@
 //! Replaces lost chunks with their later copies, after masters were restored from a backup.
 //!
-//! A truncation, or a write to a chunk that a snapshot shares, replaces the chunk with a copy. If that happened after
-//! the backup, the restored masters know only the deleted original. But chunkservers store the file and index of each
-//! copy.
+//! A truncation, or a write to a chunk that a snapshot shares, replaces the chunk with a copy. If that happened
+//! after the backup, the restored masters know only the original, whose replicas may be deleted. The copy can be
+//! found, because chunkservers store the file and index of each copy.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ const ORPHANS_MAX: usize = 10_000;
 /// Maximum number of orphans that servers are asked about at the same time.
 const ASKED_AT_ONCE: usize = 64;
 
-/// A copy that the masters don't know, with the place for which it was made.
+/// A copied chunk that the masters don't know, with the file and index for which it was made.
 struct OrphanedCopy {
     file: EntryId,
     index: ChunkIndex,

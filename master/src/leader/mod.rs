@@ -59,7 +59,7 @@ pub(crate) use truncate::Truncation;
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
 
-/// The error "`reason`, so `subject` is busy: try again later". The client adds "is busy: try again later".
+/// The error "`reason`, so `subject` is busy: try again later". The last words are added when it is displayed.
 pub(crate) fn busy_error(subject: impl Display, reason: &str) -> Error {
     Error::Busy { what: format!("{reason}, so {subject}") }
 }

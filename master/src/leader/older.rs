@@ -18,14 +18,14 @@ use crate::raft::level::BEFORE_FILES;
 use crate::state::lease::POINTS_MAX;
 use crate::state::{Chunk, Point, read};
 
-/// Maximum number of chunks for which the origin of unconfirmed content is kept.
+/// Maximum number of chunks in `OlderReplicas::origins`.
 const ORIGINS_MAX: usize = 10_000;
 
 /// Finds older replicas that have all data. Tracks the points (version and mutation count) that prove this.
 pub(super) struct OlderReplicas {
     context: Arc<Context>,
-    /// By chunk: the last version that the members have adopted, and the points at which older replicas have
-    /// its content. If a grant is abandoned before the confirm, the next grant takes its content from this version.
+    /// By chunk: the last version that the members have adopted, and the points at which older replicas have the same
+    /// content. If that grant is abandoned before the confirm, the next grant can reuse these points.
     origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
 }
 
@@ -34,8 +34,8 @@ impl OlderReplicas {
         Self { context, origins: Mutex::default() }
     }
 
-    /// Records and returns the points from which the members of a grant took their content. An older replica that has
-    /// reached one of them has all of this content. Empty if the primary's release is too old to report points.
+    /// Records and returns the points (version and mutation count) from which a grant's members took their content. An
+    /// older replica that has reached one of them has all of it. Empty if the primary is too old to report points.
     pub(super) fn record_sources(
         &self,
         handle: ChunkHandle,
@@ -66,7 +66,7 @@ impl OlderReplicas {
     }
 
     /// Servers that are not confirmed members but answer that they hold the whole content, with their racks.
-    /// Empty if a confirmed member can continue without them.
+    /// Empty if the grant needs no new members and a confirmed member is current.
     pub(super) async fn find_usable(
         &self,
         reign: &Reign,
@@ -101,15 +101,16 @@ impl OlderReplicas {
 }
 
 /// Whether a replica has everything that was ever acknowledged or read.
-// Guard older_by_version: the adopted version alone is not enough, the replica may lack the last mutations.
+// Guard older_by_version: also compare the mutation count. With the right version, a replica may still lack the
+// last mutations.
 pub(super) fn has_all_acknowledged_data(
     chunk: &Chunk,
     points: &[Point],
     replica: &pb::InspectReplicaReply,
 ) -> bool {
     let is_at = |point: &Point| point.version.raw() == replica.adopted && point.serial <= replica.serial;
-    // Content that was adopted after the last confirm comes from a current replica, and no client could write
-    // since then.
+    // A replica that adopted a version after the last confirmed one has everything: its content came from a current
+    // replica, and no client could write since.
     let is_newer = replica.adopted > chunk.confirmed.raw();
     is_intact(replica) && (is_newer || points.iter().any(is_at))
 }

@@ -22,8 +22,8 @@ pub(crate) struct GrantOptions {
     pub(crate) joiners: Option<BTreeSet<ServerId>>,
     /// Members that are left out as soon as there are enough other members.
     pub(crate) leaves: BTreeSet<ServerId>,
-    /// Whether a client waits for the lease, and may write at once. If not, the replicas that the grant leaves
-    /// out still have all data, and can be used again.
+    /// Whether a client waits for the lease, and may write at once. If no client waits, the replicas that the grant
+    /// leaves out still have all data, and a later grant can use them again.
     pub(crate) for_client: bool,
     /// A member that clients can't reach, or that is too busy to send its content. Another member becomes the primary.
     pub(crate) avoid_as_primary: Option<ServerId>,
@@ -78,13 +78,13 @@ pub(super) fn plan_grant(
     let AvailableServers { avoid, older, candidates } = *servers;
     let mut current = cluster.base_members(chunk, avoid, now);
     if options.wanted_members != WantedMembers::Survivors {
-        // A live server may have lost this replica with one disk. Without this check, only a write would
-        // notice the loss.
+        // Drop members whose full report lacks the replica: a live server may have lost it with one disk. Without this
+        // check, only a write would notice the loss.
         current.retain(|(server, _)| cluster.may_have_replica(*server, chunk.handle));
     }
     // Without a current member the chunk can't be read, so this grant must not wait for new copies.
     let wanted_members = if current.is_empty() { WantedMembers::Survivors } else { options.wanted_members };
-    // Take only as many older replicas as are missing.
+    // Take only as many older replicas (of former members) as the chunk lacks.
     let leaves = |server: ServerId| cluster.is_draining(server) || options.leaves.contains(&server);
     let staying = current.iter().filter(|(server, _)| !leaves(*server)).count();
     let missing = (chunk.goal as usize).saturating_sub(staying);
@@ -103,8 +103,8 @@ pub(super) fn plan_grant(
         candidates,
         primary: chunk.lease.as_ref().map(|lease| lease.primary),
         avoid_as_primary: options.avoid_as_primary,
-        // Servers with older replicas may have missed a revocation. A grant that allows no writes makes them
-        // refuse readers that have an old location (trap T15).
+        // Former members may have missed a revocation of the lease. So a grant that takes them back allows no writes:
+        // it first makes them refuse readers that have an old location (trap T15).
         writer: options.writer && older.is_empty(),
         wanted_members,
     })

@@ -24,8 +24,8 @@ impl Primaries {
         Self { context, grants }
     }
 
-    /// Makes sure that a chunk has an active primary, for readers that need to know what is committed. They
-    /// get no lease, so that older replicas stay current.
+    /// Makes sure that a chunk has an active primary, for readers that need to know what is committed. The readers get
+    /// no lease, because a lease would make the replicas of former members stale.
     pub(crate) async fn ensure_active_primary(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
         let finding = async {
             let chunk = self.context.chunk(handle)?;
@@ -108,9 +108,9 @@ impl Primaries {
             return Ok(());
         }
         let primary = chunk.lease.as_ref().map(|lease| lease.primary);
-        // A member that can't answer readers accuses its primary, or itself if it knows no primary. So check
-        // the primary. The state names the primary only while there is a lease. Without a lease, check the
-        // accused member, unless the reporter accuses only itself.
+        // A member that can't answer readers reports its primary as failed, or itself if it knows no primary. So find
+        // the primary, to check it. The state names the primary only while there is a lease. Without a lease, take a
+        // reported member other than the reporter.
         let is_other = |server: &ServerId| chunk.members.contains(server) && *server != reporter;
         let doubted = primary.or_else(|| accused.iter().copied().find(is_other));
         if accused.contains(&reporter) && primary != Some(reporter) {

@@ -35,7 +35,7 @@ pub(super) struct Repairs {
     pub(super) balance: Rebalancing,
     /// Where the next search for chunks without a current replica starts.
     pub(super) searched: ChunkHandle,
-    /// How many chunks with too few replicas the next search passes over, because none of them could be repaired.
+    /// How many weak chunks the next search skips, because the last searches could repair none of them.
     pub(super) passed: usize,
     finished: FinishedCounts,
 }
@@ -72,7 +72,7 @@ impl FinishedCounts {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RepairPurpose {
-    /// A chunk without a current replica gets its older replicas back as members.
+    /// A chunk without a current replica gets former members back whose replicas still have all data.
     Restore,
     /// A chunk with too few replicas gets one more.
     Add(RepairStage),
@@ -104,7 +104,7 @@ impl RepairPurpose {
             Self::Move => WantedMembers::Spread,
         }
     }
-    /// `None` if the repair adds no missing replica.
+    /// The urgency of a repair that adds a missing replica; `None` for other repairs.
     pub(super) fn stage(self) -> Option<RepairStage> {
         match self {
             Self::Add(stage) => Some(stage),
@@ -199,16 +199,16 @@ impl Repairer {
         let before = self.context.chunk(handle)?;
         self.grants.run_or_await_grant(reign, handle, self.repair_options(&before, job)).await?;
         let mut after = self.context.chunk(handle)?;
-        // If a chunk has only one replica, a second grant removes the old replica after the new one is whole.
+        // Moving a chunk's only replica takes two grants: the second removes the old replica once the new one is whole.
         if job.purpose == RepairPurpose::Balance && after.members.len() > before.members.len() {
             self.grants.run_or_await_grant(reign, handle, self.repair_options(&after, job)).await?;
             after = self.context.chunk(handle)?;
         }
-        // The grant also succeeds if the new replica has failed. Then the chunk still lacks one.
+        // A grant succeeds even if its new member has failed, so check that the members have changed as planned.
         if !job.is_done(&before, &after) {
             return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
         }
-        // A lost server has many chunks, so only their number is logged at the usual level (`FinishedCounts`).
+        // A lost server causes many repairs, so each gets only a debug line. `FinishedCounts` logs their number.
         match job.purpose {
             RepairPurpose::Move | RepairPurpose::Balance => tracing::debug!(%handle, "replica moved"),
             RepairPurpose::Trim => tracing::debug!(%handle, "surplus replicas removed from a chunk"),

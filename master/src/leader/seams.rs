@@ -23,7 +23,7 @@ pub(crate) type CommandOutcome = (LogIndex, Result<Applied, Rejected>);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ClientRequest {
     pub(crate) id: RequestId,
-    /// The number of the first request whose answer the client does not have.
+    /// The sequence number of the client's first request whose answer the client has not received yet.
     pub(crate) first_unacked: u64,
 }
 
@@ -35,7 +35,7 @@ pub(crate) trait Log: Send + Sync {
     fn propose_request(&self, request: ClientRequest, command: Command) -> Reply<'_, CommandOutcome>;
     /// Fails with [`Error::MastersFull`] if the masters' disks are nearly full.
     fn check_room_to_grow(&self) -> Result<()>;
-    /// The newest level of commands that every master knows.
+    /// The highest cluster version that every master allows.
     fn common_level(&self) -> u32;
     /// The reason why the cluster version is below `version`.
     fn version_too_low_error(&self, version: u32) -> Error;
@@ -45,7 +45,7 @@ pub(crate) trait Log: Send + Sync {
     fn subscribe_to_changed_chunks(&self) -> broadcast::Receiver<ChangedChunks>;
 }
 
-/// The Raft log; it dates the leader's own commands by the masters' common time.
+/// The Raft log. It stamps the leader's own commands with the masters' common time.
 pub(crate) struct RaftLog {
     pub(crate) node: Node,
 }
@@ -124,8 +124,8 @@ pub(crate) struct SoftState {
     log: Arc<dyn Log>,
     clock: Arc<dyn Clock>,
     started: Moment,
-    /// The soft state, and the chunks that have changed since it was updated. Both are under one lock, so
-    /// that no caller sees an outdated soft state.
+    /// The soft state, and the chunks that have changed since it was updated. One lock covers both, so that each
+    /// caller applies these changes before it reads the soft state.
     inner: Mutex<TrackedCluster>,
 }
 
@@ -141,13 +141,14 @@ impl SoftState {
         Self { started: clock.moment(), log, clock, inner }
     }
 
-    /// Whether the chunkservers have had time to register here and to report. Before that no replica counts
-    /// as missing (trap T46). A new leader that was a follower before need not wait.
+    /// Whether the chunkservers have had time to register at this master and to report. Before that, no replica counts
+    /// as missing (trap T46). The time counts from the start of the process, so a newly elected leader need not wait
+    /// again.
     pub(crate) fn servers_had_time_to_report(&self) -> bool {
         self.clock.moment().since(self.started) >= REPORT_TIME
     }
 
-    /// Whether every live chunkserver has had time to register here. Then a server that is unknown here is silent.
+    /// Whether every live chunkserver has had time to register at this master. If so, an unregistered one is silent.
     pub(crate) fn servers_had_time_to_register(&self) -> bool {
         self.clock.moment().since(self.started) >= SILENCE
     }
@@ -183,7 +184,7 @@ impl SoftState {
         call(cluster, &*view, now)
     }
 
-    /// A server's address, from its last registration here or else from the log.
+    /// A server's address, from its last registration at this master, or else from the replicated state.
     pub(crate) fn address_of(&self, server: ServerId) -> ServerAddress {
         let address = self.with(|cluster, view, _| match cluster.server(server) {
             Some(known) => known.address.clone(),

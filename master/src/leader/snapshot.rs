@@ -1,5 +1,5 @@
 //! The leader's part of snapshots (GFS §3.4; docs/decisions/0013): it revokes the leases on the files to copy.
-//! The replicated state refuses commands that come too early.
+//! The replicated state refuses to copy a chunk that may still be written.
 //!
 //! Snapshots of large trees are built in steps (docs/decisions/0014). Their progress is in the replicated state,
 //! so a new leader continues where the old one stopped.
@@ -25,15 +25,15 @@ use crate::state::{Applied, Command, Rejected, SnapshotBuild, View, read};
 /// Maximum time that one tick spends on a snapshot.
 const TURN: Duration = Duration::from_secs(1);
 /// A snapshot is abandoned if it makes no progress for this long, because a chunk's lease can't be revoked or the
-/// masters' disks are nearly full. Replacing a lost server takes less time, so it does not end a snapshot.
+/// masters' disks are nearly full. This is long enough for the leader to replace a lost chunkserver meanwhile.
 pub(super) const STUCK_MAX: Duration = Duration::from_secs(60);
 
-/// The error for a client whose change has to wait for a snapshot, with the progress of the snapshot. Other
-/// refusals stay as they are.
+/// Converts a refusal to an error. If a running snapshot has frozen the entry, the error names that snapshot and
+/// its progress.
 pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
     match (&rejected, read::running_snapshot(view)) {
         (Rejected::Frozen { .. }, Ok(Some(build))) => {
-            // The path may be private to the user who makes the snapshot.
+            // Show the source path only to administrators and the snapshot's owner. Other users get the entry's id.
             let is_known = view.actor().is_none() || view.actor() == build.owner.actor.as_ref();
             let tree = if is_known { build.source_path.to_string() } else { build.source.to_string() };
             Error::SnapshotRuns { tree, copied: build.rows }
@@ -62,7 +62,7 @@ impl Snapshots {
 
     /// Revokes every lease on the files that a snapshot of this path covers, and finishes their pending
     /// grants. The files get no new leases until the returned block is dropped.
-    /// The grants go on after [`Error::GrantPending`], so a later attempt succeeds.
+    /// After [`Error::GrantPending`], the grants continue in the background, so a later attempt succeeds.
     pub(crate) async fn revoke_and_block_leases_below(
         &self,
         reign: &Reign,
@@ -109,7 +109,7 @@ impl Snapshots {
         }
         let ahead = writable_chunks_ahead(&*self.context.log.view(), build)?;
         let (files, chunks) = ahead.iter().copied().unzip();
-        // Guard snapshot_under_lease: clients get no lease on these files until the step is taken.
+        // Guard snapshot_under_lease: clients get no lease on these files until this step of the snapshot is done.
         let block = self.writers.block_leases(files);
         if let Err((handle, error)) = self.grants.revoke_leases(reign, chunks).await {
             tracing::debug!(%handle, %error, "snapshot waits until a lease is revoked");

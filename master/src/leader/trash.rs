@@ -38,7 +38,7 @@ impl TrashSize {
 
     pub(super) fn add_up_next_page(&self, context: &Context) -> Result<()> {
         let view = context.log.view();
-        // The masters don't know the lengths of all files yet.
+        // Wait until the masters know the lengths of all files, also of those from before cluster version 2.
         if read::cluster_level(&*view)? < ATTRIBUTES_LEVEL || read::uncounted_entries(&*view)?.is_some() {
             return Ok(());
         }

@@ -23,8 +23,8 @@ use crate::state::command::TruncatedCopy;
 use crate::state::truncate::TAIL_CHUNKS_MAX;
 use crate::state::{Applied, Command, Entry, read};
 
-/// Maximum number of chunks cut off by one command. They can't be read while the command is prepared, so a
-/// file with more chunks gets shorter in steps.
+/// Maximum number of chunks cut off by one command. They are unreadable until the command is committed, so a file
+/// with more chunks gets shorter in steps.
 const STEP_CHUNKS_MAX: u32 = 256;
 /// Maximum number of truncations under way at one time.
 const TRUNCATIONS_MAX: usize = 256;
@@ -42,7 +42,7 @@ pub(crate) struct Truncations {
     copies: Arc<Copies>,
     lengths: Arc<Lengths>,
     writers: Arc<Writers>,
-    /// A repeated request waits for the running truncation.
+    /// The running truncations by request id, so that a repeated request waits for the one that it started.
     running: SharedTasks<RequestId, CommandOutcome>,
 }
 
@@ -94,7 +94,7 @@ impl Truncations {
         loop {
             let entry = read::file_by_id(&*self.context.log.view(), file)?;
             let Some(step) = TruncationStep::next(&entry, length, chunk_bytes) else {
-                // There is nothing to cut off: the state answers the request.
+                // There is nothing to cut off, so no chunk needs freezing: just propose the command.
                 return self.context.log.propose_request(request, uncut).await;
             };
             let from = ChunkIndex::from_raw(step.kept - u32::from(step.rest > 0));

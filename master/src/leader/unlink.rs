@@ -16,8 +16,8 @@ use super::writers::{LEASE_GRACE, LeaseBlock, Writers};
 use crate::cluster::Reign;
 use crate::state::{Rejected, read};
 
-/// Maximum number of files for which the first attempt to delete them is remembered. If there are more, all
-/// are forgotten, and the waits of these deletions start again.
+/// Maximum number of files in `Unlinks::waited`. If there are more, all are forgotten, and their deletions wait
+/// for the leases from the beginning again.
 const WAITED_MAX: usize = 10_000;
 /// Number of chunks of a file that are read at once.
 const CHUNKS_PAGE: usize = 1000;
@@ -35,7 +35,7 @@ impl Unlinks {
         Self { context, grants, writers, waited: Mutex::default() }
     }
 
-    /// Restarts the deletions' waits for leases to end: another leader may have given out leases meanwhile.
+    /// Makes deletions wait for leases from the beginning again: another leader may have given out leases meanwhile.
     pub(super) fn begin_reign(&self) {
         self.waited.lock().clear();
     }
@@ -54,7 +54,7 @@ impl Unlinks {
             Ok(Ok(())) => BTreeSet::new(),
             Ok(Err(_)) | Err(_) => self.chunks_in_use(reign, file)?,
         };
-        // No client ever got a lease on a chunk that was never confirmed.
+        // Only confirmed chunks matter: no client ever got a lease on a chunk that was never confirmed.
         let Some(handle) = left.iter().copied().find(|handle| self.has_confirmed_version(*handle)) else {
             self.waited.lock().remove(&file);
             return Ok(block);
@@ -67,9 +67,9 @@ impl Unlinks {
         self.context.chunk(handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
     }
 
-    /// Whether every lease on these chunks has certainly ended. That takes the duration of a lease, from the
-    /// first attempt to delete the file or from the last lease that a client got, whichever is later. Clients
-    /// may have got leases after the first attempt, if the deletion was given up.
+    /// Whether every lease on these chunks has certainly ended. That takes the duration of a lease, counted from the
+    /// first attempt to delete the file or from the last lease that a client got, whichever is later. The lease is
+    /// later if that attempt was given up and a client wrote the file again.
     fn start_or_check_lease_wait(&self, file: EntryId, in_use: &BTreeSet<ChunkHandle>) -> bool {
         let now = self.context.clock.moment();
         let leased_at = self.writers.last_lease_time(in_use);

@@ -25,7 +25,7 @@ pub(super) const LEASE_TIMES_MAX: usize = 100_000;
 #[derive(Debug, Default)]
 pub(super) struct LeaseTimes {
     by_chunk: BTreeMap<ChunkHandle, Moment>,
-    /// The latest time at which clients may have got leases on chunks that are not in `by_chunk`.
+    /// For chunks that are not in `by_chunk`: the latest time at which a client may have got a lease.
     others: Moment,
 }
 
@@ -124,8 +124,8 @@ impl Writers {
     }
 }
 
-/// Whether the leader may grant or extend a lease on a chunk without a client's request. It may not if
-/// the file was deleted, alone or with its directory, and no session holds the file.
+/// Whether the leader may grant or extend a lease on a chunk without a client's request. It may not if the file
+/// was deleted, alone or with its directory, and no session keeps the file open with `Hold`.
 pub(super) fn is_file_writable(log: &dyn Log, chunk: &Chunk) -> bool {
     let view = log.view();
     !matches!(read::path_of(&*view, chunk.file), Ok(None)) || is_held(&*view, chunk.file).unwrap_or(false)

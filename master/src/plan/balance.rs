@@ -10,8 +10,8 @@ use gfs_proto::id::ServerId;
 const TOLERANCE_PARTS: u64 = 10;
 /// The tolerance is at least this many chunks: with little data, a few chunks are a large part of a share.
 const TOLERANCE_CHUNKS: u64 = 4;
-/// Once replicas move, the moves go on until the difference is smaller than the tolerance by this factor.
-/// Otherwise the next new file would start the moves again.
+/// Once rebalancing has begun, the tolerance is divided by this factor. If the moves stopped right at the
+/// tolerance, the next new file would start them again.
 const FINISH_FACTOR: u64 = 2;
 
 /// How much data a server holds.
@@ -85,9 +85,9 @@ impl Imbalance {
         overfull.into_iter().map(|entry| entry.load.server).collect()
     }
 
-    /// Chooses the server that takes over a replica: the one with the most room among those without a replica
-    /// of the chunk. The chunk must not end up in fewer racks, and the difference between the servers must
-    /// become smaller. `members` are all servers with a replica, and their racks.
+    /// Chooses the server that takes over a replica from `from`: the one with the most room among those without a
+    /// replica of the chunk. The move must not leave the chunk in fewer racks, and must make the two servers' loads
+    /// more even. `members` are all servers with a replica, and their racks.
     pub(crate) fn choose_receiver(
         &self,
         from: ServerId,

@@ -16,7 +16,7 @@ pub(crate) enum WantedMembers {
     /// One new member for each grant: every weak chunk gets its second replica before any gets its third.
     /// Members that are being drained don't count as replicas.
     Next,
-    /// As many as the goal: new members copy the content during the grant.
+    /// As many members as the chunk's wanted number of replicas. New members copy the content during the grant.
     Goal,
     /// As [`WantedMembers::Goal`]. If there are enough members already, one in a rack with several replicas is
     /// replaced by a server in a rack without a replica. The old member stays confirmed, and keeps its
@@ -54,14 +54,14 @@ pub(crate) struct GrantInputs<'a> {
 pub(crate) struct ChosenMembers {
     /// All members, in order of their ids.
     pub(crate) members: Vec<ServerId>,
-    /// The members that have the current content; none if the chunk is fresh.
+    /// The members that have the current content; none if the chunk has no acknowledged content yet.
     pub(crate) base: Vec<ServerId>,
     /// The server that orders mutations.
     pub(crate) primary: ServerId,
 }
 
 impl ChosenMembers {
-    /// The members that copy the content during the grant. If the chunk is fresh, all members start empty.
+    /// The members that copy the content during the grant. For a chunk without content yet, all members start empty.
     pub(crate) fn joiners(&self) -> Vec<ServerId> {
         self.members.iter().filter(|server| !self.base.contains(server)).copied().collect()
     }
@@ -107,7 +107,7 @@ pub(crate) fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> 
         base.retain(|server| *server != leaves);
         vec![joins]
     } else {
-        // A chunk with a single replica gets the next one at once, even if a better rack will be free later.
+        // A chunk with a single replica gets the next one at once. It doesn't wait for a busy server in a better rack.
         let urgency = if present > 1 { Urgency::Patient } else { Urgency::Now };
         let racks: Vec<&str> = stays.iter().map(|(_, rack)| rack.as_str()).collect();
         placement::pick_servers(&others, &racks, missing, urgency, salt)
@@ -118,8 +118,8 @@ pub(crate) fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> 
     if inputs.writer && base.len() + joiners.len() < least {
         return Err(not_enough(base.len() + joiners.len()));
     }
-    // A repair grant that changes no member would cost a version and two commits at every attempt. But a
-    // pending grant has to be replaced, even without new members.
+    // Refuse a repair grant that changes no member: it would waste a version and two commits at every attempt. The
+    // exception is a grant that replaces a pending one.
     let is_same = joiners.is_empty() && base.len() == present;
     if inputs.wanted_members != WantedMembers::Survivors && is_same && !inputs.pending {
         return Err(Error::Busy { what: "every server that could take a replica".into() });

@@ -56,7 +56,7 @@ impl Candidate {
     }
 }
 
-/// Whether a copy waits for a busy server in a better rack.
+/// Whether a new replica waits for a busy server in a rack that has fewer replicas of the chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Urgency {
     /// Take any server now.
@@ -65,9 +65,9 @@ pub(crate) enum Urgency {
     Patient,
 }
 
-/// Picks up to `count` of `candidates` for a chunk that has replicas in the racks `used_racks` already. First come
-/// servers that are not slow, then racks with the fewest replicas, then the lowest cost, then a hash of
-/// `salt`. Busy servers are not picked.
+/// Picks up to `count` of `candidates` for a chunk that has replicas in the racks `used_racks` already. Prefers,
+/// in this order: servers that are not slow, racks with the fewest replicas, a low `placement_cost`. A hash of
+/// `salt` breaks ties. Busy servers are not picked.
 pub(crate) fn pick_servers(
     candidates: &[Candidate],
     used_racks: &[&str],

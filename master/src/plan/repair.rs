@@ -24,7 +24,7 @@ pub(crate) const BACKOFFS_MAX: usize = 4096;
 /// The place of a chunk in the order of repairs. The lowest comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct RepairRank {
-    /// All chunks of a stage are repaired before any chunk of a later stage.
+    /// The urgency. All chunks of a stage are repaired before any chunk of a later stage.
     pub(crate) stage: RepairStage,
     /// Number of missing replicas. The chunk with the most comes first.
     missing: Reverse<u32>,
@@ -56,8 +56,8 @@ impl RepairRank {
     }
 }
 
-/// Chunks whose repair failed. Without a pause, chunks that can't be repaired would occupy every slot, and
-/// others would never be repaired.
+/// Chunks whose repair failed, each with a pause before the next attempt. Without the pause, chunks that can't be
+/// repaired would use up the limit of concurrent copies, and others would never be repaired.
 #[derive(Debug, Default)]
 pub(crate) struct RepairBackoffs(BTreeMap<ChunkHandle, Backoff>);
 

@@ -28,8 +28,8 @@ pub(crate) enum KeepReason {
     HandleTooNew,
     /// The chunk has a pending grant, or too few good replicas elsewhere.
     MayBeNeeded,
-    /// The masters may have lost the state that had this replica. Then an operator decides what happens to the
-    /// replica (docs/decisions/0026).
+    /// The masters' state may have been restored from a copy that is older than this replica. An operator decides what
+    /// happens to the replica (docs/decisions/0026).
     Orphan,
     UnpublishedDraft,
     /// While a chunk is being copied, the state doesn't have the copy yet.
@@ -45,8 +45,9 @@ pub(crate) fn keep_reason_from_membership(
 ) -> Option<KeepReason> {
     match membership {
         Membership::Member => Some(KeepReason::Member),
-        // Trap T23: if this state has not given out the handle yet, the state is behind, and the chunk may be
-        // new. Trap T24: handles are logged before any server learns of them, and are never reused.
+        // Trap T23: a handle that this state has not given out yet may belong to a chunk that is newer than the state.
+        // Trap T24: a lower handle without a chunk is garbage, because handles are logged before any server learns of
+        // them, and are never reused.
         Membership::NoSuchChunk => (handle >= next_handle).then_some(KeepReason::HandleTooNew),
         // Trap T21: a stale replica is garbage only if other servers have as many good replicas as wanted. A
         // pending grant may still need the stale one.

@@ -12,8 +12,8 @@ const COPIES_MAX: usize = 64;
 /// Maximum number of copies that one server sends at one time, and maximum number that it receives. The limit
 /// is high, because copies of small chunks mostly wait for syncs.
 const COPIES_PER_SERVER_MAX: usize = 16;
-/// Maximum number of bytes in the copies of one server; a single copy may be larger. With more, a slow disk
-/// could not finish before the orders time out.
+/// Maximum total size of the copies that one server has under way; a single copy may be larger. With more, a slow
+/// disk could not finish before the orders time out.
 const BYTES_PER_SERVER_MAX: u64 = 128 << 20;
 /// A copy may begin this long before the bandwidth limit allows it. Otherwise the server would be idle
 /// between two steps of the repair.
@@ -51,7 +51,7 @@ pub(crate) struct CopyTraffic {
 /// The copies that one server sends, or those that it receives.
 #[derive(Debug, Default)]
 struct ServerTraffic {
-    /// Until when the copies so far use up the allowed bandwidth.
+    /// When the bytes of all copies begun so far will have been transferred, at the allowed rate.
     busy_until: Moment,
     copies: usize,
     bytes: u64,

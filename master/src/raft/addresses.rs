@@ -15,7 +15,7 @@ use super::{Node, StartMode};
 struct MemberAddress {
     /// The address in the membership.
     listed: String,
-    /// The address where the member is, if the membership does not list it yet.
+    /// The member's new address, if it has moved and the membership still lists the old one.
     moved_to: Option<String>,
 }
 
@@ -54,8 +54,8 @@ impl Addresses {
 }
 
 impl Members {
-    /// Sends this master's address to the other masters and records their ids. Called while no leader contacts this
-    /// master. Tries the addresses in the membership and those given with `--join`.
+    /// Sends this master's address to the other masters, and records which master answers at which address. Called
+    /// while no leader contacts this master. Tries the addresses in the membership and those given with `--join`.
     pub(super) async fn exchange_addresses(&self, metrics: &Metrics) {
         let own_address = &self.own_address;
         let others = list_members(metrics).into_iter().filter(|member| member.id.raw() != metrics.id);

@@ -4,8 +4,8 @@
 //! file    := "gfs-backup\n" version(1) record*          numbers are big-endian
 //! record  := length(4) crc32(4) message                 crc32 covers the message
 //! ```
-//! The first message is a [`BackupHeader`]. The others are the frames with which masters send checkpoints
-//! (`transfer`). The last frame is `Done`; a file without `Done` is incomplete.
+//! The first message is a [`BackupHeader`]. The others are the same frames in which masters send each other
+//! checkpoints (see `transfer.rs`). The last frame is `Done`; a file without `Done` is incomplete.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -88,7 +88,7 @@ impl Node {
         let workers = self.inner.network.environment.workers.clone();
         let release = self.inner.network.own.report().release;
         let cluster = self.cluster().to_string();
-        // Release the node, so that it can be closed during the transfer.
+        // Drop our reference to the node, so that a long transfer doesn't keep the node from closing.
         drop(self);
         let mut building = std::pin::pin!(workers.run(move || store.checkpoint_for_backup()));
         let checkpoint = loop {
@@ -125,7 +125,7 @@ fn damaged_backup_error(what: impl std::fmt::Display) -> Error {
     Error::bad_argument(format!("the backup is damaged or incomplete: {what}"))
 }
 
-/// Explains why a backup could not be read. A source that decrypts it reports damage as `InvalidData`.
+/// Explains why a backup could not be read. `InvalidData` comes from a decrypting reader, and means damage.
 pub fn backup_read_error(error: &io::Error) -> Error {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         damaged_backup_error("its end is missing")

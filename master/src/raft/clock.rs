@@ -21,16 +21,16 @@ use super::types::Raft;
 const READING_AGE_MAX: Duration = Duration::from_secs(10);
 /// How long the masters' common time is extrapolated before it is computed again.
 const GROUP_AGE_MAX: Duration = Duration::from_secs(1);
-/// Maximum number of masters whose reports are kept. Reports of voters are always kept.
+/// Maximum number of masters whose reported clocks are kept. Reports of voters are always kept.
 pub(super) const MASTERS_MAX: usize = 64;
 /// How long commands wait for the masters' common time after a start.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Our own clock is preferred if it is this close to the common time, which lags by a message delay.
+/// Our own clock is used if it is this close to the common time, because the common time lags by a message delay.
 const NEAR: Duration = Duration::from_secs(5);
-/// A clock further than this from the median is logged as wrong; within half of this, as right again.
+/// A clock further than this from the median is logged as wrong. Once within half of this, it is logged as right.
 const OFF: Duration = Duration::from_secs(30);
 
-/// Returns the voters while this master leads.
+/// Returns the voters, or `None` if this master doesn't lead.
 pub(super) type VoterSource = Box<dyn Fn() -> Option<Vec<MasterId>> + Send + Sync>;
 
 /// A clock with the masters' common wall time and this machine's monotonic time.
@@ -208,9 +208,9 @@ impl GroupClock {
         Some(if time_between(own, time) <= NEAR { own } else { time })
     }
 
-    /// The date for a new command. While the masters' common time is unknown, the date is 1970: it does not advance the
-    /// state's clock, so nothing expires. After the start of a leader, commands wait a moment until the masters' common
-    /// time is known. Otherwise a session could be opened at an old date and expire at once.
+    /// The date for a new command. While the masters' common time is unknown, the date is 1970: it does not advance
+    /// the state's clock, so nothing expires. A leader that has just started first waits a moment for the common time.
+    /// Otherwise a session could be opened at the state's old time, and expire as soon as that clock advances.
     pub(super) async fn date(&self) -> UnixMs {
         if let Some(time) = self.common_time() {
             return time;

@@ -1,8 +1,8 @@
 //! Combines messages to the other masters.
 //!
-//! After each commit, openraft tells the followers that the entry is committed. This takes one message per
-//! follower, and the next entries have to wait for its answer. Those entries carry the same information, so the
-//! message waits a moment for them.
+//! After each commit, openraft sends each follower a message without entries, only to say what is committed. The
+//! next entries have to wait for its answer. But messages with entries also say what is committed. So the empty
+//! message is delayed for a moment, and dropped if another one follows.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ use crate::state::access::{self, AccessChange};
 use crate::state::command::ACCESS_LEVEL;
 use crate::state::{Command, Proposal, read};
 
-/// Upper limit for the number of log entries that masters write per millisecond, on average.
+/// Upper limit for the average number of log entries per millisecond. Used to estimate how many may be lost.
 const ENTRIES_PER_MS: u64 = 16;
 /// Number of log entries that are read at a time.
 const PIECE_ENTRIES: u64 = 1024;
@@ -214,7 +214,7 @@ impl OpenedDirectory {
         let data_dir = DataDir::open(dir, &*environment.random)?;
         let member = data_dir.member().ok_or_else(|| directory_error(dir, "it belongs to no master"))?;
         let failed = |error: io::Error| directory_error(dir, error);
-        // The log's owner differs from `member` if an earlier recovery was interrupted.
+        // Read the owner from the log: after an interrupted recovery, it differs from `member` in the identity file.
         let owner = LogStore::owner(&data_dir.log_dir()).map_err(failed)?;
         let mut log = LogStore::reopen(&data_dir.log_dir(), &owner, &environment.workers).map_err(failed)?;
         let state =

@@ -20,8 +20,8 @@ use super::clock::MASTERS_MAX;
 use super::store::sync_dir;
 use crate::state::command::LEVEL;
 
-/// The last cluster version without attributes of files. Masters of release 5ff9131 stop at the commands of
-/// this version: they know version 0 only.
+/// Cluster version 1, the last one without attributes of files. The oldest masters (commit 5ff9131) know only
+/// version 0, and stop if they find a command of version 1 in the log.
 pub(crate) const BEFORE_FILES: u32 = 1;
 
 /// Name of the file that stores an operator's limit for the cluster version. Without the file there is no limit.
@@ -32,7 +32,7 @@ const RELEASE_BYTES_MAX: usize = 128;
 /// What a master reports about itself with each request for the leader's read index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VersionReport {
-    /// Software release and commit; empty for release 5ff9131 or older.
+    /// Software release and commit; empty if the master is too old to report them (commit 5ff9131 or earlier).
     pub release: String,
     /// The highest cluster version that this master allows.
     pub level: u32,

@@ -1,7 +1,7 @@
 //! The operation log on disk: one RocksDB, one writer thread, group commit (GFS §2.6.3).
 //!
-//! All changes of the log go through one queue and one write-ahead log, in the order in which openraft made
-//! them. If a vote and an append changed places, acknowledged entries could be lost.
+//! All changes of the log go through one queue and one write-ahead log, in the order in which openraft made them.
+//! If a vote and an append reached the disk in another order, acknowledged entries could be lost.
 
 mod read;
 mod size;
@@ -37,7 +37,7 @@ pub(crate) use tail::next_index;
 
 /// Column family of the entries: index (8 bytes, big-endian) to entry.
 const ENTRIES: &str = "log";
-/// Column family of the vote, the owner, and the ids of the last purged and the last committed entry.
+/// Column family of the vote, the log's owner (a master), and the ids of the last purged and committed entries.
 const META: &str = "meta";
 const KEY_VOTE: &[u8] = b"vote";
 const KEY_PURGED: &[u8] = b"last_purged";
@@ -48,9 +48,10 @@ const CURRENT: &str = "CURRENT";
 
 /// Size of one write buffer. RocksDB uses at most three.
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
-/// Maximum total size of the write-ahead log files. Above it, RocksDB flushes the column families that still need the
-/// oldest file. RocksDB's default, 1.3 GiB, exceeds the disk headroom (decision 0025), and would be reached: a file is
-/// kept until its votes are flushed, and votes take months to fill a write buffer.
+/// Maximum total size of the write-ahead log files. Above it, RocksDB flushes the column families that still need
+/// the oldest file. Its default, 1.3 GiB, is more than the space that masters keep free (decision 0025). And the
+/// files would grow that far: each is kept until its votes are flushed, and votes take months to fill a write
+/// buffer.
 const WAL_BYTES_MAX: u64 = 96 << 20;
 /// Size of the cache for entries read from the disk. It is small, because only lagging members need old entries.
 const BLOCK_CACHE_BYTES: usize = 8 << 20;
@@ -94,8 +95,8 @@ pub(crate) struct SharedLog {
     vote: Mutex<Option<Vote>>,
     /// The newest vote, durable or not.
     newest_vote: Mutex<Option<Vote>>,
-    /// The last committed entry. It is written with the next batch, without a sync of its own: after a
-    /// restart, an older value only delays applying.
+    /// The last committed entry. It is written with the next batch, without a sync of its own. If a crash leaves an
+    /// older value on the disk, some entries are merely applied later after the restart.
     committed: Mutex<Option<LogId>>,
     pub(crate) poison: Arc<Poison>,
     /// Additional duration of each sync, to simulate a slow disk.
@@ -128,8 +129,8 @@ fn db_options(if_missing: IfMissing) -> Options {
     let mut options = Options::default();
     options.create_if_missing(if_missing == IfMissing::Create);
     options.create_missing_column_families(if_missing == IfMissing::Create);
-    // RocksDB's default mode silently drops synced entries after a flipped bit. This mode refuses to open the
-    // log instead. `torn` finds the damage that this mode overlooks, and repairs the log after power cuts.
+    // RocksDB's default mode silently drops synced entries after a flipped bit. The mode below refuses to open the log
+    // instead. `torn.rs` finds the damage that this mode overlooks, and repairs the log after power cuts.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
@@ -322,9 +323,9 @@ fn load_vote_and_tail(db: &DB) -> io::Result<(Option<Vote>, Option<LogId>, LogTa
         let entry: Entry = codec::from_disk::<EntryRow>(bytes.into_vec())?.into_entry()?;
         last = last.max(Some(entry.log_id));
     }
-    // openraft refuses to start if the committed entry is not in the log, so return an earlier entry in that
-    // case. If the log's last entry has another term than the committed one, the last entry may never have
-    // been committed, so return the last purged one.
+    // openraft refuses to start if the stored committed entry is beyond the end of the log. In that case, return the
+    // log's last entry. But if that entry has another term, it may never have been committed: return the last purged
+    // one.
     let committed: Option<LogId> = id(KEY_COMMITTED)?;
     let committed = match (committed, last) {
         (Some(stored), Some(end)) if stored > end && stored.leader_id != end.leader_id => purged,

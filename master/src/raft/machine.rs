@@ -121,8 +121,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies a batch on this thread. If the disk was slow lately, first moves this thread's other tasks to another
-    /// thread. With a fast disk, moving them would take longer than applying an entry.
+    /// Applies a batch on this thread. If the disk was slow lately, first lets tokio move this thread's other tasks to
+    /// another thread. With a fast disk that isn't worth it: the move takes longer than applying an entry.
     fn apply_on_this_thread(&mut self, items: Vec<EntryToApply>) -> io::Result<()> {
         let began = Instant::now();
         if self.careful > 0 {

@@ -23,7 +23,7 @@ use crate::state::{Applied, Command, Proposal};
 
 /// How often [`Members::check_and_repair_membership`] runs.
 pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(500);
-/// A learner that lags by fewer entries can vote without delaying commits.
+/// A learner (a member without a vote) that lags by fewer entries can become a voter without delaying commits.
 pub(super) const PROMOTE_LAG_MAX: u64 = 1000;
 /// [`Members::check_and_repair_membership`] acts only after this many consecutive runs have seen the same condition: a learner
 /// that has caught up, an unfinished membership change, or no message from a leader.
@@ -40,7 +40,7 @@ pub(super) struct Members {
     /// The uuid of this node's directory.
     uuid: Uuid,
     pub(super) own_address: String,
-    /// How this process was started: the masters through which it joins, or finds the others after a move.
+    /// How this process was started. Names the masters to ask when it joins, or when its address has changed.
     pub(super) start_mode: StartMode,
     /// Held during a membership change: two concurrent changes could result in a membership that neither
     /// caller asked for.
@@ -64,7 +64,7 @@ pub(super) struct MembershipObservations {
     joint_runs: u32,
     /// Consecutive runs without a new message from a leader.
     silent_runs: u32,
-    /// Number of requests to other masters so far; it selects the master to ask next.
+    /// Number of requests to other masters so far. Used to ask them in turn.
     asked: usize,
     /// The leader's address, if another master has named it.
     leader: Option<String>,
@@ -246,7 +246,8 @@ impl Members {
             (observations.caught_up, observations.joint_runs) = (BTreeMap::new(), 0);
             let is_contacted = self.has_new_message.swap(false, Ordering::Relaxed);
             observations.silent_runs = if is_contacted { 0 } else { observations.silent_runs + 1 };
-            // A short silence is normal during an election. Don't wait if this master has moved: no leader can find it.
+            // A short silence is normal during an election. But don't wait if this master's address has changed: no
+            // leader can find it.
             if observations.silent_runs >= OBSERVATIONS_MIN
                 || (observations.silent_runs > 0 && !self.is_own_address_right_or_absent(&metrics))
             {
@@ -261,7 +262,7 @@ impl Members {
                 return Ok(());
             }
             tracing::info!("finishing a membership change that a former leader left unfinished");
-            // `false`: don't keep removed voters as learners, because they would get their votes back.
+            // `false`: don't keep removed voters as learners, because learners are promoted to voters automatically.
             return self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await;
         }
         observations.joint_runs = 0;
@@ -372,7 +373,7 @@ impl Members {
         Ok(())
     }
 
-    /// Stops this master. A removal while the master runs is an operator's decision, so it is no failure.
+    /// Stops this master because it was removed. If that happened while it ran, it exits without an error.
     fn stop_as_removed(&self) {
         let has_followed = self.has_followed.load(Ordering::Relaxed);
         let removed = if has_followed { &self.removed_while_running } else { &self.removed_before_start };
@@ -384,7 +385,7 @@ impl Members {
         self.has_followed.store(true, Ordering::Relaxed);
     }
 
-    /// Called when the leader's ids are safe (`super::restart`). Ours are too, if we have all entries before `next`.
+    /// Called when the leader need not skip ids (see `restart.rs`). Nor need we, if we have all entries before `next`.
     pub(super) fn mark_ids_safe_if_caught_up(&self, next: u64) {
         let restart = &self.network.restart;
         if !restart.ids_are_safe() && self.metrics().last_log_index.map_or(0, |last| last + 1) >= next {
@@ -405,8 +406,9 @@ impl Members {
     }
 }
 
-/// The voters that a learner replaces: silent ones with the learner's address. They can't come back, because their
-/// directory is gone (`crate::identity`). If they stayed in the group, it would tolerate fewer failures.
+/// The voters that a learner replaces: silent ones with the learner's address. They can't come back, because a
+/// master that has lost its directory never uses its id again. If they stayed, the group would tolerate fewer
+/// failures.
 fn voters_replaced_by(
     members: &[Member],
     learner: MasterId,

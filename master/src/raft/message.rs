@@ -32,7 +32,7 @@ pub(crate) struct AppendBody {
     entries: Vec<EntryRow>,
     #[prost(message, optional, tag = "4")]
     commit: Option<LogIdRow>,
-    /// Whether the leader's ids are safe: it doesn't have to skip any (`super::restart`).
+    /// Whether the leader's ids are safe: it can't give out an id twice, so it need not skip any (see `restart.rs`).
     #[prost(bool, tag = "5")]
     ids_are_safe: bool,
 }
@@ -51,14 +51,14 @@ impl AppendBody {
     pub(crate) fn with_ids_safe(self, ids_are_safe: bool) -> Self {
         Self { ids_are_safe, ..self }
     }
-    /// If the leader's ids are safe (`super::restart`): the index after the last committed entry. The ids of followers
-    /// with all entries before this index are safe too.
+    /// If the leader need not skip ids (see `restart.rs`): the index after the last committed entry. Followers with
+    /// all entries before this index need not skip ids either.
     pub(crate) fn ids_safe_from(&self) -> Option<u64> {
         let committed: Option<LogId> = self.commit.map(Into::into);
         self.ids_are_safe.then_some(next_index(committed))
     }
-    /// Converts the message to openraft's request. The entries are copied, because they stay in memory longer
-    /// than the message (`log::tail`).
+    /// Converts the message to openraft's request. The entries are copied, because the log caches them, and they would
+    /// otherwise keep the message's whole buffer in memory.
     pub(crate) fn into_request(self) -> io::Result<AppendEntriesRequest<TypeConfig>> {
         let entries = self.entries.into_iter().map(|row| row.with_copied_data().into_entry());
         Ok(AppendEntriesRequest {

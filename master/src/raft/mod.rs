@@ -61,8 +61,8 @@ use tests::fault;
 pub enum StartMode {
     /// Creates a new cluster with this node as its first member.
     Bootstrap(BootstrapConfig),
-    /// Joins the cluster of these masters, which give the node an id. If the node has started before, it looks
-    /// for the others there when it finds no leader.
+    /// Joins the cluster of these masters, which give the node an id. A node that has joined before uses these
+    /// addresses to find the other masters when no leader contacts it.
     Join {
         /// Addresses of some masters.
         masters: Vec<String>,
@@ -108,7 +108,7 @@ pub struct NodeConfig {
     /// Software release and commit, shown in the cluster's status.
     pub release: String,
     pub access: crate::AccessConfig,
-    /// `None` in simulations: the audit log has a thread and real files.
+    /// Settings of the audit log. `None` in simulations, because the audit log needs a thread and real files.
     pub audit: Option<crate::AuditConfig>,
 }
 
@@ -147,7 +147,7 @@ impl NodeConfig {
             // another checkpoint, and might never catch up.
             checkpoint_every: fault::tunable_value("checkpoint_every", 500_000),
             log_keep: fault::tunable_value("log_keep", 2_000_000),
-            // Slightly more than the size of `log_keep` entries if most file names are short.
+            // Slightly more than the size of `log_keep` entries, assuming that most file names in them are short.
             log_bytes_max: 1 << 30,
             // Enough for the log until its next purge, and for database files that are rewritten before the
             // old ones are removed.

@@ -86,7 +86,7 @@ pub(crate) struct Network {
     answered: Mutex<BTreeMap<u64, Moment>>,
     /// Entries up to this index are no longer sent: members that need them get a checkpoint.
     left_behind: AtomicU64,
-    /// A member's address at which a master with another id has answered. Locked for a few instructions only.
+    /// The address of a member, if a master with another id has answered there instead. Locked only briefly.
     replaced: Mutex<Option<String>>,
     /// Connections, shared by all clients. A client removes a connection that hangs. Never locked across an await.
     channels: Mutex<BTreeMap<(String, ConnectionPurpose), Channel>>,
@@ -250,9 +250,9 @@ impl Network {
         Ok(!self.ask_leader(address, None, None).await?.stranger)
     }
 
-    /// Whether a newly founded group of masters has taken over the cluster. Then the new group's leader
-    /// answers at a member's address, and says that this master is no member. This happens if a master of the
-    /// old group is started again after an operator has founded the new one (docs/decisions/0030).
+    /// Whether an operator has founded a new group of masters, and this master was started again from the old group
+    /// (docs/decisions/0030). The sign: another master answers at a member's address, and says that this master is no
+    /// member.
     pub(super) async fn ask_if_group_superseded(&self) -> bool {
         let Some(address) = self.replaced.lock().take() else { return false };
         self.is_member(&address).await == Ok(false)
@@ -289,7 +289,7 @@ impl Network {
         Ok(Some(MemberIdentity { cluster, id: MasterId::from_raw(reply.id) }))
     }
 
-    /// Sends this master's address to the master at `address`, and returns that master's id. Older masters refuse this.
+    /// Sends this master's address to the master at `address`, and returns that master's id. Old releases refuse this.
     pub(super) async fn send_introduction(&self, address: &str, own_address: &str) -> gfs_proto::Result<u64> {
         let mut peer = self.peer_client(address)?;
         let introduction = pb::IntroduceRequest {
@@ -320,7 +320,7 @@ impl Network {
     }
 }
 
-/// Explains the answer of a server that does not know the requests of masters.
+/// Turns "unimplemented" into a clear error: the server at `address` is not a master.
 fn explain_if_not_a_master(address: &str, status: tonic::Status) -> tonic::Status {
     if status.code() != tonic::Code::Unimplemented || !status.details().is_empty() {
         return status;
@@ -486,8 +486,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
                 let last = request.entries.last().map(|entry| entry.log_id).or(previous);
                 self.network.record_acknowledgement(self.target, term, last);
             }
-            // No other leader can have replaced the acknowledged entries in this term, so the member has lost
-            // them. Return an error: otherwise openraft would send them again and again without a pause.
+            // The member reports a conflict at an entry that it has acknowledged in this term. No other leader can have
+            // replaced that entry, so the member has lost it. Return an error: otherwise openraft would resend without
+            // a pause.
             AppendEntriesResponse::Conflict if previous <= acknowledged => {
                 return Err(unreachable_error(self.network.log_and_make_lost_entries_error(self.target)));
             }

@@ -76,8 +76,8 @@ pub(super) struct NodeInner {
 impl NodeInner {
     /// See [`Node::until_failed`].
     pub(super) async fn until_failed(&self) -> Error {
-        // `server_metrics` closes when openraft stops. Before that it changes only with the leader or the members,
-        // while `metrics` changes several times per commit and would wake the caller each time.
+        // Watch `server_metrics`, which closes when openraft stops, and otherwise changes only with the leader or the
+        // members. `metrics` changes several times per commit, and would wake the caller each time.
         let mut changes = self.raft.server_metrics();
         let fatal = async {
             while changes.changed().await.is_ok() {}
@@ -345,7 +345,7 @@ impl Node {
         Ok(self.inner.store.last_applied().1.membership().get_node(&master.raw()).is_some())
     }
 
-    /// On the leader: the newest level that every member allows.
+    /// On the leader: the highest cluster version that every member allows.
     pub fn common_level(&self) -> u32 {
         let members = self.membership();
         let others = members.iter().map(|member| member.id).filter(|master| *master != self.inner.id);

@@ -31,8 +31,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct IdSkipState {
     ids_are_safe: watch::Sender<bool>,
-    /// The first id after the last skipped ids; 0 if no ids were skipped. This id is added to Raft's terms,
-    /// so that they are higher than the terms that chunkservers remember from a lost state.
+    /// The first id after the last range of skipped ids; 0 if none were skipped. It is also added to the Raft terms
+    /// that chunkservers get, so that these are higher than any term that they remember from before a restore.
     first_id: AtomicU64,
 }
 
@@ -58,8 +58,8 @@ impl IdSkipState {
         self.ids_are_safe.send_if_modified(|ids_are_safe| !std::mem::replace(ids_are_safe, true));
     }
 
-    /// Converts a Raft term to the term that masters send to chunkservers. The result is higher than all
-    /// terms of a lost state.
+    /// Converts a Raft term to the term that masters send to chunkservers. The result is higher than all terms that
+    /// were used before the state was restored from an older copy.
     pub(super) fn term_for_chunkservers(&self, raft_term: u64) -> Term {
         Term::from_raw(self.first_id().saturating_add(raft_term))
     }
@@ -118,7 +118,7 @@ async fn skip_ids(raft: &Raft, clock: &GroupClock, all_know_skip_ids: &impl Fn()
         }
     };
     if tokio::time::timeout(PATIENCE, all_reported).await.is_err() {
-        // Assume a rolling upgrade: then no state was restored from an older copy.
+        // Go on without skipping. Assume a rolling upgrade, in which no state was restored from an older copy.
         tracing::warn!(
             "can't skip ids that may be in use: a master is silent, runs an older release or holds the cluster version"
         );

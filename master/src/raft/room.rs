@@ -75,8 +75,9 @@ impl FreeSpace {
         (young || master == self.id).then_some(report.free_bytes)
     }
 
-    /// The maximum size of the log: `bytes_max`, or less while this master's disk is nearly full. Even then,
-    /// the masters accept some commands, and their log entries must not use up the headroom (decision 0025).
+    /// The maximum size of the log: `bytes_max`, or less while this master's disk is nearly full. The masters still
+    /// accept commands that don't make the state grow, and the log must not fill the headroom with them (decision
+    /// 0025).
     pub(super) fn log_bytes_max(&self, bytes_max: u64) -> u64 {
         if self.free_bytes(self.id) == Some(0) { bytes_max / FULL_PART } else { bytes_max }
     }

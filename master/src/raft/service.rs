@@ -86,10 +86,10 @@ impl RaftService {
 
     /// Passes entries or a heartbeat to openraft.
     ///
-    /// openraft answers a heartbeat when all earlier entries are synced. On slow disks, that can take longer
-    /// than the leader's lease. The leader would then refuse commands although a quorum follows it. So a
-    /// heartbeat is answered early if the vote for this leader is durable and is still the newest, and if the
-    /// log durably has the entry that the heartbeat names: the answer promises nothing else.
+    /// openraft answers a heartbeat only when all earlier entries are synced. On slow disks, that can take so long
+    /// that the leader assumes it has lost its quorum, and refuses commands. So we answer early if all that the answer
+    /// promises is true already: the vote for this leader is durable and still the newest, and the entry that the
+    /// heartbeat names is durable in the log.
     async fn append_entries(
         &self,
         append: AppendEntriesRequest<TypeConfig>,
@@ -114,8 +114,8 @@ impl RaftService {
         appending.await.map_err(stopped_status)
     }
 
-    /// Prepares the installation of a checkpoint. An error here only refuses the checkpoint; once openraft has it, an
-    /// error would stop this master.
+    /// Prepares the installation of a checkpoint. An error here only refuses the checkpoint. An error later, inside
+    /// openraft's installation, would stop this master.
     async fn prepare_install(&self, checkpoint: &CheckpointHandle) -> Result<(), Status> {
         let store = self.store.upgrade().ok_or_else(|| stopped_status("this master is stopping"))?;
         let workers = store.workers().clone();

@@ -42,8 +42,9 @@ pub(super) const BOOTSTRAP_PATIENCE: Duration = Duration::from_secs(30);
 const JOIN_PATIENCE: Duration = Duration::from_secs(120);
 /// How often a new member logs a warning that says why it can't join yet.
 const JOIN_REMINDER: Duration = Duration::from_secs(5);
-/// A leader without answers from a quorum for this long sends heartbeats less often, so that another master
-/// can be elected. That matters if a network fault cuts only some connections between five voters.
+/// A leader without answers from a quorum for this long sends heartbeats less often. Otherwise, if only some links
+/// between five voters are cut, its heartbeats could keep the voters that it still reaches from electing another
+/// one.
 const QUORUM_LOSS_PROBE: Duration = Duration::from_millis(2400);
 
 fn millis(duration: Duration) -> u64 {
@@ -173,13 +174,14 @@ pub(super) async fn start(
     Ok(inner)
 }
 
-/// Drops the tail of a log if the state shows that a later leader had replaced it. If a power cut comes before
-/// a truncation is synced, the old tail reappears.
+/// Drops the tail of the log if the state shows that a later leader had replaced these entries. The old tail
+/// reappears if a power cut comes before its truncation is synced.
 ///
-/// Dropping is safe. Applied entries are committed. So if the log has an entry of an older term at the
-/// position of an applied entry, neither this older entry nor any after it was committed. The state contains
-/// all entries before that position, and a checkpoint covers them (`open`). This node has not acknowledged
-/// any entry of the later term: the sync before the acknowledgement would have made the truncation durable.
+/// Dropping is safe. Applied entries are committed. So if the log has an entry of an older term at the position of
+/// an applied entry, neither this older entry nor any after it was committed. The state contains all entries
+/// before that position, and opening the stores has made sure that a checkpoint covers them. This node has not
+/// acknowledged any entry of the later term: the sync before the acknowledgement would have made the truncation
+/// durable.
 pub(super) async fn drop_superseded_tail(log: &mut LogStore, applied: Option<LogId>) -> io::Result<()> {
     let found = log.get_log_state().await?;
     let (Some(applied), Some(last)) = (applied, found.last_log_id) else { return Ok(()) };

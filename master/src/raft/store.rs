@@ -47,8 +47,8 @@ const WRITE_BUFFERS_BYTES: usize = 64 << 20;
 /// Maximum size of one write buffer. When one is full, all are flushed together.
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
 
-/// The write buffers are also flushed after this many entries, because a start after a crash applies all later entries
-/// again. Small changes would take some hundred thousand entries to fill a buffer.
+/// The write buffers are also flushed after this many log entries, because a start after a crash applies all
+/// unflushed entries again. Small changes would take some hundred thousand entries to fill a buffer.
 const FLUSH_ENTRIES: u64 = 50_000;
 
 /// Size of the trash table's write buffer. Small, because rows are read and removed at the front of the table, so each
@@ -195,7 +195,7 @@ fn table_options(cache: &Cache, compaction: Compaction) -> Options {
     options.set_block_based_table_factory(&block);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
-    // Most reads look for rows that are not in the write buffers. A filter tells so faster than a search.
+    // Most reads look for rows that are not in the write buffers. A Bloom filter finds that out faster than a search.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.05);
     options.set_disable_auto_compactions(compaction == Compaction::AtCheckpoints);
@@ -230,7 +230,7 @@ fn open_db(path: &Path, cache: &Cache, workers: &Workers) -> io::Result<DB> {
     Ok(db)
 }
 
-/// Only a damaged database lacks a column family.
+/// Looks up a column family. Fails only if the database is damaged.
 pub(super) fn column_family<'a>(db: &'a DB, name: &str) -> io::Result<&'a rocksdb::ColumnFamily> {
     db.cf_handle(name).ok_or_else(|| {
         codec::invalid_data(&format!("the database is damaged: it lacks the column family {name}"))
@@ -273,8 +273,8 @@ impl StateStore {
     /// Opens or creates the state in `dir`, and deletes unfinished checkpoints and states.
     pub(crate) fn open(dir: &Path, block_cache_bytes: usize, workers: &Workers) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
-        // Don't use an LRU cache: it is divided into many small parts. The filter of a database file with a million
-        // rows is too large for such a part, so every read would load the filter from the disk.
+        // Don't use RocksDB's LRU cache: it is divided into many small shards. The Bloom filter of a database file with
+        // a million rows is too large for one shard, so every read would load the filter from the disk.
         let cache = Cache::new_hyper_clock_cache(block_cache_bytes, 0);
         let current = current_live_directory(dir)?;
         let (checkpoint, serial) = clean_up_and_open_checkpoint(dir, current.as_deref())?;

@@ -43,7 +43,7 @@ impl pb::access_server::Access for Service {
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyReply> {
         let policy = self.access.gate.policy();
         let settings = self.access.settings()?;
-        // Clients trust the authorities in this answer, so it must not come from an old state.
+        // Clients trust the certificate authorities in this answer, so it must not come from an outdated state.
         if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
             return Err(Error::unavailable("this master is catching up").into());
         }
@@ -72,7 +72,7 @@ impl pb::access_server::Access for Service {
         let was_open = self.access.gate.mode() == Mode::Open;
         let address = request.extensions().get::<Origin>().and_then(|origin| origin.address);
         let rev = self.prepare_access(request.into_inner()).await?;
-        // An open cluster audits no calls, so record this one here: it is the first line of the audit log.
+        // An open cluster audits no calls, so record this call explicitly: it becomes the first line of the audit log.
         if was_open {
             let subject =
                 Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
@@ -139,8 +139,8 @@ impl pb::access_server::Access for Service {
                 );
                 return Err(Error::NotLoggedIn { what }.into());
             }
-            // A closed cluster refuses callers without credentials at once: later errors would reveal the cluster
-            // and its leader.
+            // A closed cluster refuses callers without credentials here, because the errors of later checks would
+            // reveal the cluster and its leader.
             _ if role == Role::Master
                 || !call.is_encrypted
                 || self.access.settings()?.is_none_or(|found| found.is_closed) =>
@@ -157,7 +157,8 @@ impl pb::access_server::Access for Service {
         let (uuid, key) = parse_applicant(&request)?;
         let own = ServerIdentity { role: Role::Chunkserver, uuid, key: key.fingerprint() };
         if current_call().caller != Caller::Server(own) {
-            // Until the cluster is closed, a server may call without TLS. It retries, and its next connection uses TLS.
+            // Until the cluster is closed, a server may call without TLS, and so without its certificate. Return a
+            // temporary error: the server retries, and its next connection uses TLS.
             return Err(Error::unavailable("a renewal needs the certificate of the same key").into());
         }
         Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
@@ -171,7 +172,7 @@ impl pb::access_server::Access for Service {
         let key = PublicKey::parse(&request.get_ref().public_key)?;
         let names = parse_https_names(&request.get_ref().names).map_err(Error::bad_argument)?;
         note_change(format_args!("sign a certificate for HTTPS at {}", names.join(", ")));
-        // Sign with the oldest authority: during a renewal, S3 clients may not trust the new one yet.
+        // Sign with the oldest certificate authority: S3 clients may not trust a newly added one yet.
         let authority = settings.authorities.first().ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
         let own = authority.sign_for_https(&key, &names, self.environment.clock.wall())?;
         Ok(Response::new(pb::CertifyHttpsReply { chain: vec![own, authority.certificate.clone().into()] }))
@@ -196,7 +197,7 @@ impl pb::access_server::Access for Service {
 
 impl Service {
     /// On the leader: the newest access settings; fails if the cluster has no keys. Checks again that the caller may
-    /// call `method`, because the first check may have used slightly older settings.
+    /// call `method`, because the check when the call arrived may have used slightly older settings.
     pub(super) async fn require_keys(&self, method: Method) -> Result<Arc<AccessSettings>> {
         self.leader.require_leadership()?;
         self.catch_up_with_leader().await?;
@@ -250,8 +251,8 @@ impl Service {
         }
         let view = self.node.view();
         let settings = access::settings(&view)?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
-        // Read revoked keys and authorities from the same view: otherwise a key that was revoked before a renewal
-        // could get a certificate from the new authority.
+        // Read revoked keys and certificate authorities from the same view. Otherwise a key that was revoked before a
+        // new authority was added could get a certificate from that authority.
         if access::revoked_keys(&view)?.contains(&key.fingerprint()) {
             return Err(Error::from(&AccessRefusal::Revoked {}));
         }
@@ -262,18 +263,18 @@ impl Service {
         Ok(pb::CertifyReply { chain, policy })
     }
 
-    /// Refuses a caller with another chunkserver's certificate. Returns whether the caller has that of `server`.
+    /// Refuses a caller with another chunkserver's certificate. Returns whether the caller has `server`'s certificate.
     pub(super) fn check_caller_is_server(&self, server: ServerId) -> Result<bool> {
         let Caller::Server(caller) = current_call().caller else { return Ok(false) };
         match read::server(&self.node.view(), server)? {
             Some(row) if row.uuid == caller.uuid => Ok(true),
             Some(_) => Err(other_server_error()),
-            // Unknown id: this resolves when the server registers again, or when this master catches up with the log.
+            // Don't refuse an unknown id: the server may register again, or this master may be behind the log.
             None => Ok(false),
         }
     }
 
-    /// The leader's answer to the part of a heartbeat that is about access.
+    /// Stores a heartbeat's access report, and returns the leader's update for the server, such as a changed policy.
     pub(super) fn access_update(
         &self,
         server: ServerId,

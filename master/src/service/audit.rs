@@ -1,5 +1,5 @@
-//! What the audit log says about the calls of each service. Handlers add notes to their call, and one line is written
-//! when the call ends. An open cluster takes no notes, so nothing is formatted for its calls.
+//! What the audit log says about the calls of each service. Handlers add notes to their call, and one line is
+//! written when the call ends. An open cluster has no audit log, so no notes are formatted for its calls.
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
@@ -158,7 +158,7 @@ fn named_entries(command: &Command) -> NamedEntries {
     }
 }
 
-/// Notes the log index that has decided the call.
+/// Notes, for the audit log, the index of the log entry that decided the call.
 pub(super) fn note_index(index: LogIndex) {
     with_call_notes(|notes| notes.index.store(index.raw(), Ordering::Relaxed));
 }
@@ -170,7 +170,7 @@ fn note_subject(subject: impl FnOnce() -> Subject) {
     });
 }
 
-/// Notes a change that begins now, and names no entry.
+/// Notes, for the audit log, that the call makes a change that concerns no particular file or directory.
 pub(super) fn note_change(what: impl Display) {
     note_subject(|| Subject { is_change: true, what: what.to_string(), path: None, target: None });
 }
@@ -202,7 +202,7 @@ impl Service {
         });
     }
 
-    /// Notes a change of a file's content that begins now.
+    /// Notes, for the audit log, that the call is about to change a file's content.
     pub(super) fn note_write(&self, file: EntryId, what: impl Display) {
         note_subject(|| {
             let path = self.full_path(&address_of_id(file));
@@ -228,7 +228,7 @@ impl Service {
         self.note_lookup(verb, || address_of_id(entry));
     }
 
-    /// An address as a path from the root. Links are not resolved.
+    /// Converts an `Address` (start directory and relative path) to a path from the root. Links are not resolved.
     fn full_path(&self, at: &Address) -> Option<String> {
         if at.start_directory() == EntryId::ROOT {
             return Some(at.path.to_string());

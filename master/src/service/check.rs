@@ -93,8 +93,8 @@ impl Service {
         };
         let ((chunk, forgotten), _) = self.read_state(None, members).await?;
         given_up.extend(forgotten);
-        // Check the decision only at the expected version. At another version, this request is a repeat, or
-        // the operator looked at an outdated state.
+        // Check the operator's decision only if the chunk still has the version that the operator saw. Otherwise this
+        // request is a repeat, or the operator looked at an outdated state.
         if chunk.version == expected_version
             && self.parts.decisions.check_decision_and_is_older(&reign, &chunk, server, &given_up).await?
         {

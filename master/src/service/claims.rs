@@ -1,4 +1,4 @@
-//! The service `Claims` lets one client at a time add files to a directory before the masters know them
+//! The service `Claims` lets one client at a time add files to a directory, and tell the masters of them later
 //! (docs/protocol.md, Claimed directories).
 
 use std::collections::BTreeMap;
@@ -18,12 +18,12 @@ use crate::state::{Applied, Command, Rejected, claim, read};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
-/// A client stops using its claims after this time without an answer to `Watch`. It is `VALIDITY`, plus a tenth
-/// for slow clocks.
+/// A client has certainly stopped using its claims after this time without an answer to `Watch`. It is `VALIDITY`,
+/// plus a tenth for slow clocks.
 const SILENCE: Duration = Duration::from_millis(3300);
 /// How long a call waits for a live client to give a directory back. After that, the caller has to try again.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// With more clients than this, the silent ones are forgotten.
+/// If more clients than this are tracked, the silent ones are forgotten.
 const CLIENTS: usize = 1000;
 
 /// The clients that have claimed directories, as far as this leader knows.
@@ -50,7 +50,8 @@ impl Default for ClaimHolders {
 
 impl ClaimHolders {
     /// Call this before telling a client that its claims are valid. Returns the directories that the client must give
-    /// back. The leader ends no claim by force until the client has been silent for [`SILENCE`].
+    /// back. From now on, the leader ends none of its claims by force until the client has been silent for
+    /// [`SILENCE`].
     fn renew_claims(&self, client: ClientId, now: Moment) -> Vec<EntryId> {
         let mut state = self.state.lock();
         if state.renewed.len() > CLIENTS {
@@ -64,7 +65,7 @@ impl ClaimHolders {
         let renewed = self.state.lock().renewed.get(&client).copied();
         now.since(renewed.map_or(reign_started, |renewed| renewed.max(reign_started))) < SILENCE
     }
-    /// Waits until others want a directory of this client, except for those in `returning`.
+    /// Waits until another caller wants a directory that this client has claimed, other than those in `returning`.
     async fn wait_for_recall(&self, client: ClientId, returning: &[EntryId]) {
         let mut recall_started = self.recall_started.subscribe();
         let is_new = |directory: EntryId| !returning.contains(&directory);
@@ -116,7 +117,7 @@ impl pb::claims_server::Claims for Service {
         let directory = EntryId::from_raw(request.directory);
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let command = Command::Claim { directory, client: id.client, ids: request.ids };
-        // Don't recall another client's claim: the two clients would keep taking the directory from each other.
+        // Don't ask another client for its claim: the two would keep taking the directory from each other.
         match self.propose_once(Some(id), first_unacked, command).await? {
             (rev, Ok(Applied::Claimed { first, is_empty })) => {
                 self.claim_holders.renew_claims(id.client, self.environment.clock.moment());
@@ -155,7 +156,7 @@ impl pb::claims_server::Claims for Service {
         tracing::trace!(%client, is_wanted = waited.is_ok(), "a client asks for its claims");
         // A leader that was replaced must not keep claims valid: the next one may have ended them.
         self.node.leader_read_index().await?;
-        // The end of a session also ends its claims.
+        // The end of a session also ends its claims. So don't renew claims that could outlast the session.
         let session = read::session(&self.node.view(), client).map_err(Error::from)?;
         if Duration::from_millis(self.millis_until(session.expires_at)) < SILENCE {
             return Err(Error::SessionExpired { client }.into());

@@ -71,8 +71,9 @@ impl pb::master_server::Master for Service {
         let command = Command::RenewSession { client: ClientId::from_raw(request.client) };
         match self.propose(None, request.first_unacked, command).await? {
             CommittedCommand { rev, applied: Applied::SessionRenewed { expires_at } } => {
-                // If the masters' clocks were ahead earlier, the session expires too late. Return at most the normal
-                // life of a session: chunkservers rely on this limit when they delete request ids (decision 0012).
+                // If the masters' clocks were once set too far ahead, `expires_at` is too late. Return at most the
+                // normal life of a session: chunkservers rely on this limit when they delete request ids (decision
+                // 0012).
                 let life_ms = read::settings(&self.node.view()).map_err(Error::from)?.session_ms;
                 let expires_in_ms = self.millis_until(expires_at).min(life_ms);
                 Ok(Response::new(pb::RenewSessionReply { expires_in_ms, rev }))
@@ -144,8 +145,8 @@ impl pb::master_server::Master for Service {
             self.note_lookup_by_id("look up", id);
             self.read_state(request.freshness, |view| reach::entry_by_id(view, id)).await?
         };
-        // This older service knows only files and directories, so it reports any other entry as not found.
-        // `list` leaves such entries out.
+        // Unlike the newer service `Files`, this one knows only files and directories. So it reports links and special
+        // files as not found, and `list` leaves them out.
         if !entry.is_file() && !entry.is_directory() {
             let what = if request.id == 0 { request.path } else { entry.id.to_string() };
             return Err(Refusal::at_rev(Error::NotFound { what }, LogIndex::from_raw(rev)).into());
@@ -212,7 +213,8 @@ impl pb::master_server::Master for Service {
             let entry = rights::file_for(view, file, DataUse::Write)?;
             let existing = read::file_chunks(view, file, wanted, 1)?.into_iter().next();
             if existing.is_none() {
-                // Count all chunks before the new one as full. Otherwise `truncate -s 1T` would get past any quota.
+                // For the quota, count all chunks before the new one as full. Otherwise `truncate -s 1T` would evade
+                // any quota.
                 let start = u64::from(expected_count) * u64::from(read::settings(view)?.chunk_bytes.raw());
                 let bytes = start.saturating_sub(entry.length().unwrap_or(start));
                 if bytes > 0 {
@@ -379,8 +381,8 @@ impl pb::master_server::Master for Service {
 }
 
 impl Service {
-    /// The log index that is returned with a new lease. The state at this index includes the lease's grant,
-    /// so the client never reads an older state without the grant (promise P8).
+    /// The log index that is returned with a new lease. The state at this index includes the lease's grant. A client
+    /// never reads a state before an index that it has seen, so it always sees the grant (promise P8).
     fn applied_rev(&self) -> u64 {
         self.node.view().applied().raw()
     }

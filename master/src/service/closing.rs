@@ -20,7 +20,7 @@ use crate::state::command::ACCESS_LEVEL;
 
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
-/// Length of an epoch of passes (clients' permits for chunkservers). A pass is valid for two to three epochs.
+/// How often the pass epoch, a counter in the state, rises. A pass is valid for two to three of these epochs.
 const PASS_EPOCH: Duration = Duration::from_secs(120);
 /// Maximum number of strangers (callers without credentials) that a status lists.
 const STRANGERS_MAX: usize = 1000;
@@ -109,7 +109,7 @@ impl Service {
                     Err("it has no key, or a revoked one: start it with an invitation, or forget it")
                 }
                 Some((report, _)) => Ok(report),
-                // The server is down, but has enrolled before: assume that it still has its certificate.
+                // The server is down, but has got a certificate before: assume that it still has it.
                 None if keys.is_some_and(|keys| !keys.is_empty()) && !is_renewing => Ok(pb::AccessReport {
                     certified_by: newest.iter().map(Fingerprint::to_bytes).collect(),
                     ..Default::default()
@@ -182,8 +182,8 @@ impl Service {
         })
     }
 
-    /// Puts the state's access settings into effect on this master. On the leader, also begins the next epoch of
-    /// passes, and ends a renewal of the authority that is a month old.
+    /// Puts the state's access settings into effect on this master. On the leader, also raises the pass epoch when
+    /// due, and drops the old certificate authority a month after a new one was added.
     pub(crate) async fn tick_access(&self) -> Result<()> {
         self.access.follow_state().await?;
         let Some(settings) = self.access.settings()? else { return Ok(()) };
@@ -215,7 +215,7 @@ struct StatusBuilder {
 }
 
 impl StatusBuilder {
-    /// Adds a server with its report of `age_ms` ago, or with the reason why there is none.
+    /// Adds a server with its access report, which is `age_ms` old, or with the reason why there is no report.
     fn add_server(
         &mut self,
         name: String,
@@ -245,8 +245,8 @@ impl StatusBuilder {
             stranger.age_ms = stranger.age_ms.saturating_add(age_ms);
             if let Some(known) = self.strangers.remove(&stranger.address) {
                 let calls = known.calls.saturating_add(stranger.calls);
-                // Prefer the report of a call other than `/metrics`: a machine that also uses files must not look
-                // as if it only read metrics.
+                // Of two reports about one address, prefer one whose last call is not `/metrics`: a machine that also
+                // uses files must not look as if it only read metrics.
                 let rank = |seen: &pb::Stranger| (seen.last_call == "/metrics", seen.age_ms);
                 stranger = pb::Stranger { calls, ..std::cmp::min_by_key(known, stranger, rank) };
             }

@@ -144,7 +144,7 @@ pub(super) fn parse_chunk_position(request: &pb::FindLeaseRequest) -> Result<Chu
     Ok(ChunkPosition { file: EntryId::from_raw(request.file), index: ChunkIndex::from_raw(request.index) })
 }
 
-/// The failure that a client reports when it asks for a lease. `None` if the file has another chunk at this index now.
+/// The failure that a client reports when it asks for a lease. `None` if it concerns another chunk than `handle`.
 pub(super) fn parse_failure_hint(request: &pb::FindLeaseRequest, handle: ChunkHandle) -> Option<FailureHint> {
     let server = Some(ServerId::from_raw(request.failed_server)).filter(|server| server.raw() != 0);
     let version = ChunkVersion::from_raw(request.failed_version);

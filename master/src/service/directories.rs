@@ -72,9 +72,9 @@ impl ReportedDirectories {
         ServerDirectories { boot: self.boot, directories }
     }
 
-    /// Refuses a new server if one of its directories should be on a disk that is not mounted. The sign:
-    /// earlier, another server on this host had a disk of its own at the same path, and now the path is on
-    /// the root disk. The missing disk still holds the other server's data.
+    /// Refuses a new server if one of its directories seems to be on a disk that is not mounted. That is so if an
+    /// earlier server on this host had a separate disk at the same path, and now the path is on the root disk. The
+    /// unmounted disk still holds the earlier server's data.
     pub(super) fn check_mounted(&self, address: &str, known: &[(Server, ServerDirectories)]) -> Result<()> {
         let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
         let here = known.iter().filter(|(server, _)| host(&server.address) == host(address));

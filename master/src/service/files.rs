@@ -45,7 +45,7 @@ impl pb::files_server::Files for Service {
         };
         let ((mut file, chunks), rev) = self.read_state(request.freshness, look).await?;
         if at.path.is_root() {
-            // The request has an id and no name, so return no name.
+            // The client asked by id, not by path, so don't return a name.
             file.name = String::new();
         }
         let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
@@ -164,7 +164,7 @@ impl pb::files_server::Files for Service {
             truncation.file,
             format_args!("truncate {} to {} bytes", truncation.file, request.length),
         );
-        // Apply the log first: it may hold the answer to an earlier attempt of this request.
+        // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
         self.catch_up_with_leader().await?;
         if let Some(first_answer) = self.check_truncation(truncation).await? {
             return self.file_reply(first_answer);
@@ -234,7 +234,7 @@ impl pb::files_server::Files for Service {
         let file = EntryId::from_raw(request.file);
         let client = requesting_client(&request);
         let rev = self.propose_file_change(request.request, Command::Release { file, client }).await?.rev;
-        // If the file's last name was deleted while the session held the file, nobody may write to the file any more.
+        // The session no longer keeps the file open. If the file was deleted, nobody may write to it any more.
         self.end_leases_if_deleted(file).await?;
         Ok(Response::new(pb::RevReply { rev }))
     }
@@ -279,7 +279,7 @@ fn requesting_client(request: &pb::HoldRequest) -> ClientId {
 
 impl Service {
     /// Records what clients have written to a file up to now, so that its attributes include these writes. If no
-    /// server can tell, the attributes stay as they are.
+    /// chunkserver can report the writes, the attributes stay as they are.
     async fn record_latest_writes(&self, at: &Address) -> Result<()> {
         let written = |view: &ReadView| {
             let entry = walk::look_up(view, at)?;
@@ -354,7 +354,7 @@ impl Service {
         };
         let view = self.caller_view();
         let mut file = attributes::describe_entry(&view, &entry).map_err(Error::from)?;
-        // Hide the name if it is a hard link in a directory that the caller may not search.
+        // With hard links, the stored name may be in a directory that the caller may not search. If so, hide it.
         if entry.more.further_names > 0 && reach::check_main_name(&view, &entry).is_err() {
             (file.name, file.parent) = (String::new(), 0);
         }

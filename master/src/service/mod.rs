@@ -68,7 +68,7 @@ const CALLS_MAX: usize = 8192;
 const REQUEST_BYTES_MAX: usize = 80 * 1024;
 /// Maximum number of concurrent HTTP/2 streams on one connection.
 const STREAMS_MAX: u32 = 4096;
-/// Maximum number of claimed directories that one call recalls. After that, its client has to try again.
+/// Maximum number of claimed directories that one call takes back from other clients. Then the caller must retry.
 const RECALLS_MAX: usize = 4;
 /// How long a lookup waits until this master has applied the log up to the index that the client has seen.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(1);
@@ -213,8 +213,8 @@ impl Service {
         self.propose(Some(parse_request_id(request)?), first_unacked, command).await
     }
 
-    /// Proposes a command. If it would add a name to a directory that another client has claimed, recalls the
-    /// claim first.
+    /// Proposes a command. If it would add a name to a directory that another client has claimed, first asks that
+    /// client to give the directory back.
     async fn propose(
         &self,
         request: Option<RequestId>,
@@ -291,8 +291,8 @@ impl Service {
         convert::check_cluster(self.node.cluster(), theirs)
     }
 
-    /// Refuses calls that clients meant for another cluster. The other cluster may have used this address
-    /// before, and the call's session and path belong to that cluster.
+    /// Refuses calls that clients meant for another cluster, which may have used this address before. The session and
+    /// the paths in such a call would mean something else here.
     fn check_request_cluster(&self, request: Request<()>) -> Result<Request<()>, Status> {
         let meant = request.metadata().get(CLUSTER_KEY).and_then(|value| value.to_str().ok());
         self.check_cluster(meant.unwrap_or_default())?;
@@ -319,8 +319,8 @@ fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Whether `age` is within `bound`, even if this master's clock runs a tenth slower than the client's. Fences
-/// have the same margin.
+/// Whether `age` is within `bound`, even if this master's clock runs a tenth slower than the client's. `FENCE` has
+/// the same margin for slow clocks.
 fn is_fresh_enough(age: Duration, bound: Duration) -> bool {
     age.saturating_add(age / 10) <= bound
 }

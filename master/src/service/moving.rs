@@ -19,9 +19,9 @@ const BUILD_PATIENCE: Duration = Duration::from_millis(1500);
 const TURNS_MAX: usize = 4;
 
 impl Service {
-    /// Executes a command that deletes or replaces the entry at an address. If a file loses its last name,
-    /// and no session holds the file, its leases end first (docs/decisions/0015). The leases also end first if
-    /// the command depends on what was written to the file.
+    /// Executes a command that deletes or replaces the entry at an address. If a file loses its last name, and no
+    /// session keeps it open, its leases end first (docs/decisions/0015). The leases also end first if the command has
+    /// a condition on the file's content.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the other answers name no entry that has lost its name"
@@ -51,8 +51,8 @@ impl Service {
             self.parts.lengths.record_latest_writes(&reign, file).await?;
         }
         let CommittedCommand { rev, applied } = self.propose_mutation(request, command).await?;
-        // End the leases again: before the command was applied, the file may have got a new chunk, or another
-        // file may have got this name. Or an earlier attempt of this request was interrupted here.
+        // End the leases again: before the command was applied, the file may have got a new chunk, or another file may
+        // have got this name. Also, an earlier attempt of this request may have stopped just before this step.
         match applied {
             Applied::Deleted { entry, .. }
             | Applied::Removed { entry, .. }
@@ -73,7 +73,7 @@ impl Service {
         if condition.change == 0 {
             return Ok(None);
         }
-        // Apply the log first: it may hold the answer to the earlier attempt.
+        // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
         self.catch_up_with_leader().await?;
         let request = parse_request_id(request)?;
         let view = self.node.view();

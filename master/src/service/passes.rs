@@ -16,7 +16,7 @@ use crate::state::rights::{self, DataUse};
 /// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
 
-/// The issuer for the root key that was used last. Locked for single operations only.
+/// Caches the `PassIssuer` of the last used root secret of passes. Locked only briefly.
 pub(super) type LastIssuer = Mutex<Option<Arc<PassIssuer>>>;
 
 /// Makes the passes of one call.
@@ -42,8 +42,8 @@ impl CallersPasses {
 }
 
 impl Service {
-    /// Returns `None` for a caller without credentials. Such a caller needs no passes until the cluster is closed, and
-    /// must not hold any afterwards.
+    /// Prepares to issue passes to the caller. `None` for a caller without credentials: it needs no passes while the
+    /// cluster is open, and must not hold any once the cluster is closed.
     fn callers_passes(&self) -> Result<Option<CallersPasses>> {
         let user = match current_call().caller {
             Caller::Stranger | Caller::Invited(_) => return Ok(None),
@@ -117,10 +117,10 @@ impl Service {
         Ok(drafts)
     }
 
-    /// Returns `handle` if the receipt shows that this draft was given to the caller. Otherwise returns `NO_DRAFT`, so
-    /// that the state refuses the command. A repeated request still gets its stored answer, even if a new root key
-    /// has made its receipt invalid.
-    // Guard draft_of_another: handles can be guessed, and whoever publishes a draft can read it.
+    /// Returns `handle` if `receipt`, which the masters issued with the draft, proves that the caller got this draft.
+    /// Otherwise returns `NO_DRAFT`, so that the state refuses the command. Unlike an error, this lets a repeated
+    /// request get its stored answer, even if a new root secret has made its receipt invalid.
+    // Guard draft_of_another: handles can be guessed, and a user who published another's draft could read its data.
     pub(super) fn verified_handle_or_dummy(
         &self,
         handle: u64,

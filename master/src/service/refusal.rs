@@ -5,8 +5,8 @@ use gfs_proto::id::LogIndex;
 use gfs_proto::leader::REV_KEY;
 use tonic::Status;
 
-/// Why a request is refused, and the log index of the state that led to this. A client that was told "not
-/// found" or "exists already" must not see an older state later (promise P8).
+/// Why a request is refused, and the log index of the state that led to this. The client needs the index: after
+/// "not found" or "exists already", it must not see an older state (promise P8).
 #[derive(Debug)]
 pub(super) struct Refusal {
     error: Error,

@@ -101,7 +101,7 @@ impl pb::registry_server::Registry for Service {
         if known && let Err(error) = self.add_leader_heartbeat_fields(&request, &mut reply).await {
             tracing::trace!(%server, %error, "could not answer a heartbeat as the leader");
         }
-        // Guard policy_of_old_leader: only a confirmed leader knows the present policy.
+        // Guard policy_of_old_leader: only a leader that a quorum has confirmed knows the present access policy.
         if known && (reply.leader || reply.full_report_wanted) {
             reply.access = self.access_update(server, request.access.as_ref(), has_certificate)?;
         }
@@ -130,12 +130,12 @@ impl pb::registry_server::Registry for Service {
         if request.clients.len() > CLIENTS_MAX {
             return Err(Error::bad_argument("the request names too many clients").into());
         }
-        // Read a state that is newer than this request. All sessions in the request were opened before, so a
-        // session that is missing in this state has ended.
+        // Read a state that is newer than this request. All sessions in the request were opened before it was sent, so
+        // a session that is missing in this state has ended.
         let lookup = |view: &ReadView| {
             let mut expired = Vec::new();
-            // Skip ids that were not given out yet, because a writer can send any id. If such an id counted as
-            // expired, the chunkserver would refuse the writes of the session that gets it later.
+            // Skip session ids that were not given out yet: a client can send any id with a write. If such an id
+            // counted as expired, the chunkserver would refuse the writes of the session that gets it later.
             let newest = read::first_id_after_skip(view)?.saturating_add(view.applied().raw());
             for client in request.clients.iter().filter(|client| **client <= newest) {
                 match read::session(view, ClientId::from_raw(*client)) {
@@ -241,8 +241,9 @@ impl Service {
         Ok(Vec::new())
     }
 
-    /// Whether the leader has checked the data directories of a server's current process for older copies. The check is
-    /// missing if the process registered before this master led, or before all masters were upgraded.
+    /// Whether the leader has checked that a server's current process has no data directory restored from an older
+    /// copy. The check is missing if the process registered before this master led, or before all masters were
+    /// upgraded.
     fn has_checked_directories(&self, server: ServerId) -> Result<bool> {
         let view = self.node.view();
         if read::cluster_level(&view)? < BEFORE_FILES {

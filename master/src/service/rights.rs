@@ -21,8 +21,9 @@ use crate::state::{Command, Proposal, Rejected, apply, read};
 /// Maximum number of pairs of a token and a directory to remember: about 3 MiB.
 const SEARCHED_MAX: usize = 100_000;
 
-/// Caches that a token may search a directory. An entry is valid only while its value equals the state's directory
-/// epoch, which rises when the mode, owner, group or place of any directory changes.
+/// Caches that a token may search a directory (the `x` bit). A cached result is valid only while its value equals
+/// the state's directory epoch, a counter that rises when the mode, owner, group or place of any directory
+/// changes.
 #[derive(Debug, Default)]
 pub(super) struct SearchedDirectories(RwLock<HashMap<(u64, EntryId), u64>>);
 
@@ -70,8 +71,9 @@ impl Service {
         }
     }
 
-    /// Refuses a session of another token as if it had ended. A session that does not exist is refused here too, not
-    /// in the log: another token's session may get its id before the command is applied.
+    /// Refuses a session that another token has opened, as if it had ended. A session that does not exist is also
+    /// refused before the command is proposed: another token's new session could get that id before the command is
+    /// applied.
     pub(super) async fn check_session_is_callers(&self, client: ClientId) -> Result<()> {
         let Some(caller) = calling_actor() else { return Ok(()) };
         let is_callers = || {
@@ -87,8 +89,8 @@ impl Service {
     }
 
     /// Returns `file`, whose leases must end before `command`; `None` if a dry run shows that the command will be
-    /// refused or was answered before. The real check comes when the command is applied. This one only keeps a user
-    /// without the right from ending other users' leases.
+    /// refused or was answered before. The dry run only keeps a user who may not run the command from ending other
+    /// users' leases. The real check comes when the command is applied.
     pub(super) async fn file_if_command_is_allowed(
         &self,
         file: Option<EntryId>,
@@ -107,7 +109,7 @@ impl Service {
             let view = self.node.view();
             let index = LogIndex::from_raw(view.applied().raw().saturating_add(1));
             let outcome = apply(&view, index, &proposal);
-            // These two refusals come after the checks of the rights, and the command is tried again.
+            // These two refusals mean that the rights were sufficient, and that the command will be tried again.
             let may_wait = matches!(outcome.reply, Err(Rejected::Claimed { .. } | Rejected::Frozen { .. }));
             outcome.decided_at == index && (outcome.reply.is_ok() || may_wait)
         };
@@ -118,8 +120,8 @@ impl Service {
         Ok(file.filter(|_| would_succeed()))
     }
 
-    /// Checks the caller's rights before the leader freezes and copies chunks. Catch up with the log first. If the
-    /// request is a repeat and the caller has lost the right since, returns the stored answer.
+    /// Checks the caller's rights before a truncation freezes and copies chunks. Call `catch_up_with_leader` first. If
+    /// the request is a repeat and the caller has lost the right to write since, returns the stored answer.
     pub(super) async fn check_truncation(
         &self,
         truncation: Truncation,

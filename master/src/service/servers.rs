@@ -204,7 +204,7 @@ impl AffectedChunks {
     fn files_with_paths(&self, view: &dyn View) -> Result<Vec<pb::AffectedFile>, Rejected> {
         let mut files = Vec::new();
         for (id, &(unreadable, below)) in &self.files {
-            // The chunk's file may be deleted, while a snapshot of the file still uses the chunk.
+            // The chunk's file may no longer exist, while a snapshot of the file still uses the chunk.
             let path = match read::path_of(view, *id) {
                 Err(Rejected::NoSuchEntry { .. }) => None,
                 path => path?,

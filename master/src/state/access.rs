@@ -16,13 +16,14 @@ use crate::state::table::{Table, View};
 pub const INVITATION_LIFETIME: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
 /// Maximum number of valid invitations. At the limit, a new invitation replaces the oldest.
 const INVITATIONS_MAX: usize = 256;
-/// Limits of the lists of revoked keys and of monitors. Every server stores both, and gets them after each change.
+/// Maximum numbers of revoked keys and of monitors (users that read metrics). Every server stores both lists, and
+/// gets them after each change.
 const REVOKED_MAX: usize = 4096;
 const MONITORS_MAX: usize = 64;
 /// Maximum number of keys of a chunkserver. It has several only if the masters were restored from a backup that lacks
 /// its latest key.
 const KEYS_MAX: usize = 4;
-/// Passes are valid if they were issued in one of the last `PASS_EPOCHS` epochs, including the current one.
+/// A pass is valid if it was issued in one of this many latest pass epochs, including the current one.
 pub const PASS_EPOCHS: u64 = 3;
 
 /// Bytes that `Debug` does not show.
@@ -61,7 +62,7 @@ impl Encodable for Authority {
         Some(Self { certificate: Vec::decode_from(bytes)?, key: PrivateKey(Vec::decode_from(bytes)?) })
     }
 }
-/// The kinds in the order of their stored numbers, from 1.
+/// The kinds of users. A kind is stored as its position in this list, counted from 1.
 const KINDS: [UserKind; 5] =
     [UserKind::User, UserKind::Admin, UserKind::Host, UserKind::Gateway, UserKind::Monitor];
 
@@ -98,7 +99,7 @@ impl Encodable for User {
 record! {
     /// The cluster's keys and access settings. The row is missing until the cluster gets keys.
     pub struct AccessSettings {
-        /// Log index of the last change of access. New epochs of passes and new invitations don't count.
+        /// Log index of the last change of access. Raising the pass epoch and making an invitation don't count.
         serial: LogIndex,
         is_closed: bool,
         open_metrics: bool,
@@ -137,7 +138,7 @@ record! {
 
 tagged! {
     pub enum AccessChange {
-        /// Gives the cluster its keys, unless it has some. Each of the servers may enroll once without an invitation.
+        /// Gives the cluster its keys, unless it has some. `servers` need no invitation for their first certificate.
         1 Prepare {
             authority: Authority,
             pass_root: SecretBytes,
@@ -175,13 +176,13 @@ tagged! {
             secret: Fingerprint,
             for_masters: bool,
         }
-        /// Records the key of a chunkserver before it is signed.
+        /// Records a chunkserver's public key, before the server gets a certificate for it.
         10 NoteKey {
             uuid: Uuid,
             key: Fingerprint,
             proof: KeyProof,
         }
-        /// Also ends all invitations for chunkservers.
+        /// Revokes the keys of a server. Also ends all invitations for chunkservers.
         11 Revoke {
             uuid: Uuid,
         }
@@ -189,7 +190,7 @@ tagged! {
 }
 
 tagged! {
-    /// What a chunkserver has shown to have its key signed.
+    /// The proof that a chunkserver has presented to get a certificate for its key.
     pub enum KeyProof {
         1 Nothing {}
         2 Invitation {}
@@ -249,7 +250,7 @@ impl From<AccessRefusal> for Rejected {
     }
 }
 
-/// For logs: without keys and hashes.
+/// Describes the change for logs, without keys and hashes.
 impl std::fmt::Display for AccessChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -314,7 +315,7 @@ pub fn users(view: &dyn View, after: &str, limit: usize) -> Result<Vec<User>, Re
 pub fn invitation(view: &dyn View, secret: Fingerprint) -> Result<Option<InvitationRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::INVITATIONS, &secret.0))
 }
-/// The keys of a chunkserver that are not revoked. An empty list lets it enroll without an invitation.
+/// The keys of a chunkserver that are not revoked. With an empty list, it needs no invitation for a certificate.
 pub fn server_keys(view: &dyn View, uuid: Uuid) -> Result<Option<Vec<Fingerprint>>, Rejected> {
     read::row(view, Table::System, &key_of(system::SERVER_KEYS, &uuid.bytes()))
 }
@@ -353,8 +354,8 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         AccessChange::AddAuthority { authority } if settings.authorities.len() < AUTHORITIES_MAX => {
             settings.authorities.push(authority.clone());
             settings.newest_authority_at = change.now();
-            // Remember how many keys are revoked so far. They get no certificate from the new authority, so
-            // `DropOldAuthority` can remove them from the list.
+            // Remember how many keys are revoked so far. These keys get no certificate from the new authority, so they
+            // are useless once the old one is dropped, and `DropOldAuthority` can remove them from the list.
             change.put_system_row(
                 system::REVOKED_EARLIER.to_vec(),
                 &(revoked_keys(change.view())?.len() as u64),
@@ -387,14 +388,14 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
             }
             change.put_system_row(system::REVOKED.to_vec(), &revoked);
             change.remove_system_row(key_of(system::SERVER_KEYS, &uuid.bytes()));
-            // The server may still have its invitation, and would come back with a new key.
+            // End the invitations too: the revoked server could use one to come back with a new key.
             for (key, _) in invitations(change.view())?.into_iter().filter(|(_, row)| !row.for_masters) {
                 change.remove_system_row(key);
             }
         }
     }
-    // Servers write their policy to disk whenever the serial changes. So keep the serial for these two changes, which
-    // masters also make automatically.
+    // Servers write their access policy to disk whenever `serial` changes. So leave `serial` unchanged for these two
+    // changes, which masters also make automatically.
     if !matches!(wanted, AccessChange::RaisePassEpoch { .. } | AccessChange::Invite { .. }) {
         settings.serial = change.index();
     }
@@ -474,7 +475,7 @@ fn note_key(
     Ok(())
 }
 
-/// Whether a chunkserver with the keys `known` may have this key signed.
+/// Checks that a chunkserver with the keys `known` may get a certificate for `key`.
 pub fn check_key(
     view: &dyn View,
     known: Option<&[Fingerprint]>,

@@ -14,9 +14,9 @@ pub(crate) const SET_UID: u32 = 0o4000;
 pub(crate) const SET_GID: u32 = 0o2000;
 pub(crate) const STICKY: u32 = 0o1000;
 pub(crate) const GROUP_EXECUTES: u32 = 0o010;
-/// A host may act as any user or group with this id or a higher one. Lower ids belong to system accounts.
+/// A host (a machine with many users) may act as any user or group from this id on. Lower ids are system accounts.
 const HOST_ID_MIN: u32 = 1000;
-/// Owner and group of new entries that a host makes for an id that it may not act as.
+/// Owner and group of a host's new entries, if the host names an id that it may not act as.
 const NOBODY: u32 = 65_534;
 
 record! {
@@ -44,10 +44,10 @@ tagged! {
 }
 
 sparse! {
-    /// To whom a session or an unfinished snapshot belongs. Empty for administrators, and below level 7.
+    /// To whom a session or an unfinished snapshot belongs. Empty for administrators, and before cluster version 7.
     pub struct Ownership {
         1 actor: Option<Actor>,
-        /// Ranges of entry ids that the session has reserved, the newest last: the first id, and the one after the last.
+        /// Ranges of entry ids that the session has reserved, the newest last, as pairs of start and exclusive end.
         2 reserved_ids: Vec<(EntryId, EntryId)>,
     }
 }
@@ -90,7 +90,7 @@ impl Actor {
         self.is_user(entry.owner_or_root())
     }
 
-    /// The owner of new entries, unless the command names one that the actor may give.
+    /// The owner of the actor's new entries, unless the command names another owner that the actor may set.
     pub(crate) fn default_owner(&self) -> u32 {
         if self.kind == (ActorKind::User {}) { self.uid } else { NOBODY }
     }

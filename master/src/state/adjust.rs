@@ -16,7 +16,7 @@ use crate::state::tree;
 use crate::state::walk::{self, Address};
 use crate::state::writes;
 
-/// Changes the attributes of an entry. A deleted entry can still be changed while a session holds it.
+/// Changes the attributes of an entry. A deleted entry can still be changed while a session keeps it open.
 pub(crate) fn change_attributes(
     change: &mut Change<'_>,
     at: &Address,

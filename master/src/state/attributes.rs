@@ -15,7 +15,7 @@ pub const MODE_MASK: u32 = 0o7777;
 pub const TRASH_INHERITED: u64 = u64::MAX;
 
 sparse! {
-    /// Attributes of an entry. Stored from level 2 on.
+    /// Attributes of an entry. Stored from cluster version 2 on.
     pub struct Attributes {
         /// Length of a file in bytes, up to the end of the last chunk with data. `None` if the file has no
         /// chunks or the masters don't know the length.
@@ -32,7 +32,7 @@ sparse! {
         6 mode: Option<u32>,
         7 owner: Option<u32>,
         8 group: Option<u32>,
-        /// Number of further names (hard links) of a file, besides the name in `Entry::place`.
+        /// Number of a file's hard links, not counting its main name in `Entry::place`.
         9 further_names: u32,
         /// How long the entry stays in the trash after a deletion, in milliseconds. `None` if inherited from
         /// a directory above.
@@ -48,7 +48,7 @@ sparse! {
         15 extended: u32,
         /// Bytes of the values of all extended attributes.
         16 extended_bytes: u32,
-        /// Whether a session has ever held the file. Only then can rows for its holders exist.
+        /// Whether a session has ever kept the file open with `Hold`. If not, there are no holder rows to look for.
         17 held: bool,
     }
 }
@@ -185,8 +185,8 @@ impl Entry {
             Place::Root {} | Place::Trash { .. } => None,
         }
     }
-    /// Returns this entry with the name under which it was found. If a file has several names, its stored row
-    /// may have another of them.
+    /// Returns this entry with the name under which it was found. The stored row of a file with hard links may contain
+    /// another of its names.
     #[must_use]
     pub(crate) fn with_name_if_hard_linked(mut self, parent: EntryId, name: &str) -> Self {
         if self.more.further_names > 0 {
@@ -241,7 +241,7 @@ impl Entry {
         }
     }
 
-    /// What each name of this entry adds to the sums of the directories above, without the entries below it.
+    /// What each name of this entry adds to its ancestors' totals of files and bytes, without the entries below it.
     pub(crate) fn own_sums(&self) -> Sums {
         if self.is_directory() {
             return Sums { directories: 1, ..Sums::default() };
@@ -263,7 +263,7 @@ impl Entry {
         self.more.change = change;
     }
 
-    /// Changes the attributes in the entry's own row. Skips a file's replication, which may depend on a directory.
+    /// Changes the attributes in the entry's own row, except a file's replication, which may be inherited from above.
     pub(crate) fn apply_changes(&mut self, changes: &Changes, now: UnixMs) -> Result<(), Rejected> {
         if changes.modified_now {
             (self.modified_at, self.more.modified) = (now, None);

@@ -30,7 +30,7 @@ use crate::state::writes;
 
 /// Maximum number of names and chunks that one step copies, so that no command holds up the log.
 pub const BUILD_ROWS_MAX: u32 = 256;
-/// Number of names read at a time. Small, because the names after each subdirectory are read again.
+/// Number of names read at a time. Small, because the rest of a batch is read again after each subdirectory.
 const NAMES_BATCH: usize = 64;
 /// A file with at most this many chunks is copied in one step, a larger one in several.
 const INLINE_CHUNKS_MAX: u32 = 64;
@@ -101,7 +101,7 @@ pub(crate) fn begin_snapshot(
     rights::check_add(change.view(), slot.directory()?, target)?;
     let now = change.date();
     let root = change.allocate_entry_id(&original.kind)?;
-    // The copy is never collected while it is being built. With an empty path, trash listings don't show it.
+    // The far date keeps the copy from expiring during the build. The empty path hides it in trash listings.
     let date = UnixMs::from_raw(u64::MAX);
     let trashed = TrashRecord { entry: root, path: String::new(), deleted_at: now, collect_at: date };
     let mut copy = empty_copy_of(change, root, now, &original);
@@ -125,7 +125,7 @@ pub(crate) fn begin_snapshot(
     Ok(Applied::Done {})
 }
 
-/// Makes a copy without names and chunks. Its length is set when the last chunk is copied.
+/// Copies an entry without its children and chunks. The copy's length is set when its last chunk is copied.
 fn empty_copy_of(change: &Change<'_>, id: EntryId, created_at: UnixMs, original: &Entry) -> Entry {
     let more = Attributes { length: None, ..original.more.for_copy(change.change_counter()) };
     let mut copy = Entry { id, created_at, chunk_count: 0, more, ..original.clone() };
@@ -358,7 +358,7 @@ fn move_build_to_parent(
     let (Place::In { parent, name }, Place::In { parent: above, .. }) = (&original.place, &copy.place) else {
         return Err(Rejected::Damaged {});
     };
-    // The `place` of a file with several names may be in another directory than the one being copied.
+    // The `place` of a file with hard links may be in another directory than the one being copied.
     let is_linked = original.more.further_names > 0;
     build.original = if is_linked { original_directory_of(view, build, *above)? } else { *parent };
     build.copy = *above;

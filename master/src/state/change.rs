@@ -1,5 +1,5 @@
-//! The changes that one command makes, collected in an overlay. They reach the state only if the command
-//! succeeds, so a refused command changes nothing.
+//! The changes that one command makes. They are collected in memory on top of the state (an `Overlay`), and are
+//! written only if the command succeeds. So a refused command changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -56,8 +56,8 @@ impl<'a> Change<'a> {
     pub(crate) fn with_actor(self, actor: Option<&'a Actor>) -> Self {
         Self { overlay: self.overlay.acting_for(actor), ..self }
     }
-    /// Sets the masters' common time at which the command was proposed. It is ignored below level 5, because
-    /// older releases take the times of files from the state's clock.
+    /// Sets the masters' common time at which the command was proposed. It is ignored before cluster version 5,
+    /// because older releases take the times of files from the state's clock.
     pub(crate) fn with_date(self, date: UnixMs) -> Self {
         // The leader leaves out the date while it does not know the common time.
         let is_known = date != UnixMs::default();
@@ -78,7 +78,7 @@ impl<'a> Change<'a> {
     pub(crate) fn now(&self) -> UnixMs {
         self.now
     }
-    /// The date for the times of files. It follows the masters' clocks, and goes back when a wrong clock is corrected.
+    /// The date for timestamps of files. It follows the masters' clocks, and goes back if a wrong one is corrected.
     pub(crate) fn date(&self) -> UnixMs {
         self.date
     }
@@ -87,11 +87,11 @@ impl<'a> Change<'a> {
     pub(crate) fn client(&self) -> Option<ClientId> {
         self.client
     }
-    /// The level of the cluster before this command.
+    /// The cluster version before this command.
     pub(crate) fn level(&self) -> u32 {
         self.level
     }
-    /// Whether the level allows attributes. If not, all rows must be the same as on masters of older releases.
+    /// Whether the cluster version allows attributes. If not, we must write the same rows as older releases.
     pub(crate) fn level_allows_attributes(&self) -> bool {
         self.level >= ATTRIBUTES_LEVEL
     }
@@ -99,7 +99,7 @@ impl<'a> Change<'a> {
     pub(crate) fn change_counter(&self) -> u64 {
         self.change_counter
     }
-    /// Whether an entry is included in the sums of the directories above it.
+    /// Whether an entry is counted in the totals of files and bytes (`Sums`) of the directories above it.
     pub(crate) fn is_in_sums(&self, entry: EntryId) -> bool {
         self.level_allows_attributes()
             && self.filling.is_none_or(|filling| !(filling.next..filling.until).contains(&entry))
@@ -215,7 +215,7 @@ impl<'a> Change<'a> {
             self.overlay.remove(Table::Entry, key);
         }
     }
-    /// Sets which entries are still missing in the sums of their directories; `None` if none is missing.
+    /// Sets which entries are not yet counted in their directories' totals (`Sums`); `None` if all are counted.
     pub(crate) fn put_or_remove_uncounted(&mut self, filling: Option<UncountedEntries>) {
         match filling {
             Some(filling) => self.overlay.put(Table::System, system::UNCOUNTED.to_vec(), encode(&filling)),
@@ -231,7 +231,7 @@ impl<'a> Change<'a> {
     pub(crate) fn remove_name(&mut self, parent: EntryId, name: &str) {
         self.overlay.remove(Table::Name, format::name_key(parent, name));
     }
-    /// Records a further name of a file, besides the one in its `place`.
+    /// Records a hard link: a name of a file other than the one in its `place`.
     pub(crate) fn put_further_name_row(&mut self, file: EntryId, parent: EntryId, name: &str) {
         self.overlay.put(Table::Entry, format::link_key(file, parent, name), Vec::new());
     }
@@ -252,7 +252,7 @@ impl<'a> Change<'a> {
     pub(crate) fn remove_file_holder(&mut self, file: EntryId, client: ClientId) {
         self.overlay.remove(Table::Entry, format::holder_key(file, client));
     }
-    /// Writes the [`WatchedChunk`] row of a file's chunk; `None` removes the row.
+    /// Records that clients may have changed a chunk's length ([`WatchedChunk`]); `None` removes the row.
     pub(crate) fn put_or_remove_watched_chunk(
         &mut self,
         handle: ChunkHandle,
@@ -339,7 +339,7 @@ impl<'a> Change<'a> {
             (Some(_), Some(_)) | (None, None) => {}
         }
     }
-    /// Writes a chunk without notifying the soft state. For fields that it doesn't use, such as `references`.
+    /// Writes a chunk without notifying the soft state. For fields that the soft state ignores, like `references`.
     pub(crate) fn put_chunk_without_notifying(&mut self, chunk: &Chunk) {
         self.overlay.put(Table::Chunk, format::chunk_key(chunk.handle), encode(chunk));
     }
@@ -355,14 +355,15 @@ impl<'a> Change<'a> {
     pub(crate) fn remove_copy_origin(&mut self, copy: ChunkHandle) {
         self.overlay.remove(Table::System, system::copy_origin_key(copy));
     }
-    /// Records an operator's decision about the pending grant of a chunk.
+    /// Records which partial replica an operator has accepted as the content for a chunk's pending grant.
     pub(crate) fn put_accepted_replica(&mut self, handle: ChunkHandle, accepted: &AcceptedReplica) {
         self.overlay.put(Table::System, system::accepted_replica_key(handle), encode(accepted));
     }
     pub(crate) fn remove_accepted_replica(&mut self, handle: ChunkHandle) {
         self.remove_system_row(system::accepted_replica_key(handle));
     }
-    /// Records how often an operator has decided on a chunk's content. Each decision may have lost acknowledged data.
+    /// Records how often an operator has accepted a partial replica of a chunk. Each time, acknowledged data may have
+    /// been lost.
     pub(crate) fn put_decision_count(&mut self, handle: ChunkHandle, decisions: u64) {
         self.overlay.put(Table::System, system::decision_count_key(handle), encode(&decisions));
     }
@@ -475,7 +476,7 @@ impl<'a> Change<'a> {
             Some(())
         })
     }
-    /// Stores the answer to an earlier request that this command completes.
+    /// Stores the answer to an earlier client request that this command completes, such as a large snapshot.
     pub(crate) fn put_reply(&mut self, request: RequestId, command: u8, result: Result<Applied, Rejected>) {
         session::store_reply(&mut self.overlay, request, command, Reply { decided_at: self.index, result });
     }

@@ -22,8 +22,8 @@ pub(crate) fn add_chunk(
     primary: ServerId,
 ) -> Result<Applied, Rejected> {
     let mut entry = rights::file_for(change.view(), file, DataUse::Write)?;
-    // A file in the trash takes no new data, because an acknowledged append would be lost (trap T17). A file
-    // that a session still holds can be written.
+    // A file in the trash takes no new data: an acknowledged append would be lost when the file is collected (trap
+    // T17). The exception is a deleted file that a session still holds open.
     if !read::has_path_or_is_held(change.view(), file)? {
         return Err(Rejected::NoSuchEntry { entry: file });
     }

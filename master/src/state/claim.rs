@@ -14,8 +14,8 @@ use crate::state::table::{Table, View};
 
 /// Maximum number of ids that one command reserves.
 pub const IDS_MAX: u32 = 1 << 16;
-/// Number of ranges of reserved ids that a user's session remembers. Older ranges are not needed: clients use the
-/// newest range, and tell the masters of new files within a second.
+/// Number of ranges of reserved file ids that a user's session remembers. Older ranges are not needed: a client
+/// takes ids from its newest range, and tells the masters of each new file within a second.
 const RANGES_MAX: usize = 64;
 
 /// The session that has claimed a directory. The session may have ended since.
@@ -34,8 +34,8 @@ pub(crate) fn check_not_claimed(change: &Change<'_>, directory: EntryId) -> Resu
     }
 }
 
-/// Refuses to change the mode or owner of a directory that another user's session has claimed. Otherwise the masters
-/// could later refuse files that this session's client has already made there.
+/// Refuses to change the mode or owner of a directory that another user's session has claimed. That client may
+/// have made files there that the masters don't know yet, and would refuse under the new mode or owner.
 pub(crate) fn check_not_claimed_by_actor(change: &Change<'_>, directory: EntryId) -> Result<(), Rejected> {
     match check_not_claimed(change, directory) {
         Err(Rejected::Claimed { client, .. })
@@ -47,8 +47,8 @@ pub(crate) fn check_not_claimed_by_actor(change: &Change<'_>, directory: EntryId
     }
 }
 
-/// Whether the command may give this id to a new file. A user gets only the ids of its own session: any other may be
-/// meant for a file of another user, or have belonged to one.
+/// Whether the command may give this reserved id to a new file. A user may use only ids that its own session has
+/// reserved: any other id may be reserved by another user, or have belonged to another user's file.
 pub(crate) fn may_use_id(change: &Change<'_>, id: EntryId) -> Result<bool, Rejected> {
     let Some(client) = change.client().filter(|_| change.view().actor().is_some()) else { return Ok(true) };
     let ranges = read::session(change.view(), client)?.owner.reserved_ids;

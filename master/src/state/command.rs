@@ -17,7 +17,7 @@ use crate::state::codec::{self, DecodeError, record, tagged};
 use crate::state::format::{EntryKind, Point, ServerDirectories};
 use crate::state::walk::Address;
 
-/// The newest level of commands that this release knows. A master that finds an unknown command in the log
+/// The newest level (cluster version) that this release knows. A master that finds an unknown command in the log
 /// has to stop, so commands of a level above 0 are proposed only after [`Command::RaiseLevel`].
 ///
 /// - 0: tags 1 to 25
@@ -36,7 +36,7 @@ pub const ACCESS_LEVEL: u32 = 7;
 pub const MOVE_IF_LEVEL: u32 = 6;
 /// From this level on, the times of files follow the masters' clocks.
 pub const DATES_LEVEL: u32 = 5;
-/// From this level on, lost chunks can be replaced by later copies.
+/// From this level on, a chunk that is lost after a restore from a backup can be replaced by a newer copy of it.
 pub const COPIES_LEVEL: u32 = 5;
 /// From this level on, sessions can claim directories.
 pub const CLAIMS_LEVEL: u32 = 4;
@@ -48,8 +48,8 @@ record! {
     pub struct Proposal {
         /// Id of a client's request, so that a repeat gets the first answer; `None` for the leader's own commands.
         request: Option<RequestId>,
-        /// The client has received all answers below this sequence number, so these answers can be dropped.
-        /// Only used with a request or a session renewal.
+        /// The client has received the answers to all its requests below this sequence number, so the masters can
+        /// drop these stored answers. Only used with a request or a session renewal.
         first_unacked: u64,
         /// The date of the command: the masters' common time when the leader proposed it (decision 0023).
         now: UnixMs,
@@ -92,7 +92,7 @@ tagged! {
             /// Address of the first master.
             address: String,
         }
-        /// Opens a client session, whose id is computed from the log index.
+        /// Opens a client session. The session's id is computed from this command's log index.
         2 OpenSession {
             /// Random number chosen by the client. A repeated command has the same number and returns the same session.
             nonce: [u8; 16],
@@ -101,7 +101,7 @@ tagged! {
         3 RenewSession {
             client: ClientId,
         }
-        /// Removes sessions whose time has passed, in bounded steps.
+        /// Removes expired sessions, at most `limit` in one command.
         4 ExpireSessions {
             /// Maximum number of sessions to remove.
             limit: u32,
@@ -162,7 +162,7 @@ tagged! {
         /// First commit of a grant: raises the version (protocol.md, Grant 1).
         13 PrepareGrant {
             handle: ChunkHandle,
-            /// The version that the leader saw: compare-and-set.
+            /// Compare-and-set: the command is refused unless the chunk still has this version.
             expected_version: ChunkVersion,
             members: Vec<ServerId>,
             /// The confirmed members with a whole replica: they have the current content. Ignored if `fresh`.
@@ -171,12 +171,12 @@ tagged! {
             primary: ServerId,
             /// Whether the grant allows mutations. A grant that allows none revokes the lease.
             writer: bool,
-            /// Whether the chunk was never confirmed. If so, it has no acknowledged content, and all members
-            /// start empty.
+            /// Whether no grant of this chunk was ever confirmed. If so, the chunk has no acknowledged content,
+            /// and all members start empty.
             fresh: bool,
         }
-        /// Second commit of a grant: all members have adopted the content, and all other servers are fenced
-        /// out (protocol.md, Grant 5). A repeat is harmless.
+        /// Second commit of a grant: all members have adopted the content, and all other servers have stopped
+        /// serving reads of the chunk (protocol.md, Grant 5). A repeat is harmless.
         14 ConfirmGrant {
             handle: ChunkHandle,
             /// The version of the pending grant: compare-and-set.
@@ -200,7 +200,7 @@ tagged! {
             /// The server's rack; may be empty.
             rack: String,
         }
-        /// Remembers the data directories of a chunkserver. Needs level 1.
+        /// Stores the list of a chunkserver's data directories. Needs level 1.
         40 NoteDirectories {
             server: ServerId,
             /// The server's process and directories.
@@ -224,8 +224,8 @@ tagged! {
         }
         /// Reserves a handle for the copy of a chunk.
         19 ReserveChunk {}
-        /// Replaces a shared chunk of a file by the file's own copy, whose replicas exist already. Clients
-        /// can't write the copy until a grant has raised the version of the shared chunk.
+        /// Replaces a shared chunk of a file by the file's own copy, whose replicas exist already. Clients can't
+        /// write the copy until the shared chunk has a new version, which stops readers that cached its location.
         20 CopyChunk {
             file: EntryId,
             index: ChunkIndex,
@@ -258,7 +258,7 @@ tagged! {
         23 AbandonSnapshot {
             /// Id of the copy, which identifies the build.
             root: EntryId,
-            /// The reason: the chunk whose lease can't be revoked, or 0 if the masters' disks are nearly full.
+            /// The chunk whose lease can't be revoked; 0 if the reason is that the masters' disks are nearly full.
             handle: ChunkHandle,
         }
         /// An operator accepts a partial replica as the content of a chunk that has no whole replica
@@ -279,16 +279,17 @@ tagged! {
         26 RaiseLevel {
             level: u32,
         }
-        /// Second commit of a grant that no client has asked for (protocol.md, Older replicas). Until a client gets the
-        /// lease, the content can't change, so replicas of former members may still be up to date.
+        /// Second commit of a grant that the leader made on its own, not for a writer (protocol.md, Older
+        /// replicas). Until a client gets the lease, the content can't change, so replicas of former members may
+        /// stay up to date.
         27 ConfirmUnasked {
             handle: ChunkHandle,
             /// The version of the pending grant: compare-and-set.
             version: ChunkVersion,
             /// End of the lease, if the grant allows mutations.
             lease_expires_at: UnixMs,
-            /// Points that identify up-to-date replicas of former members: they have the content that all
-            /// members of this grant have adopted.
+            /// The points (version and mutation count) that have the content which this grant's members have
+            /// adopted. A former member's replica at one of these points is still up to date.
             sources: Vec<Point>,
         }
         /// First commit of a grant whose base may include former members, if their replicas are still up to
@@ -296,7 +297,7 @@ tagged! {
         /// location must be refused before the next write (traps T15).
         28 PrepareOlder {
             handle: ChunkHandle,
-            /// The version that the leader saw: compare-and-set.
+            /// Compare-and-set: the command is refused unless the chunk still has this version.
             expected_version: ChunkVersion,
             members: Vec<ServerId>,
             /// The members that have reported the chunk's present content.
@@ -319,7 +320,7 @@ tagged! {
         /// Skips ids, so that new ids are higher than all used ones. This is the first command after a restart of all
         /// masters, because their state may have been restored from an older copy (docs/decisions/0026).
         31 SkipIds {}
-        /// An operator declares all orphans to be garbage.
+        /// An operator declares all orphans (replicas that restored masters don't know) to be garbage.
         32 ReleaseSkipped {}
         /// Takes back a chunkserver that is missing in a restored state, because the server registered after
         /// the state was copied.
@@ -347,7 +348,7 @@ tagged! {
             /// The new name, which must be free.
             target: Address,
         }
-        /// Removes a name. An entry without further names moves to the trash, with everything below it.
+        /// Removes a name. If the entry has no other hard link, it moves to the trash, with everything below it.
         52 Remove {
             /// The name to remove. If it is a symbolic link, the link itself is removed.
             at: Address,
@@ -369,7 +370,7 @@ tagged! {
             replace: bool,
             /// What the replaced entry must satisfy. If set, the move fails when the target does not exist.
             condition: Condition,
-            /// The final length of the moved file. Set only if no other client has written the file.
+            /// The final length of the moved file. The client sets it only if it was the file's only writer.
             length: Option<u64>,
             /// Changes to the attributes of the moved entry.
             changes: Changes,
@@ -398,8 +399,8 @@ tagged! {
             /// the [`WatchedChunk`](super::WatchedChunk) rows are removed.
             is_final: bool,
         }
-        /// Makes a file shorter. The removed chunks stay in a hidden file for a while. In this time, the
-        /// leader makes chunkservers refuse readers that have an old location.
+        /// Makes a file shorter. The removed chunks stay in a hidden file for a while, so that the leader can
+        /// raise their versions: chunkservers then refuse readers that have cached the chunks' locations.
         57 Truncate {
             /// The file. The leader must first end all leases on its chunks.
             file: EntryId,
@@ -419,13 +420,14 @@ tagged! {
             file: EntryId,
             client: ClientId,
         }
-        /// A step of the upgrade to level 2. Adds existing entries to the sums of their directories. Puts the
-        /// last chunk of each file of unknown length on the list of watched chunks.
+        /// A step of the upgrade to level 2. Counts existing entries in the totals (entries and bytes) of the
+        /// directories above them. For a file of unknown length, marks its last chunk so that a replica is asked
+        /// for the length.
         60 Fill {
             /// Maximum number of rows to read.
             limit: u32,
         }
-        /// Applies a file's changed replication to the chunks that still have the old one.
+        /// Applies a file's changed number of replicas to those of its chunks that still have the old number.
         61 FollowGoal {
             /// Maximum number of chunks to change.
             limit: u32,
@@ -435,7 +437,7 @@ tagged! {
         62 OpenDrafts {
             /// Number of handles to reserve; may be 0.
             count: u32,
-            /// The ranges of handles to give up: the first handle of each.
+            /// The reserved ranges of handles to give up, each named by its first handle.
             given_up: Vec<ChunkHandle>,
         }
         /// Makes a file whose content is already on chunkservers.
@@ -453,8 +455,8 @@ tagged! {
             /// The attributes of the file.
             changes: Changes,
         }
-        /// Announces that a client may write a chunk. This must be applied before the client gets a lease,
-        /// unless the chunk already has a [`WatchedChunk`](super::WatchedChunk) row.
+        /// Records that a client may write a chunk, so that the masters track the file's length and times. Must be
+        /// applied before a client gets a lease, unless a [`WatchedChunk`](super::WatchedChunk) row exists.
         64 ExpectWrites {
             file: EntryId,
             index: ChunkIndex,
@@ -516,18 +518,19 @@ tagged! {
             /// The attributes of the file.
             changes: Changes,
         }
-        /// Replaces a lost chunk by a copy that was made after the backup from which the masters were
-        /// restored. Needs level 5.
+        /// After the masters were restored from a backup: replaces a chunk that no longer exists by a copy of it
+        /// that was made after the backup. Needs level 5.
         80 ReplaceLost {
             file: EntryId,
             index: ChunkIndex,
             /// The lost chunk that the leader saw at this index: compare-and-set.
             lost: ChunkHandle,
-            /// The handle of the copy, which the state does not know.
+            /// The handle of the copy. The restored state has no chunk with this handle.
             copy: ChunkHandle,
             /// The servers that have a whole replica of the copy.
             members: Vec<ServerId>,
-            /// Whether all later chunks are lost, too. If so, they are removed, and the file ends with the copy.
+            /// Whether the file's later chunks are lost, too. If so, they are removed: the file ends with the
+            /// copy.
             is_last: bool,
         }
         /// Like [`Command::Move`], with a condition on the moved entry. Needs level 6.
@@ -658,7 +661,7 @@ impl Command {
         }
     }
 
-    /// The session that the command names without a request id.
+    /// The session that this command renews or closes; `None` for other commands.
     pub(crate) fn session_to_renew_or_close(&self) -> Option<ClientId> {
         if let Self::RenewSession { client } | Self::CloseSession { client } = self {
             Some(*client)

@@ -22,8 +22,8 @@ pub const OPEN_MAX: usize = 256;
 /// Maximum number of handles that one command reserves for drafts.
 pub const HANDLES_MAX: u32 = 1 << 16;
 
-/// Reserves handles for drafts, and gives up the ranges in `given_up`: from then on, unpublished drafts in
-/// these ranges are garbage.
+/// Reserves handles for drafts, and ends the reservation of the ranges in `given_up`. Drafts in these ranges that
+/// have not become a file's chunk are garbage from then on.
 pub(crate) fn reserve_handles(
     change: &mut Change<'_>,
     count: u32,
@@ -152,7 +152,7 @@ pub fn replication_at(view: &dyn View, at: &Address, replication: u32) -> Result
     }
 }
 
-/// Makes the only chunk of a file. All members already have the content, so the chunk starts with a
+/// Turns a draft into the only chunk of a file. All members already have the content, so the chunk starts with a
 /// confirmed grant that allows no mutations.
 fn put_draft_as_chunk(
     change: &mut Change<'_>,
@@ -165,7 +165,7 @@ fn put_draft_as_chunk(
         Err(Rejected::Draining { .. }) => return Err(Rejected::NoSuchChunk { handle }),
         checked => checked?,
     }
-    // Guard draft_published_late: after a draft was given up, its servers may have deleted it.
+    // Guard draft_published_late: once its handle is no longer reserved, chunkservers may have deleted the draft.
     if !read::is_in_draft_ranges(&read::draft_ranges(change.view())?, handle) {
         return Err(Rejected::NoSuchChunk { handle });
     }

@@ -1,4 +1,4 @@
-//! The upgrade to level 2: adds existing entries to the sums of their directories, in bounded steps.
+//! The upgrade to level 2, in bounded steps: counts existing entries in the totals (`Sums`) of their directories.
 
 use gfs_proto::id::EntryId;
 
@@ -15,7 +15,7 @@ use crate::state::writes;
 /// Maximum number of rows that one command reads, so that no command holds up the log.
 pub const FILL_ROWS_MAX: u32 = 1000;
 
-/// Raises the cluster's level. On reaching level 2, marks all existing entries as not yet counted in the sums.
+/// Raises the cluster's level. On reaching level 2, marks all existing entries as missing in the directory totals.
 pub(crate) fn raise_level(change: &mut Change<'_>, level: u32) -> Result<Applied, Rejected> {
     change.put_cluster_level(change.level().max(level));
     if !change.level_allows_attributes() && level >= ATTRIBUTES_LEVEL {
@@ -25,7 +25,7 @@ pub(crate) fn raise_level(change: &mut Change<'_>, level: u32) -> Result<Applied
     Ok(Applied::Done {})
 }
 
-/// Adds the next existing entries to the sums of their directories, in the order of their ids.
+/// Adds the next existing entries, in the order of their ids, to the totals of the directories above them.
 pub(crate) fn add_old_entries_to_sums(change: &mut Change<'_>, limit: u32) -> Result<Applied, Rejected> {
     let Some(UncountedEntries { mut next, until }) = read::uncounted_entries(change.view())? else {
         return Ok(Applied::Stepped { more: false });
@@ -50,7 +50,8 @@ pub(crate) fn add_old_entries_to_sums(change: &mut Change<'_>, limit: u32) -> Re
     Ok(Applied::Stepped { more })
 }
 
-/// Adds an entry to the sums of the directories above it. Also watches the last chunk of a file of unknown length.
+/// Adds an entry to the totals of the directories above it. For a file of unknown length, also puts its last chunk
+/// on the list of watched chunks, so that a replica reports the length.
 fn add_to_sums(change: &mut Change<'_>, entry: &Entry) -> Result<(), Rejected> {
     for (directory, _) in read::names_of(change.view(), entry)? {
         let ancestors = tree::directories_down_to(change.view(), directory)?;

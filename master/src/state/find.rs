@@ -17,7 +17,7 @@ use crate::state::walk::{self, Address};
 
 /// Maximum number of entries that one page visits, so that a search with few matches can't tie up a master.
 pub const VISITED_MAX: usize = 10_000;
-/// Names read at one time. When the search enters a subdirectory, the names after it are kept for later.
+/// Number of names read from a directory at one time. Unvisited ones are kept while a subdirectory is searched.
 const BATCH: usize = 256;
 
 /// The start and the conditions of a search.
@@ -92,7 +92,8 @@ impl Search<'_> {
         self.name.as_ref().is_none_or(|name| name.matches(entry.name())) && (self.matches)(entry)
     }
 
-    /// Whether an entry at this depth matches the search. Each name in its path was checked before the visit.
+    /// Whether an entry at this depth matches. The names in its path were already matched against the path pattern
+    /// on the way down, so only the depth is compared with that pattern.
     fn matches_at_depth(&self, depth: u32, entry: &Entry) -> bool {
         self.path.as_ref().is_none_or(|path| path.names().len() == depth as usize) && self.is_wanted(entry)
     }
@@ -128,7 +129,7 @@ impl Search<'_> {
         Some(OpenDirectory { directory: entry.id, path, depth, pattern, from, until, rows, is_read: false })
     }
 
-    /// The directories that were being visited when the previous page ended, as far as they still exist.
+    /// Reopens the directories on the path where the previous page ended, down to the last one that still exists.
     fn reopen_directories(
         &self,
         view: &dyn View,
@@ -143,7 +144,7 @@ impl Search<'_> {
                 return Ok(stack);
             };
             let directory = level.directory;
-            // `after` comes from the caller, so it may name a path that the search would not enter.
+            // `after` is sent by the client, so it may lead through directories that this search must not enter.
             let is_skipped = level.pattern.as_ref().is_some_and(|pattern| !pattern.matches(name));
             stack.push(level);
             if view.actor().is_some() && (is_skipped || reach::is_reserved(directory, name)) {

@@ -106,7 +106,7 @@ record! {
         /// Id of the entry; never reused.
         id: EntryId,
         kind: EntryKind,
-        /// Where the entry is. Further names of a file are in rows of their own.
+        /// The entry's directory and name, or its place in the trash. Other hard links have their own rows.
         place: Place,
         created_at: UnixMs,
         /// When the content changed last. For a directory: when a name in it was added or removed. Below
@@ -116,7 +116,7 @@ record! {
         replication: u32,
         /// Number of chunks; 0 unless the entry is a file.
         chunk_count: u32,
-        /// Further attributes. Below level 2 none is set.
+        /// The remaining attributes, such as mode, owner and length. Below level 2 none is set.
         more: Attributes,
     }
 }
@@ -177,11 +177,12 @@ record! {
     pub struct Chunk {
         /// Handle of the chunk; never reused.
         handle: ChunkHandle,
-        /// The file through which clients last wrote the chunk; before the first write, the file that it was made for.
+        /// The file through which clients last wrote the chunk (snapshots can share a chunk). Before the first
+        /// write, the file that the chunk was made for.
         file: EntryId,
         /// Wanted replicas.
         goal: u32,
-        /// How many files and copies refer to the chunk (GFS §3.4).
+        /// How many files have the chunk (GFS §3.4), plus the `CopyOrigin` records that name it.
         references: u32,
         /// Version of the last prepared grant; never reused.
         version: ChunkVersion,
@@ -197,12 +198,13 @@ record! {
 }
 
 record! {
-    /// The old chunk that a copy was made from. This record exists until the old chunk gets a new version (GFS §3.4;
-    /// traps T15). Until then, the record counts as a reference, so that the old chunk is not removed.
+    /// Links a copy-on-write copy to the old chunk that it was made from, until the old chunk gets a new version
+    /// (GFS §3.4; traps T15). The record counts as a reference, so that the old chunk is not removed before that.
     pub struct CopyOrigin {
         /// The old chunk.
         handle: ChunkHandle,
-        /// The version that was copied. Before the copy can be written, readers with this version must be refused.
+        /// The version that was copied. Clients may write the copy only once reads of the old chunk at this
+        /// version are refused, because they would return old data.
         version: ChunkVersion,
     }
 }
@@ -224,7 +226,7 @@ record! {
     pub struct PendingGrant {
         version: ChunkVersion,
         members: Vec<ServerId>,
-        /// The members that have the current content; all members if the grant is fresh.
+        /// The members that have the current content; all members if `fresh` is set.
         base: Vec<ServerId>,
         /// The server that reconciles the replicas and then orders mutations.
         primary: ServerId,
@@ -298,14 +300,14 @@ record! {
     /// file of unknown length (`writes.rs`).
     pub struct WatchedChunk {
         index: ChunkIndex,
-        /// The content that a replica last reported. The length and times of the file include all changes up
-        /// to this point. Version 0 if the chunk is listed only because the length of its file is unknown.
+        /// The chunk's version and mutation count in the last report of a replica. The file's length and times
+        /// include all changes up to there. Version 0 if the chunk is watched only to learn its file's length.
         point: Point,
     }
 }
 
 record! {
-    /// Entries from before level 2 that are still missing in the sums of directories.
+    /// The range of entries from before level 2 that the totals (`Sums`) of their directories don't include yet.
     #[derive(Copy)]
     pub struct UncountedEntries {
         /// The next entry to count.
@@ -362,11 +364,11 @@ record! {
     pub struct DataDirectory {
         /// Identity of the directory. A copy of the directory has the same identity.
         uuid: Uuid,
-        /// The newest marker that the server has written into the directory: random bytes and a counter. A
-        /// directory without this marker was restored from an older copy.
+        /// The newest marker that the server has written into the directory: random bytes and a counter. If the
+        /// directory later lacks this marker, it was restored from an older copy.
         stamp: Uuid,
         path: String,
-        /// Whether the directory was on another disk than `/`.
+        /// Whether the directory was on another disk than the root file system when the server reported it.
         own_disk: bool,
     }
 }
@@ -442,7 +444,7 @@ pub(crate) mod system {
     pub(crate) const REVOKED_EARLIER: [u8; 2] = [0x0d, 0x03];
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
 
-    // The first byte of each kind of multi-byte key. The keys of a kind end before the next byte value.
+    // The first byte of each kind of multi-byte key. All keys of one kind lie in the range `[byte]..[byte + 1]`.
     pub(crate) const SERVERS: u8 = 0x10;
     pub(crate) const MASTERS: u8 = 0x11;
     pub(crate) const SESSION_ENDS: u8 = 0x23;
@@ -485,7 +487,7 @@ pub(crate) mod system {
         let file = key.get(9..)?.try_into().ok()?;
         Some((ChunkHandle::from_raw(u64::from_be_bytes(handle)), EntryId::from_raw(u64::from_be_bytes(file))))
     }
-    /// Key of the row that records which chunk of a file gets the new replication next.
+    /// Key of the row that records up to which chunk a file's new number of replicas has been applied.
     pub(crate) fn goal_key(file: EntryId) -> Vec<u8> {
         concat(&[GOALS], &file.raw().to_be_bytes())
     }
@@ -496,7 +498,7 @@ pub(crate) mod system {
     pub(crate) fn skipped_versions_key(handle: ChunkHandle) -> Vec<u8> {
         concat(&[SKIPPED_VERSIONS], &handle.raw().to_be_bytes())
     }
-    /// Key of a range of skipped handles: the first handle after the range.
+    /// Key of the row for a range of handles that was skipped at a restart. `until` is the first handle after it.
     pub(crate) fn skipped_handles_key(until: ChunkHandle) -> Vec<u8> {
         concat(&[SKIPPED], &until.raw().to_be_bytes())
     }
@@ -567,7 +569,7 @@ pub(crate) fn parse_extended_key(key: &[u8]) -> Option<&str> {
 pub(crate) fn extended_end_key(entry: EntryId) -> Vec<u8> {
     concat(&entry_key(entry), &[0x03])
 }
-/// Key of a further name of a file.
+/// Key of the row for an additional hard link of a file.
 pub(crate) fn link_key(file: EntryId, directory: EntryId, name: &str) -> Vec<u8> {
     [&file.raw().to_be_bytes(), &[0x03][..], &directory.raw().to_be_bytes(), name.as_bytes()].concat()
 }

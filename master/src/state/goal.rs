@@ -1,4 +1,4 @@
-//! Applies a new replication of a file to its chunks, in bounded steps.
+//! Applies a file's changed number of replicas to its chunks, in bounded steps.
 
 use gfs_proto::id::{ChunkIndex, EntryId};
 
@@ -10,7 +10,8 @@ use crate::state::table::Table;
 
 /// Maximum number of chunks that one command changes, so that no command holds up the log.
 const CHUNKS_MAX: u32 = 1024;
-/// Number of chunks that get a new replication in the same command as their file. Few files have more chunks.
+/// Number of chunks that are updated by the same command that changes their file's replication. Few files have
+/// more chunks, so most need no later step.
 const FIRST_CHUNKS: u32 = 16;
 
 /// Applies the new replication of a file to its first chunks, and records the chunk at which to continue.

@@ -1,5 +1,5 @@
-//! Sessions can hold files. As POSIX demands for open files, a held file stays readable and writable after
-//! its last name is removed. The end of a session ends its holds, although their rows remain.
+//! Sessions can hold files open. As POSIX demands, a held file stays readable and writable after its last name is
+//! removed. When a session ends, its holds no longer count, although their rows remain.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(crate) fn hold_file(
 ) -> Result<Applied, Rejected> {
     read::session(change.view(), client)?;
     let mut entry = rights::file_for(change.view(), file, DataUse::Hold)?;
-    // A file that is due for collection may have lost chunks already.
+    // Refuse a deleted file that has expired: garbage collection may have removed some of its chunks already.
     if !may_be_held(change, &entry)? {
         return Err(Rejected::NoSuchEntry { entry: file });
     }
@@ -73,7 +73,7 @@ fn may_be_held(change: &Change<'_>, entry: &Entry) -> Result<bool, Rejected> {
         Some(parent) => tree::directories_down_to(change.view(), parent)?.into_iter().next(),
         None => Some(entry.clone()),
     };
-    // A file with several names isn't collected together with a deleted directory that has one of the names.
+    // A file with several hard links survives the collection of a deleted directory that has one of them.
     let is_due = |place: &Place| matches!(place, Place::Trash { collect_at } if *collect_at <= change.now());
     Ok(entry.more.further_names > 0 || !top.is_some_and(|top| is_due(&top.place)))
 }

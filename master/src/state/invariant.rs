@@ -153,7 +153,7 @@ fn check_file_chunks(
     Ok(references)
 }
 
-/// Only the unfinished copy of a running snapshot has the latest possible expiry date in the trash.
+/// In the trash, only the unfinished copy of a running snapshot has the expiry date "never" (`u64::MAX`).
 fn check_build(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<(), String> {
     let build = read::running_snapshot(view).map_err(|error| error.to_string())?;
     let never = UnixMs::from_raw(u64::MAX);
@@ -226,7 +226,7 @@ fn check_chunks(
     ensure(listed == pending, || format!("pending grants {pending:?}, but the list says {listed:?}"))
 }
 
-/// All handles for drafts were assigned before, and none is listed twice.
+/// The ranges of handles reserved for drafts lie below the next handle to assign, and don't overlap.
 fn check_drafts(view: &dyn View, counters: &Counters) -> Result<(), String> {
     let mut from = 0;
     for range in read::draft_ranges(view).map_err(|error| error.to_string())? {
@@ -239,7 +239,7 @@ fn check_drafts(view: &dyn View, counters: &Counters) -> Result<(), String> {
     Ok(())
 }
 
-/// An operator's decision belongs to a pending grant whose only member is the accepted server.
+/// Each `AcceptedReplica` record belongs to a pending grant whose only member is the accepted server.
 fn check_operator_decisions(view: &dyn View) -> Result<(), String> {
     for row in &view.scan(Table::System, &[system::ACCEPTED], &[system::ACCEPTED + 1], usize::MAX) {
         let accepted: AcceptedReplica = decode_row(row)?;

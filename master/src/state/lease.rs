@@ -43,8 +43,8 @@ pub(crate) enum BaseMembers {
     ConfirmedOrFormer,
 }
 
-/// First commit of a grant. It ends the running lease. The old members continue to apply mutations until they
-/// store the new version. Once one of them has stored it, no mutation of the old version can be acknowledged.
+/// First commit of a grant. It ends the running lease. The old members still apply mutations until they store the
+/// new version. A mutation needs all members, so none can be acknowledged once one member has stored it.
 pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -> Result<Applied, Rejected> {
     let mut chunk = read::chunk(change.view(), grant.handle)?;
     // Of two concurrent grants, perhaps one from a deposed leader, the second is refused.
@@ -79,14 +79,14 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
         fresh: grant.fresh,
     });
     change.put_chunk(&chunk);
-    // An operator's decision is valid only for the grant that it prepared.
+    // An operator's acceptance of a partial replica is valid only for its own grant, which this one replaces.
     end_and_count_decision(change, grant.handle)?;
     Ok(Applied::Prepared { version })
 }
 
-/// First commit of a grant that an operator has decided on (docs/decisions/0020). Its only member is one
-/// server that may have lost data. Other servers join in a later grant, so that they don't drop their own
-/// content before this replica counts as whole.
+/// First commit of a grant in which an operator accepts a replica that may have lost data (docs/decisions/0020).
+/// That server is the only member. Other servers join in a later grant, so that they don't drop their own content
+/// before the accepted replica counts as whole.
 pub(crate) fn accept_replica(
     change: &mut Change<'_>,
     handle: ChunkHandle,
@@ -96,8 +96,8 @@ pub(crate) fn accept_replica(
 ) -> Result<Applied, Rejected> {
     let only = &[server];
 
-    // A chunk that was never confirmed has no content to decide about. Because `fresh` is false,
-    // `check_and_return_base` refuses a grant of such a chunk.
+    // A chunk without any confirmed grant has no content to accept. With `fresh: false`, `check_and_return_base`
+    // refuses the grant for that chunk.
     let grant = GrantRequest {
         handle,
         expected_version,
@@ -118,7 +118,7 @@ pub(crate) fn accept_replica(
 /// Checks the base of a grant and returns it: the members that hold all acknowledged data.
 fn check_and_return_base(chunk: &Chunk, grant: &GrantRequest<'_>) -> Result<Vec<ServerId>, Rejected> {
     let broken = |rule| Err(Rejected::BadGrant { rule });
-    // Before the first confirm there is no acknowledged data, so all members start empty (`fresh`); later never.
+    // `fresh` (all members start empty) must be set exactly if no grant was confirmed yet: there is no data then.
     if grant.fresh != (chunk.confirmed == ChunkVersion::NONE) {
         return broken(GrantRule::Fresh {});
     }
@@ -131,8 +131,8 @@ fn check_and_return_base(chunk: &Chunk, grant: &GrantRequest<'_>) -> Result<Vec<
     if !grant.base.iter().all(|server| grant.members.contains(server)) {
         return broken(GrantRule::Base {});
     }
-    // Guard current_by_version: a high version alone proves nothing. The base consists of confirmed members,
-    // unless the contents of the replicas were compared.
+    // Guard current_by_version: a replica with a high version may still lack data. So the base may have only
+    // confirmed members, unless the leader has compared the replicas' contents or an operator has accepted one.
     if grant.allowed == BaseMembers::Confirmed
         && !grant.base.iter().all(|server| chunk.members.contains(server))
     {
@@ -141,8 +141,8 @@ fn check_and_return_base(chunk: &Chunk, grant: &GrantRequest<'_>) -> Result<Vec<
     Ok(grant.base.to_vec())
 }
 
-/// Second commit of a grant. A former member's replica at one of the `sources` (version and mutation count) has the
-/// same content. A grant for a client has no sources: the client may write at once, which outdates those replicas.
+/// Second commit of a grant. `sources` are the points (version and mutation count) at which a former member's
+/// replica is still up to date. A grant for a client has none: the client may write at once.
 pub(crate) fn confirm_grant(
     change: &mut Change<'_>,
     handle: ChunkHandle,
@@ -164,7 +164,7 @@ pub(crate) fn confirm_grant(
     change.put_chunk(&chunk);
     writes::update_point_after_grant(change, &chunk, sources)?;
     end_and_count_decision(change, handle)?;
-    // Once the chunk has enough members, the replicas of former members may be deleted.
+    // With enough members, the replicas of former members aren't needed, so their points are dropped.
     let is_whole = chunk.members.len() >= chunk.goal as usize;
     let older = if sources.is_empty() || is_whole {
         Vec::new()
@@ -175,9 +175,9 @@ pub(crate) fn confirm_grant(
     Ok(Applied::Confirmed { version })
 }
 
-/// Returns `older` with the points of a grant that was just confirmed: its `sources`, and the content that
-/// its members adopted. The earlier points are kept only if one of the sources is among them. Otherwise the
-/// content may have changed since.
+/// Updates `older`, the points at which a former member's replica is up to date, after a confirm. Adds the grant's
+/// `sources` and the start of its `version`. Keeps the earlier points only if one of them is among the sources:
+/// otherwise the content may have changed since they were recorded.
 // Guard older_by_version: a point also has the number of mutations, because a replica that has adopted the
 // right version may lack the last ones.
 fn merge_older_points(mut older: Vec<Point>, sources: &[Point], version: ChunkVersion) -> Vec<Point> {
@@ -191,8 +191,8 @@ fn merge_older_points(mut older: Vec<Point>, sources: &[Point], version: ChunkVe
     older.split_off(surplus)
 }
 
-/// Ends an operator's decision on a chunk, if there is one, and counts it. The decision counts even if its
-/// grant was never confirmed, because the member may have adopted the content already.
+/// Removes a chunk's `AcceptedReplica` record, if any, and raises the chunk's count of operator decisions. It
+/// counts even if its grant was never confirmed, because the member may have adopted the content already.
 fn end_and_count_decision(change: &mut Change<'_>, handle: ChunkHandle) -> Result<(), Rejected> {
     if read::accepted_replica(change.view(), handle)?.is_some() {
         change.remove_accepted_replica(handle);
@@ -202,7 +202,7 @@ fn end_and_count_decision(change: &mut Change<'_>, handle: ChunkHandle) -> Resul
     Ok(())
 }
 
-/// Extends leases that are still in the state, even if they have expired: no other grant was prepared since then.
+/// Extends leases, even expired ones: a lease that is still in the state has not been replaced by another grant.
 /// Clients may write under an extended lease, so the replicas of former members no longer count as up to date.
 pub(crate) fn extend_leases(
     change: &mut Change<'_>,
@@ -229,8 +229,8 @@ pub(crate) fn extend_leases(
     Ok(Applied::Extended { leases: extended })
 }
 
-/// Checks that the members are distinct registered servers, and not too many. A server that is being drained
-/// must already have a replica.
+/// Checks that the members are distinct registered servers, and not too many. A server that is being drained can
+/// be a member only if it already has a replica (`has_it`).
 pub(crate) fn check_members(
     view: &dyn View,
     members: &[ServerId],

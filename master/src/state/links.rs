@@ -25,7 +25,7 @@ pub(crate) fn add_hard_link(
     }
     let mut entry = read::entry(change.view(), found.id)?;
     let is_live = read::has_path(change.view(), entry.id)?;
-    // A file in the trash has no name, so it can't get a further name.
+    // A file in the trash has no name, and can't get a new hard link.
     if !is_live || !matches!(entry.place, Place::In { .. }) {
         return Err(Rejected::NoSuchEntry { entry: entry.id });
     }

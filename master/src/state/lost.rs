@@ -1,7 +1,7 @@
-//! Replaces lost chunks by later copies of them.
+//! Repairs files after a restore from a backup: replaces chunks that no longer exist by their newer copies.
 //!
-//! Masters that were restored from a backup may know a chunk that was replaced after the backup, because its file was
-//! truncated, or written while a snapshot shared the chunk. The chunk is deleted then, but chunkservers have its copy.
+//! A file gets a copy of a chunk when it is truncated, or written while a snapshot shares the chunk. If that was
+//! after the backup, the restored masters know only the old chunk, but chunkservers may have only the copy.
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 
@@ -43,7 +43,8 @@ pub(crate) fn replace_lost_chunk(
         return Err(Rejected::BadGrant { rule: GrantRule::Copy {} });
     }
     lease::check_members(change.view(), members, |_| true)?;
-    // The replicas have a higher version than this. The next grant compares them and gives all a new version.
+    // Start at version 1, although the replicas have a higher one. The next grant compares the replicas and gives
+    // all of them a new version.
     let version = ChunkVersion::NONE.next();
     change.increment_chunk_count()?;
     change.put_chunk(&Chunk {

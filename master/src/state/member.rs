@@ -137,7 +137,7 @@ pub(crate) fn register_master(
     Limit::Address {}.check(address.len(), ADDRESS_BYTES_MAX)?;
     let known: Option<MasterId> = read::row(change.view(), Table::System, &system::master_uuid_key(uuid))?;
     let master = known.unwrap_or(MasterId::from_raw(skip::id_from_log_index(change)?));
-    // The first master's id is not computed from a log index, so a later command may compute the same id.
+    // The first master's id was not computed from a log index, so this computed id may collide with it.
     if known.is_none() && read::master(change.view(), master)?.is_some() {
         return Err(Rejected::BadMasterId { master });
     }

@@ -140,7 +140,8 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
     Ok(Outcome { writes: overlay.into_writes(), decided_at: index, reply, touched })
 }
 
-/// The leader builds large snapshots without a session, but with the rights of the user who has asked for them.
+/// The user whose rights apply to a command without a request id. The leader builds large snapshots with such
+/// commands, and uses the rights of the user who asked for the snapshot.
 fn actor_of_internal_command(view: &dyn View, command: &Command) -> Result<Option<Actor>, Rejected> {
     if let Command::BeginSnapshot { request, .. } = command {
         return Ok(read::session(view, request.client)?.owner.actor);

@@ -67,7 +67,7 @@ impl NameSlot {
         Ok(Self { ancestors, parent, name: name.to_owned(), entry })
     }
 
-    /// Finds the slot of an entry that is addressed by its id alone.
+    /// Finds the directory and name of an entry that is addressed by its id alone.
     fn of_entry_id(view: &dyn View, id: EntryId) -> Result<Self, Rejected> {
         let entry = read::entry(view, id)?;
         reach::check_main_name(view, &entry)?;
@@ -92,7 +92,7 @@ impl NameSlot {
         self.ancestors.last().ok_or(Rejected::Damaged {})
     }
 
-    /// Finds the slot of an address whose name must be free.
+    /// Like `find`, but refuses the address if an entry already has its name.
     pub(crate) fn find_free(change: &Change<'_>, at: &Address) -> Result<Self, Rejected> {
         // The root has no name, but it exists.
         if at.path.is_root() {
@@ -212,7 +212,7 @@ fn make_directories(change: &mut Change<'_>, at: &Address, changes: &Changes) ->
     ancestors.pop().ok_or(Rejected::Damaged {})
 }
 
-/// Checks and counts the reserved id of a new file. The id must never have been used.
+/// Checks that a new file's id was reserved and never used, and increments the number of files.
 fn check_and_count_reserved_id(change: &mut Change<'_>, id: EntryId) -> Result<EntryId, Rejected> {
     let is_reserved = id < read::counters(change.view())?.next_entry && claim::may_use_id(change, id)?;
     if !is_reserved || read::entry(change.view(), id).is_ok() {
@@ -228,7 +228,7 @@ pub(crate) struct NewEntry<'a> {
     pub(crate) changes: &'a Changes,
     /// An id that a client has reserved; `None` to assign one.
     pub(crate) reserved_id: Option<EntryId>,
-    /// A file with a length has one chunk, which the caller stores.
+    /// The length, if the file is made with content. The caller then stores the file's only chunk.
     pub(crate) length: Option<u64>,
 }
 
@@ -300,7 +300,7 @@ pub(crate) struct RemoveOptions<'a> {
     pub(crate) condition: Condition,
 }
 
-/// Removes a name. An entry without further names moves to the trash.
+/// Removes a name. If the entry has no other hard link, it moves to the trash.
 pub(crate) fn remove(
     change: &mut Change<'_>,
     at: &Address,
@@ -419,8 +419,8 @@ pub(crate) fn move_entry(
     Ok(MovedEntry { slot: to, entry, replaced })
 }
 
-/// Checks the rights for a move, even one that changes nothing: the leader ends the file's leases before an allowed
-/// move, and a user without rights must not be able to cause that.
+/// Checks the rights for a move, even if source and target are the same file. The leader ends the file's leases
+/// before any move that passes this check, and a user without rights must not be able to cause that.
 fn check_rights_to_move(
     view: &dyn View,
     from: &NameSlot,

@@ -1,5 +1,5 @@
-//! Which entries an actor can reach. A path is checked name by name, on the way down. An entry that is named by its
-//! id is checked on the way up, or a guessed id would get around private directories.
+//! Which entries an actor can reach. For a path, each directory is checked from the top down. For an entry id, the
+//! directories above the entry are checked, so that a guessed id can't bypass a private directory.
 
 use gfs_proto::id::EntryId;
 
@@ -14,12 +14,13 @@ use crate::state::table::{Table, View};
 
 /// The directory in the root that only administrators and gateways can use, whatever its mode.
 const RESERVED: &str = ".gfs";
-/// Number of names of a file that are tried when it is named by its id. Each costs a climb to the root.
+/// How many hard links of a file are tried to find one that the actor can reach. Each try walks up to the root.
 const NAMES_TRIED: usize = 8;
-/// Sticky, and writable by others.
+/// The mode bits of a directory like `/tmp`: sticky, and writable by others.
 const SHARED_DIRECTORY: u32 = STICKY | 0o002;
 
-/// Caches the directories that a token can search, with all their ancestors. Only lookups use the cache, not commands.
+/// Caches, for each token, directories that it may search, as well as every directory above them. Only lookups use
+/// the cache, not commands.
 pub trait SearchCache {
     /// Whether the token could search the directory when [`directory_epoch`] had this value.
     fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
@@ -52,7 +53,7 @@ pub(crate) fn check_name(view: &dyn View, directory: &Entry, name: &str) -> Resu
     }
 }
 
-/// Refuses to follow a link that another user may have put in the way, in a directory such as `/tmp`.
+/// Refuses to follow another user's symbolic link in a directory like `/tmp`, unless that user owns the directory.
 pub(crate) fn check_link(view: &dyn View, directory: &Entry, link: &Entry) -> Result<(), Denial> {
     let is_foreign = |actor: &Actor| !actor.owns(link) && link.owner_or_root() != directory.owner_or_root();
     let is_shared = directory.mode() & SHARED_DIRECTORY == SHARED_DIRECTORY;
@@ -78,14 +79,14 @@ pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
             return Ok(entry.with_name_if_hard_linked(parent, &name));
         }
     }
-    // A program goes on using an open file whose last name it has removed, even if it doesn't own the file.
+    // A user may keep using a deleted file that it holds open, even if the file belongs to another user.
     if best == Reach::Deleted && entry.more.held && hold::is_held_by(view, id, actor)? {
         return Ok(entry);
     }
     best.check(id).map(|()| entry)
 }
 
-/// Checks that the actor can reach the name that is stored in an entry's own row.
+/// Checks that the actor can reach the entry by the name in `entry.place`. Other hard links are not tried.
 pub(crate) fn check_main_name(view: &dyn View, entry: &Entry) -> Result<(), Rejected> {
     match (view.actor(), &entry.place) {
         (Some(actor), Place::In { parent, name }) => {

@@ -28,10 +28,10 @@ const MIN_REPLICAS_DEFAULT: u32 = 2;
 const LOST_AFTER_DEFAULT_MS: u64 = 10_000;
 /// Default number of bytes per second that each chunkserver copies for repairs: about what a hard disk writes.
 const REPAIR_RATE_DEFAULT: u64 = 100_000_000;
-/// Maximum number of further names of a file. A search for a name outside of the trash may have to check all of them.
+/// Maximum number of additional hard links of a file. Finding one outside of the trash may have to check them all.
 pub const NAMES_PER_FILE_MAX: usize = 1000;
-/// Maximum number of steps from an entry up to the root. Moved directories can lie deeper than the longest
-/// path; an entry below this depth counts as unreachable.
+/// Maximum number of steps from an entry up to the root. Moves can make a tree deeper than the longest path; an
+/// entry that is deeper than this counts as unreachable.
 pub(crate) const CLIMB_MAX: usize = 4096;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,8 +107,8 @@ pub(crate) fn skipped_ranges_after(view: &dyn View, handle: ChunkHandle) -> Resu
     Ok(view.scan(Table::System, &system::skipped_handles_key(after), &[system::SKIPPED + 1], PAGE_ROWS_MAX))
 }
 
-/// Whether this state has skipped a handle. A chunk with a skipped handle was made by masters whose state is
-/// lost (docs/decisions/0026).
+/// Whether the handle lies in a range that was skipped at a restart of all masters. A chunk with such a handle was
+/// made after the backup from which this state was restored (docs/decisions/0026).
 pub fn is_skipped(view: &dyn View, handle: ChunkHandle) -> Result<bool, Rejected> {
     let after = ChunkHandle::from_raw(handle.raw().saturating_add(1));
     let next = view.scan(Table::System, &system::skipped_handles_key(after), &[system::SKIPPED + 1], 1);
@@ -116,7 +116,7 @@ pub fn is_skipped(view: &dyn View, handle: ChunkHandle) -> Result<bool, Rejected
     Ok(from.is_some_and(|from| from <= handle))
 }
 
-/// Whether a replica is an orphan: its handle or version was given out by masters whose state is lost.
+/// Whether a replica is an orphan: its handle or version was assigned after the backup that this state comes from.
 pub fn is_orphaned(view: &dyn View, handle: ChunkHandle, version: ChunkVersion) -> Result<bool, Rejected> {
     match chunk(view, handle) {
         Err(Rejected::NoSuchChunk { .. }) => return is_skipped(view, handle),
@@ -370,8 +370,8 @@ pub fn file_chunks(
 
 pub type FileChunk = (EntryId, ChunkIndex);
 
-/// At most `limit` chunks of all files, by file and index, from this place on. Includes files in the trash
-/// and in unfinished snapshots. A chunk that several files share appears once for each file.
+/// At most `limit` chunks of all files, ordered by file id and index, starting at `(file, index)`. Includes files
+/// in the trash and in unfinished snapshots. A chunk that several files share appears once for each file.
 pub fn chunks_of_files(
     view: &dyn View,
     (file, index): FileChunk,
@@ -385,12 +385,12 @@ pub fn chunks_of_files(
     rows.iter().map(place).collect()
 }
 
-/// The chunk that a copy was made from, while that chunk still has its old version.
+/// The chunk that a copy-on-write copy was made from; `None` once the masters have noted its new version.
 pub fn copy_origin(view: &dyn View, copy: ChunkHandle) -> Result<Option<CopyOrigin>, Rejected> {
     row(view, Table::System, &system::copy_origin_key(copy))
 }
 
-/// At most `limit` copies whose original chunk still has its old version.
+/// At most `limit` copy-on-write copies that can't be written until their old chunk gets a new version.
 pub fn copies_with_origin(view: &dyn View, limit: usize) -> Result<BTreeSet<ChunkHandle>, Rejected> {
     let rows = view.scan(Table::System, &[system::ORIGINS], &[system::ORIGINS + 1], limit);
     let handle = |(key, _): &Row| {
@@ -400,7 +400,7 @@ pub fn copies_with_origin(view: &dyn View, limit: usize) -> Result<BTreeSet<Chun
     rows.iter().map(handle).collect()
 }
 
-/// The operator's decision that prepared the pending grant of a chunk, if there is one.
+/// The replica that an operator has accepted, if the chunk's pending grant comes from such a decision.
 pub fn accepted_replica(view: &dyn View, handle: ChunkHandle) -> Result<Option<AcceptedReplica>, Rejected> {
     row(view, Table::System, &system::accepted_replica_key(handle))
 }
@@ -431,8 +431,8 @@ pub fn cluster_level(view: &dyn View) -> Result<u32, Rejected> {
     Ok(row(view, Table::System, &system::LEVEL)?.unwrap_or_default())
 }
 
-/// How often an operator has decided on the content of a chunk, or of the chunk that it was copied from. Data
-/// acknowledged before the last decision may be lost.
+/// How often an operator has accepted a partial replica of this chunk, or of the chunk that it was copied from.
+/// Data acknowledged before the last of these decisions may be lost.
 pub fn decision_count(view: &dyn View, handle: ChunkHandle) -> Result<u64, Rejected> {
     Ok(row(view, Table::System, &system::decision_count_key(handle))?.unwrap_or_default())
 }

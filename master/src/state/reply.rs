@@ -125,7 +125,7 @@ tagged! {
         }
         /// The entry has its new name.
         16 Moved {
-            /// The entry that had this name before, if there was one. If it has no further name, it is in the trash.
+            /// The entry that had this name before, if any. It is in the trash, unless it has another hard link.
             replaced: Option<EntryId>,
             /// The moved entry, as it was right after the command.
             entry: Entry,
@@ -139,8 +139,8 @@ tagged! {
         }
         /// The file is shorter.
         18 Truncated {
-            /// The hidden file with the removed chunks, if there are any. Readers may still use an old
-            /// location of such a chunk, until the chunk gets a newer version.
+            /// The hidden file with the removed chunks, if there are any. Readers that have cached the location of
+            /// a removed chunk can still read it, until the leader raises its version.
             tail: Option<EntryId>,
             /// The file, as it was right after the command.
             entry: Entry,
@@ -234,7 +234,7 @@ tagged! {
         16 SessionExpired {
             client: ClientId,
         }
-        /// The client has acknowledged the answer, so it was dropped.
+        /// The client repeats a request whose answer it has acknowledged, so the stored answer is gone.
         17 AlreadyAcknowledged {
             request: RequestId,
         }
@@ -267,12 +267,12 @@ tagged! {
         25 Shared {
             handle: ChunkHandle,
         }
-        /// The chunk may still be written, or it is a copy whose old chunk is still readable under the old version.
-        /// Temporary, so never stored: the leader ends the lease or raises the version, and repeats the command.
+        /// The chunk may still be written, or it is a copy-on-write copy whose old chunk has no new version yet.
+        /// Not stored as an answer: the leader ends the lease or raises the version, and repeats the command.
         26 StillWritable {
             handle: ChunkHandle,
         }
-        /// A snapshot of this tree is being built, so its names are frozen. Temporary, so never stored.
+        /// A snapshot of this tree is being built, so its names can't change. Not stored as an answer.
         27 Frozen {
             /// The source of the snapshot.
             entry: EntryId,
@@ -319,11 +319,12 @@ tagged! {
             /// The greatest length allowed.
             limit: u64,
         }
-        /// A new replica would be on a draining chunkserver. Temporary, so never stored: the leader can choose another.
+        /// A new replica would be on a draining chunkserver. Not stored as an answer: the leader can choose
+        /// another server.
         38 Draining {
             server: ServerId,
         }
-        /// Another session has claimed the directory. Temporary, so never stored: the leader asks for the claim back.
+        /// Another session has claimed the directory. Not stored as an answer: the leader recalls the claim.
         39 Claimed {
             directory: EntryId,
             client: ClientId,
@@ -445,7 +446,7 @@ tagged! {
         4 Primary {}
         /// The members of a grant start empty (`fresh`) if and only if the chunk was never confirmed.
         5 Fresh {}
-        /// A copy has a handle that was reserved for it, and a chunk is copied only if it is shared or truncated.
+        /// A copy's handle was reserved for it, and only a chunk that is shared or being truncated is copied.
         6 Copy {}
     }
 }

@@ -19,9 +19,10 @@ use crate::state::table::View;
 
 /// Prefixes of the extended attributes that belong to root.
 const ROOT_PREFIXES: [&str; 3] = ["trusted.", "security.", "system."];
-/// The secret and rights of an S3 key. No actor can read or set this attribute, wherever its file is.
+/// The extended attribute with the secret and rights of an S3 key. No actor can read or set it on any file.
 const KEY_RECORD: &str = "trusted.gfs.key";
-/// Prefix of the attributes of S3 objects. Gateways keep them for their users, so they count as `user.`.
+/// Prefix of the extended attributes of S3 objects. Gateways set them while acting for users, so they follow the
+/// rules for `user.` attributes, not those for `trusted.`.
 const OBJECT_PREFIX: &str = "trusted.gfs.s3";
 
 /// Refuses with `denial` if there is an actor for which `is_allowed` is false.
@@ -34,7 +35,8 @@ fn require(
     if view.actor().is_none_or(is_allowed) { Ok(()) } else { Err(denial.refuse(what)) }
 }
 
-/// Refuses the commands that check no rights. So a new command is closed to actors until it is listed here.
+/// Lets actors run only the commands listed here, which check rights themselves. A new command is refused for
+/// actors until it is added.
 pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Rejected> {
     require(view, "this command", Denial::Reserved {}, |_| {
         matches!(
@@ -81,8 +83,8 @@ pub enum DataUse {
     Hold,
 }
 
-/// Whether the actor may use the content of a file that it has reached. The owner always may: the masters don't know
-/// when a file was opened, and programs write files that they have made without write permission.
+/// Whether the actor may use the content of a file that it has reached. The owner always may: programs create a
+/// read-only file and then write it through the open descriptor, and the masters don't know about descriptors.
 pub fn check_data(view: &dyn View, file: &Entry, wanted: DataUse) -> Result<(), Rejected> {
     let Some(actor) = view.actor().filter(|actor| !actor.owns(file)) else { return Ok(()) };
     let denial = match wanted {
@@ -103,7 +105,7 @@ pub fn file_for(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<Entry, 
         return Err(Rejected::NotAFile { entry: id });
     }
     check_data(view, &file, wanted)?;
-    // Commands store the result, so return the file under the name in its own row, not under another hard link.
+    // `file` may carry the name of another hard link. Commands write the result back, so return the stored row.
     if view.actor().is_some() && file.more.further_names > 0 { read::entry(view, id) } else { Ok(file) }
 }
 
@@ -135,7 +137,7 @@ pub(crate) fn check_remove(
     })
 }
 
-/// A directory that gets another parent must be writable itself.
+/// To move a directory to another parent, the actor needs write permission on the moved directory, as on Linux.
 pub(crate) fn check_new_parent(view: &dyn View, moved: &Entry, what: impl Display) -> Result<(), Rejected> {
     require(view, what, Denial::Write {}, |actor| !moved.is_directory() || actor.may(moved, WRITE))
 }
@@ -145,7 +147,7 @@ pub(crate) fn check_whole_tree(view: &dyn View, top: &Entry, what: impl Display)
     require(view, what, Denial::Tree {}, |actor| actor.owns(top))
 }
 
-/// Whether the actor may give an entry a further name: the rule of `fs.protected_hardlinks`.
+/// Whether the actor may make a hard link to an entry, by the rule of Linux's `fs.protected_hardlinks`.
 pub(crate) fn check_hard_link(view: &dyn View, entry: &Entry, what: impl Display) -> Result<(), Rejected> {
     let is_plain = entry.is_file() && without_set_id_bits(entry.mode()) == entry.mode();
     require(view, what, Denial::HardLink {}, |actor| {
@@ -184,7 +186,8 @@ fn inherited_group(directory: &Entry) -> Option<u32> {
     (directory.mode() & SET_GID != 0).then(|| directory.group_or_root())
 }
 
-/// The attributes of a new entry in `directory`. An owner or group that the actor can't give is replaced by its own.
+/// The attributes of a new entry in `directory`. If the actor may not set the wanted owner or group, the entry
+/// gets the default one instead.
 pub(crate) fn initial_changes<'a>(
     view: &dyn View,
     directory: &Entry,
@@ -213,8 +216,8 @@ pub(crate) fn initial_changes<'a>(
     Ok(Cow::Owned(changes))
 }
 
-/// The attributes that a move gives to a file that was stored under a temporary name. The rules for a new entry apply,
-/// so that a user can replace another user's file.
+/// The attributes that a move sets on a file that was uploaded under a temporary name. As for a new entry, an
+/// owner or group that the actor may not set is ignored, so that a user can replace another user's file.
 pub(crate) fn changes_of_move<'a>(
     view: &dyn View,
     entry: &Entry,
@@ -239,8 +242,8 @@ struct OwnerAndGroup {
     group: u32,
 }
 
-/// Sets the owner and the group: the wanted ones if the actor may give them, else those of `fallback`. A set-uid or
-/// set-gid bit that was meant for another id is dropped.
+/// Sets the owner and the group: the wanted ones if the actor may set them, else those of `fallback`. If the
+/// wanted owner or group is replaced, its set-uid or set-gid bit is dropped.
 fn with_allowed_ids(actor: &Actor, changes: &Changes, fallback: OwnerAndGroup) -> Changes {
     let owner = changes.owner.filter(|owner| actor.is_user(*owner)).unwrap_or(fallback.owner);
     let group = changes.group.filter(|group| actor.is_in_group(*group)).unwrap_or(fallback.group);
@@ -296,7 +299,7 @@ fn check_changes_of_writer(actor: &Actor, entry: &Entry, changes: &Changes) -> R
     if may_write { Ok(()) } else { Err(Denial::Write {}) }
 }
 
-/// The mode to set with a change by the owner; `None` to leave it as it is.
+/// The mode to store when an entry's owner applies `changes`; `None` leaves the mode as it is.
 fn mode_after(actor: &Actor, entry: &Entry, changes: &Changes) -> Option<u32> {
     if actor.has_root() {
         return changes.mode;
@@ -310,7 +313,7 @@ fn mode_after(actor: &Actor, entry: &Entry, changes: &Changes) -> Option<u32> {
     (is_chown && cleared != entry.mode()).then_some(cleared)
 }
 
-/// Refuses quotas, and the extended attributes of administrators.
+/// Refuses an actor's change that sets a quota, or an extended attribute that is reserved for administrators.
 fn check_not_reserved(view: &dyn View, changes: &Changes, what: impl Display) -> Result<(), Rejected> {
     require(view, what, Denial::Reserved {}, |actor| {
         changes.entries_max.or(changes.bytes_max).is_none()

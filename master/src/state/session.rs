@@ -149,8 +149,8 @@ pub(crate) fn renew(
     Ok(Applied::SessionRenewed { expires_at })
 }
 
-/// Ends a session; its later requests are refused. Chunkservers remember its request ids for as long as those of an
-/// expired session (decision 0012).
+/// Ends a session; its later requests are refused. Chunkservers still remember the session's request ids, as long
+/// as they would if it had expired (decision 0012).
 pub(crate) fn close(change: &mut Change<'_>, client: ClientId) -> Result<Applied, Rejected> {
     let session = read::session(change.view(), client)?;
     remove(change, &session)?;

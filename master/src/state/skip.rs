@@ -1,9 +1,9 @@
 //! Skips ids after a restart of all masters, so that no id is used twice (docs/decisions/0026).
 //!
-//! Masters that were restored from an older copy would assign some ids a second time, and can't notice that
-//! their copy is old. So the first leader after a restart of all masters always skips ids: it computes the
-//! next ids from the date. The skipped handles are stored. A chunk with a skipped handle was made by masters
-//! whose state is lost, so it doesn't belong to a deleted file.
+//! Masters that were restored from a backup would assign some ids a second time, and can't tell that they were
+//! restored. So the first leader after a restart of all masters always skips ids: it computes the next ids from
+//! the date. The skipped handles are stored: a replica with one of them was made after the backup, and must not be
+//! mistaken for garbage of a deleted file.
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
 use gfs_proto::time::UnixMs;
@@ -27,7 +27,8 @@ pub(crate) fn skip_ids(change: &mut Change<'_>) -> Result<Applied, Rejected> {
     let used = [counters.next_entry.raw(), counters.next_chunk.raw(), id_from_log_index(change)?];
     let least = used.into_iter().max().and_then(|used| used.checked_add(SKIPPED_MIN));
     let first = dated.saturating_mul(IDS_PER_MS).max(least.ok_or(Rejected::Exhausted {})?);
-    // Masters whose state is lost may have published these drafts, so their handles count as skipped.
+    // If this state comes from a backup, these drafts may have become files after it. So their handles count as
+    // skipped, and their replicas are kept.
     for range in read::draft_ranges(change.view())? {
         change.put_skipped_handles(range.from, range.until)?;
     }
@@ -45,8 +46,8 @@ pub(crate) fn id_from_log_index(change: &Change<'_>) -> Result<u64, Rejected> {
     read::first_id_after_skip(change.view())?.checked_add(change.index().raw()).ok_or(Rejected::Exhausted {})
 }
 
-/// Assigns the next version of a chunk. For a chunk and version from before the last skip, masters whose state is lost
-/// may have assigned higher versions, so the new version jumps above all of those.
+/// Assigns the next version of a chunk. If its version dates from before the last skip of ids, higher ones may
+/// have been assigned and then forgotten by a restore from a backup. So the new version jumps above all of those.
 pub(crate) fn next_version(
     change: &mut Change<'_>,
     handle: ChunkHandle,

@@ -84,7 +84,7 @@ impl Writes {
     }
 }
 
-/// Changes on top of another view, which is not modified. Overlays can be stacked.
+/// A view that shows pending writes on top of another view, which is not modified. Overlays can be stacked.
 pub struct Overlay<'a> {
     base: &'a dyn View,
     writes: Writes,
@@ -141,7 +141,7 @@ impl View for Overlay<'_> {
         if limit == 0 {
             return Vec::new();
         }
-        // Each removal hides at most one row of the base, so reading this many more rows is enough.
+        // Each key removed in this overlay hides at most one row of `base`, so that many extra rows are enough.
         let removed = changes.clone().filter(|(_, change)| change.is_none()).count();
         let below = self.base.scan(table, from, until, limit.saturating_add(removed));
         let mut merged: BTreeMap<Vec<u8>, Vec<u8>> = below.into_iter().collect();

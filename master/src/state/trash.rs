@@ -27,7 +27,7 @@ use crate::state::table::{Row, Table};
 use crate::state::tree;
 use crate::state::walk::Address;
 
-/// Maximum number of steps of one command, so that no command holds up the log.
+/// Maximum number of chunks and names that one command collects, so that no command holds up the log.
 const STEPS_MAX: u32 = 4096;
 
 /// Moves an entry with only one name into the trash. Returns the time until which it can be restored. With
@@ -41,7 +41,7 @@ pub(crate) fn move_to_trash(
     let trash_ms =
         if forever { 0 } else { tree::inherited_trash_ms(change.view(), &slot.ancestors, &entry)? };
     let deleted_at = change.now();
-    // The largest date is reserved for the hidden copy of a snapshot that is being built.
+    // The date `u64::MAX` is reserved: it marks the unfinished copy of a snapshot, which waits in the trash.
     let last = UnixMs::from_raw(u64::MAX - 1);
     let collect_at = deleted_at.plus(Duration::from_millis(trash_ms)).min(last);
     change.detach_entry(&entry);

@@ -1,5 +1,5 @@
-//! Updates the directories above a name that is added or removed: sums, times, and numbers of subdirectories.
-//! Also checks quotas. Does nothing below level 2.
+//! Updates the directories above a name that is added or removed: their totals of entries and bytes (*sums*),
+//! times, and numbers of subdirectories. Also checks quotas. Does nothing below level 2.
 //!
 //! `ancestors` are always the directories on the path from the root, or from a deleted directory, down to the directory
 //! that has the name. The sums of a directory are in a row of their own, so that a change writes only small rows.
@@ -15,7 +15,7 @@ use crate::state::reply::{Quota, Rejected};
 use crate::state::table::View;
 use crate::state::walk;
 
-/// What each name of this entry adds to the sums of the directories above, with the entries below it.
+/// The entries and bytes that one name of this entry adds to the directories above, including its subtree.
 pub(crate) fn subtree_sums(change: &Change<'_>, entry: &Entry) -> Result<Sums, Rejected> {
     let own = if change.is_in_sums(entry.id) { entry.own_sums() } else { Sums::default() };
     let below =
@@ -54,7 +54,7 @@ pub(crate) fn update_sums(
     Ok(())
 }
 
-/// Updates the directories on the path from the root after an entry got a name in the last one.
+/// Updates the totals of `ancestors`, and the times of the last one, after an entry got a name in the last one.
 pub(crate) fn update_ancestors_after_add(
     change: &mut Change<'_>,
     ancestors: &[Entry],
@@ -68,7 +68,7 @@ pub(crate) fn update_ancestors_after_add(
     update_parent_times_and_count(change, ancestors, one_if_counted_directory(change, entry))
 }
 
-/// Updates the directories on the path from the root when an entry loses its name in the last one.
+/// Updates the totals of `ancestors`, and the times of the last one, when an entry loses its name in the last one.
 pub(crate) fn update_ancestors_after_removal(
     change: &mut Change<'_>,
     ancestors: &[Entry],
@@ -101,7 +101,7 @@ pub(crate) fn update_ancestors_after_move(
     update_parent_times_and_count(change, to, subdirectory)
 }
 
-/// 1 if a directory counts this entry as a subdirectory, else 0.
+/// 1 if the entry is a directory that the totals already include (the upgrade to level 2 may lag), else 0.
 pub(crate) fn one_if_counted_directory(change: &Change<'_>, entry: &Entry) -> i32 {
     i32::from(entry.is_directory() && change.is_in_sums(entry.id))
 }
@@ -157,7 +157,7 @@ fn check_quotas_from(
     Ok(())
 }
 
-/// Checks the quotas for a move. Directories above both the old and the new place are skipped: their sums don't change.
+/// Checks the quotas for a move. Skips directories above both the old and the new place: their totals stay.
 pub(crate) fn check_quotas_for_move(
     change: &Change<'_>,
     from: &[Entry],
@@ -208,7 +208,7 @@ pub(crate) fn inherited_trash_ms(
     nearest.map_or_else(|| Ok(read::settings(view)?.trash_ms), Ok)
 }
 
-/// Updates the sums of the directories above each name of a file, after the file's length has changed.
+/// Updates the byte totals of the directories above each name of a file, after the file's length has changed.
 pub(crate) fn update_sums_for_new_length(
     change: &mut Change<'_>,
     old: &Entry,
@@ -230,8 +230,8 @@ pub(crate) fn directories_down_to(view: &dyn View, directory: EntryId) -> Result
     walk::directories_down_to(view, directory).map_err(|_| Rejected::Damaged {})
 }
 
-/// Computes the sums of a copied tree, and adds them to the directories in `ancestors`. In `made`, each entry comes
-/// after its directory.
+/// Computes the directory totals of a copied tree, checks the quotas of `ancestors`, and adds the totals to them.
+/// In `made`, each entry comes after its directory.
 pub(crate) fn check_quotas_and_sum_copied_tree(
     change: &mut Change<'_>,
     ancestors: &[Entry],
@@ -258,8 +258,8 @@ pub(crate) fn check_quotas_and_sum_copied_tree(
     update_parent_times_and_count(change, ancestors, i32::from(subdirectories > 0))
 }
 
-/// Counts a new entry of an unfinished copy in the directories above it. The times of these directories don't
-/// change: they are copied from the original.
+/// Adds a new entry of an unfinished snapshot to the totals of the directories above it. Their times don't change:
+/// they are copied from the original directories.
 pub(crate) fn add_copied_entry_to_sums(change: &mut Change<'_>, copy: &Entry) -> Result<(), Rejected> {
     if !change.level_allows_attributes() {
         return Ok(());

@@ -48,7 +48,7 @@ pub(crate) fn truncate(
     if length < present {
         replace_last_chunk_by_cut_copy(change, &old, kept, used, cut)?;
     } else {
-        // The file may have many chunks without data. They are cut off in steps.
+        // The length stays, but many empty chunks may follow the end. One command removes only some of them.
         kept = kept.max(old.chunk_count.saturating_sub(TAIL_CHUNKS_MAX));
     }
     let tail = move_chunks_to_hidden_tail(change, &old, kept)?;

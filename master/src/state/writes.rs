@@ -24,8 +24,8 @@ use crate::state::tree;
 
 /// Maximum number of chunks in one `NoteWrites` command.
 pub const WRITES_MAX: usize = 4096;
-/// Maximum number of files that one report about a chunk updates: the written file, and copies that share the
-/// chunk. Further files get their lengths later.
+/// Maximum number of files that one report about a chunk updates: the written file, and its snapshots that share
+/// the chunk. The remaining files get their lengths from later reports.
 const FILES_MAX: usize = 64;
 /// Maximum number of chunks that [`set_length_and_unwatch`] removes from the list of watched chunks. These are the last
 /// chunks of the file: the leader has already removed the earlier ones, because they were written long ago.
@@ -128,14 +128,14 @@ pub(crate) fn expect_writes(
         return Err(Rejected::NoSuchChunk { handle });
     }
     let mut chunk = read::chunk(change.view(), handle).map_err(|_| Rejected::Damaged {})?;
-    // The chunk may have been made for another file, which no longer has it.
+    // `chunk.file` may still name a file that shared this chunk through a snapshot and no longer has it.
     if chunk.file != file {
         chunk.file = file;
         change.put_chunk_without_notifying(&chunk);
     }
     match read::row::<WatchedChunk>(change.view(), Table::System, &system::watched_chunk_key(handle, file))? {
         Some(watched) if watched.point != UNKNOWN => return Ok(Applied::Done {}),
-        // The first report about this chunk will only set the file's length, so record the change of content now.
+        // The chunk was watched only for its length, so its first report won't count as a change. Record one now.
         Some(_) => {
             entry.mark_content_changed(change.date(), change.change_counter());
             change.put_entry(&entry);
@@ -145,8 +145,8 @@ pub(crate) fn expect_writes(
     Ok(Applied::Done {})
 }
 
-/// After a grant that kept the chunk's content: if the chunk's [`WatchedChunk`] point is in `sources`, moves it to the
-/// start of the new version. Both points identify the same content.
+/// Called after a grant that kept the chunk's content. If the [`WatchedChunk`] point is in `sources`, replaces it
+/// by mutation 0 of the new version, so that the new version isn't mistaken for a write.
 pub(crate) fn update_point_after_grant(
     change: &mut Change<'_>,
     chunk: &Chunk,

@@ -1,4 +1,4 @@
-//! Stores changes beside their file if another host has changed the file before they could be stored.
+//! Stores buffered writes in a new file in the same directory, if another host has changed the original meanwhile.
 
 use gfs_client::fs::{Cause, Changes, Error, New, Result};
 

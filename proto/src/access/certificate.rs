@@ -20,7 +20,8 @@ use crate::id::Uuid;
 use crate::time::UnixMs;
 use crate::{Error, Result};
 
-/// Every server's certificate has this name and a subdomain for its kind. RFC 2606 keeps real hosts from using them.
+/// The DNS name in every server's certificate is a subdomain of this, for its kind. RFC 2606 reserves `.invalid`,
+/// so no real host has such a name.
 pub const DOMAIN: &str = "gfs.invalid";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long a certificate is valid, and so how long a stolen key can deceive clients.
@@ -70,7 +71,7 @@ impl PublicKey {
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone().into()
     }
-    /// As in [`ServerIdentity::key`].
+    /// The SHA-256 of this public key, which identifies a server in [`ServerIdentity::key`].
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.subject_public_key_info())
     }
@@ -99,7 +100,8 @@ impl Authority {
         Ok(Self { certificate: certificate.der().to_vec(), key })
     }
 
-    /// The parameters of an authority's certificate. Don't change them: signed certificates name their issuer by them.
+    /// The parameters of an authority's certificate. Don't change them: the issuer name in signed certificates is
+    /// derived from them, and must match the authority's stored certificate.
     fn params_of(key: &PrivateKey) -> Result<CertificateParams> {
         let mut params = params_with_name(&format!("gfs authority {:?}", key.public_key()?.fingerprint()));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -150,7 +152,7 @@ fn params_with_name(name: &str) -> CertificateParams {
     params
 }
 
-/// The chain of a server.
+/// Signs a server's key with each authority, and returns the certificate chain.
 pub fn sign_chain(
     authorities: &[Authority],
     role: Role,
@@ -194,7 +196,8 @@ pub fn verify_chain(
             continue;
         }
         match verify_pair(certificate.as_ref(), authority.as_ref(), now) {
-            // Guard borrowed_certificate: anybody can append the certificate of another server to a chain.
+            // Guard borrowed_certificate: the certificate must be for the key that the peer has proved to hold,
+            // because anybody can append another server's certificate to a chain.
             Ok(identity) if identity.key == proved => return Ok(identity),
             Err(Untrusted::Date) => refusal = Untrusted::Date,
             Ok(_) | Err(Untrusted::Foreign) => {}

@@ -70,8 +70,8 @@ impl Applicant {
     }
 }
 
-/// Fetches certificates for a new key, from masters that one of the `trusted` authorities has certified. Without an
-/// invitation, `gfs access prepare` must have listed the server.
+/// Fetches certificates for a new key, from masters that one of the `trusted` authorities has certified. Without
+/// an invitation, this works only for a server that the cluster knew when `gfs access prepare` ran.
 pub async fn enroll(
     gate: &Gate,
     environment: &Environment,

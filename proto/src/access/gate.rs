@@ -81,7 +81,7 @@ struct Current {
     saved: pb::SavedCredentials,
     policy: Arc<Policy>,
     tls: Option<ServerTls>,
-    /// Cancelling one of these tokens closes its group of connections. A new token then takes its place.
+    /// Each cancellation token closes one group of connections. After it is cancelled, a new one takes its place.
     plain_accepted: CancellationToken,
     plain_opened: CancellationToken,
     encrypted: CancellationToken,
@@ -242,7 +242,7 @@ impl Gate {
         let old = current.clone();
         let mut new = Current { saved, policy, tls, ..Current::clone(&old) };
         let end = |group: &mut CancellationToken| std::mem::take(group).cancel();
-        // The peer of a plain connection may have a certificate by now.
+        // Close the unencrypted connections that we opened: their peers may support TLS by now.
         end(&mut new.plain_opened);
         let has_ended_plain_data = old.policy.plain_data && !new.policy.plain_data;
         if new.policy.mode == Mode::Closed && (old.policy.mode != Mode::Closed || has_ended_plain_data) {
@@ -260,7 +260,8 @@ impl Gate {
         Ok(())
     }
 
-    /// Refuses everybody until a policy arrives. This is not saved: the next start may be without an invitation.
+    /// Refuses everybody until a policy arrives; for a server with an invitation but no certificate yet. Not saved
+    /// to disk, because a later start without an invitation must not stay closed.
     pub fn close_until_certified(&self) {
         Arc::make_mut(&mut self.current.write()).policy =
             Arc::new(Policy { mode: Mode::Closed, ..Policy::default() });
@@ -341,7 +342,7 @@ impl ServerNet {
                 let plain = self.inner.connect(address).await?;
                 match Box::pin(encrypt(tls, plain, &current.policy, address)).await {
                     Ok(connection) => return Ok(connection.ending_with(&current.encrypted)),
-                    // Guard plain_when_closed: only a cluster that still admits everybody falls back.
+                    // Guard plain_when_closed: fall back to plain TCP only if the cluster is not closed.
                     Err(error) if is_closed => return Err(error),
                     Err(error) => tracing::debug!(address, %error, "connecting without TLS"),
                 }

@@ -33,8 +33,9 @@ fn parse_name(typed: &str) -> Result<String, String> {
             "{typed:?} is no host name or address: write s3.example.com, without scheme and port"
         ));
     }
-    // Guard gateway_as_server: other programs, such as Prometheus, know the servers only by their names. Refusing the
-    // whole top-level domain also refuses every wildcard that covers one.
+    // Guard gateway_as_server: programs such as Prometheus recognise our servers only by the name in the
+    // certificate, so nobody else may get such a name. Refusing the whole top-level domain also refuses wildcards
+    // for these names.
     if name.rsplit('.').next() == DOMAIN.rsplit('.').next() {
         return Err(format!("{name} is reserved for the servers of the cluster"));
     }

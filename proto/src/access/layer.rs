@@ -25,10 +25,10 @@ pub struct Call {
     pub is_encrypted: bool,
 }
 
-/// What a call is about, in words for people. It contains no secrets.
+/// Describes what a call does, for the record of calls. It contains no secrets.
 #[derive(Debug)]
 pub struct Subject {
-    /// Whether a change has begun, which may take effect even if the call fails.
+    /// Whether the call has started a change. The change may take effect even if the call then fails.
     pub is_change: bool,
     pub what: String,
     pub path: Option<String>,
@@ -53,7 +53,7 @@ pub fn with_call_notes(note: impl FnOnce(&CallNotes)) {
     NOTES.try_with(|notes| note(notes)).ok();
 }
 
-/// Records a call when it is dropped. A caller that hangs up must not keep its change out of the record.
+/// Passes a call to `record_call` on drop, so that a change is recorded even if its caller disconnects early.
 struct AdmittedCall {
     server: Arc<dyn Authenticator>,
     call: Call,
@@ -69,7 +69,7 @@ impl Drop for AdmittedCall {
     }
 }
 
-/// The call that this task is answering. In other tasks, and in an open cluster, its caller is a stranger.
+/// The call that this task is answering. In other tasks, and in an open cluster, a call by `Caller::Stranger`.
 pub fn current_call() -> Call {
     CALL.try_with(Call::clone).unwrap_or_default()
 }
@@ -81,11 +81,11 @@ impl Call {
     }
 }
 
-/// What a server knows about callers beyond its [`Gate`].
+/// A server's hooks for identifying callers and recording their calls, in addition to its [`Gate`].
 pub trait Authenticator: Send + Sync + 'static {
     fn gate(&self) -> &Gate;
 
-    /// Who has shown this credential. Fails if it is not valid any more.
+    /// Identifies the caller who has presented this credential. Fails if the credential is no longer valid.
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
         Box::pin(std::future::ready(self.gate().identify(credential)))
     }
@@ -95,7 +95,7 @@ pub trait Authenticator: Send + Sync + 'static {
     }
 }
 
-/// Puts the check in front of these services and pages.
+/// Wraps these services and HTTP pages, so that each request passes the access check first.
 pub fn with_access_check(services: Routes, server: Arc<dyn Authenticator>) -> Routes {
     let check = middleware::from_fn(move |request, next| check_request(server.clone(), request, next));
     Routes::from(services.into_axum_router().layer(check)).prepare()
@@ -108,7 +108,7 @@ async fn check_request(server: Arc<dyn Authenticator>, request: Request, next: N
     }
     let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
     let Some(method) = Method::from_path(request.uri().path()) else {
-        // All other paths are the pages about health, or lead to nothing.
+        // Not an RPC. Only `/metrics` needs a check: the other paths are health pages, or don't exist.
         if request.uri().path() == "/metrics" && !may_read_metrics(server.gate(), &origin, &request) {
             let text = "this cluster is closed: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n";
             return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text).into_response();

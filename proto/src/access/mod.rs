@@ -40,13 +40,13 @@ pub enum Mode {
     /// The cluster has no keys.
     #[default]
     Open,
-    /// It has keys, but also serves callers without credentials.
+    /// The cluster has keys, but still serves callers without credentials.
     Prepared,
     Closed,
 }
 
 impl Mode {
-    /// A mode of a later release counts as closed.
+    /// Converts a mode from the wire. An unknown mode, from a newer release, counts as closed.
     pub fn from_wire(mode: i32) -> Self {
         match pb::AccessMode::try_from(mode) {
             Ok(pb::AccessMode::Open) => Self::Open,
@@ -117,7 +117,8 @@ impl fmt::Debug for Fingerprint {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ServerIdentity {
     pub role: Role,
-    /// The identity of a chunkserver's directories. Zero for masters: each of them can sign any certificate.
+    /// The uuid of a chunkserver's data directories. Zero for masters: they can sign any certificate, so a uuid in
+    /// theirs would prove nothing.
     pub uuid: Uuid,
     pub key: Fingerprint,
 }
@@ -238,7 +239,8 @@ pub fn server_pass_key(root: &[u8], server: ServerId) -> [u8; 32] {
     key
 }
 
-/// The file by which the caller of `Access.Prepare` proves that it can write in the directory of a master.
+/// The path of the file that the caller of `Access.Prepare` creates in a master's data directory, to prove that it
+/// has write access there.
 pub fn proof_path(dir: &Path, proof: &[u8]) -> PathBuf {
     dir.join(format!("proof-{}", Fingerprint::of(proof)))
 }

@@ -49,12 +49,13 @@ impl Right {
 pub struct Terms {
     pub epoch: u64,
     pub handle: ChunkHandle,
-    /// The version that the masters named. The pass covers no later version, which may belong to a snapshot's file.
+    /// The chunk version for which the pass was issued. It covers no later version: by then the chunk may belong
+    /// only to a snapshot, which the holder may have no right to use.
     pub version: ChunkVersion,
     pub right: Right,
 }
 
-/// Stands for the servers to which a chunkserver may forward a client's data, with their addresses.
+/// A hash of the servers, with their addresses, to which a chunkserver may forward a client's data.
 type PeerDigest = [u8; DIGEST_BYTES];
 
 impl Terms {
@@ -95,7 +96,8 @@ fn digest_of_peers<'a>(peers: impl Iterator<Item = &'a pb::Replica>) -> PeerDige
     short
 }
 
-/// The random number of a chunkserver's greeting, which binds passes to the connection.
+/// The random number that a chunkserver sends when a connection opens. A pass is proved for this number, so the
+/// proof is useless on another connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Challenge(pub [u8; 16]);
 
@@ -132,7 +134,7 @@ impl Pass {
         self.message.transport()
     }
 
-    /// The metadata of a frame with this pass added, for the connection with this challenge.
+    /// Returns a frame's metadata with this pass appended, proved for the connection with this challenge.
     pub fn add_to(&self, meta: &[u8], challenge: Challenge) -> Bytes {
         let mut last = self.last_shown.lock();
         let shown = match &*last {

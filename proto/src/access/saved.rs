@@ -67,7 +67,7 @@ pub(super) fn store(dir: &Path, saved: &pb::SavedCredentials) -> io::Result<()> 
     fs::set_permissions(tls.join(FILE), fs::Permissions::from_mode(0o600))
 }
 
-/// Removes what an earlier attempt to join a cluster has left in a directory.
+/// Removes the key and certificates that an earlier attempt to join a cluster has left in a data directory.
 pub fn forget_credentials(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir.join(DIRECTORY)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -15,7 +15,8 @@ const INVITATION_PREFIX: &str = "gfs-invitation-";
 /// Maximum length of a token or invitation: enough for the addresses of 64 masters.
 const TEXT_BYTES_MAX: usize = 32 * 1024;
 
-/// 256 bits from the operating system. Secrets never come from the [`Environment`](crate::Environment), which tests seed.
+/// 256 random bits from the operating system. Secrets never come from the [`Environment`](crate::Environment),
+/// whose random numbers are predictable in tests.
 pub fn random_secret() -> Result<[u8; 32]> {
     let mut secret = [0; 32];
     SystemRandom::new()
@@ -37,7 +38,7 @@ macro_rules! secret_text {
         }
 
         impl $name {
-            /// A new secret, for no cluster yet.
+            /// A new secret, without the addresses and authorities of a cluster yet.
             pub fn generate() -> Result<Self> {
                 Ok(Self { secret: random_secret()?, masters: Vec::new(), authorities: Vec::new() })
             }

@@ -17,9 +17,10 @@ pub enum Allowed {
     /// All tokens but those of monitors. Owners and modes decide the rest.
     FileUsers,
     Admins,
-    /// Administrators. Strangers are refused as soon as the cluster has keys, because the call would reveal the keys.
+    /// Administrators. Callers without credentials are refused as soon as the cluster has keys, even before it is
+    /// closed, because these calls give access to its secrets.
     KeyHolders,
-    /// Gateways and administrators. Strangers are refused as soon as the cluster has keys.
+    /// Gateways and administrators. Callers without credentials are refused as soon as the cluster has keys.
     Gateways,
     Masters,
     Chunkservers,
@@ -142,7 +143,7 @@ impl Method {
             _ if allowed == Allowed::Everybody => true,
             Caller::Stranger => return self.check_stranger(mode),
             Caller::Invited(_) => false,
-            // A master is an administrator: it has the key of the authority.
+            // A master counts as an administrator: it holds the certificate authority's key anyway.
             Caller::Server(server) if server.role == Role::Master => allowed != Allowed::Chunkservers,
             Caller::Server(_) => matches!(allowed, Allowed::Members | Allowed::Chunkservers),
             Caller::User(user) => match allowed {

@@ -1,4 +1,4 @@
-//! Both sides of a TLS handshake, and the network of clients that have a token.
+//! Both sides of a TLS handshake, and the `Net` through which clients with a token connect.
 //!
 //! rustls only checks that a peer holds the key of its first certificate. Whom that key belongs to is checked right
 //! after the handshake, before anything is sent.
@@ -34,7 +34,7 @@ const NAME_AMONG_SERVERS: &str = "server.gfs.invalid";
 pub(super) const HANDSHAKE: u8 = 0x16;
 /// Time limit of a handshake: long enough for a busy server to which a thousand clients reconnect at once.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of a preface: enough for a secret and a user's name.
+/// Maximum size of the `Preface` that a client sends after the handshake: enough for a secret and a user's name.
 const PREFACE_BYTES_MAX: u16 = 512;
 /// Encrypted bytes that a connection may keep before it writes them to its socket.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -51,7 +51,7 @@ pub fn is_handshake_of_a_server(first: &[u8]) -> bool {
     first.first() == Some(&HANDSHAKE) && first.windows(name.len()).any(|window| window == name)
 }
 
-/// The algorithms of `ring`.
+/// The TLS algorithms, as implemented by the crate `ring`.
 #[expect(deprecated, reason = "it has no post-quantum key exchange; the alternative is a large C library")]
 pub fn crypto_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
@@ -179,7 +179,7 @@ pub(super) struct Connector {
     name: &'static str,
 }
 
-/// A finished handshake with a server that is not checked yet.
+/// A finished TLS handshake with a server whose certificate chain is not verified yet.
 pub(super) struct Handshake(tokio_rustls::client::TlsStream<Connection>);
 
 impl Connector {
@@ -234,12 +234,12 @@ impl Handshake {
     }
 }
 
-/// An error of a connection that callers of gRPC get as [`Error::NotLoggedIn`].
+/// Builds a connection error that reaches gRPC callers as [`Error::NotLoggedIn`].
 pub(super) fn login_error(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, Error::NotLoggedIn { what })
 }
 
-/// The network of a client with tokens, of one cluster or of several. It never falls back to plain connections.
+/// Opens TLS connections for a client that has tokens for one or more clusters. Never falls back to plain TCP.
 pub struct TokenNet {
     inner: Arc<dyn Net>,
     connector: Connector,
@@ -271,7 +271,7 @@ pub fn token_net(inner: Arc<dyn Net>, tokens: Vec<Token>, acting_for: Option<&st
 }
 
 impl TokenNet {
-    /// The network of a server that asks for its first certificate.
+    /// A `Net` with which a new server connects to the masters to ask for its first certificate.
     pub(super) fn for_enrolment(
         inner: Arc<dyn Net>,
         secret: Option<[u8; 32]>,
@@ -294,7 +294,7 @@ impl TokenNet {
         }
     }
 
-    /// The login for the cluster of this server.
+    /// Picks the login whose trusted authorities have signed this server's certificate.
     fn choose_login(&self, handshake: &Handshake, address: &str) -> io::Result<(Login, ServerIdentity)> {
         let now = self.clock.as_ref().map(|clock| clock.wall());
         let logins = self.logins.lock().clone();
@@ -307,7 +307,7 @@ impl TokenNet {
                     }
                     return Ok((login, server));
                 }
-                // A server that was off for long renews its certificate within seconds: the caller tries again.
+                // Retryable: a server that was off for long renews its expired certificate within seconds.
                 Err(Untrusted::Date) => {
                     return Err(io::Error::other(format!(
                         "by this machine's clock, the certificate of {address} is not valid today: compare the \

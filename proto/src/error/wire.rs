@@ -1,13 +1,13 @@
 //! How an [`Error`] is sent, so that older releases understand newer errors.
 //!
 //! An error is one JSON object, `{"Busy":{"what":".."}}`. Every release ignores fields that it does not know.
-//! An error that release 5ff9131 lacks is sent as the most similar error of that release. The field `newer`
-//! contains the real error:
+//! An error that release 0.1 (commit 5ff9131) lacks is sent as the most similar error of that release. The field
+//! `newer` contains the real error:
 //!
 //! ```text
 //! {"Busy":{"what":"..","newer":{"error":{"Later added":{..}},"text":"..","retry":"Later"}}}
 //! ```
-//! A release that knows the real error uses it. Other releases show its text and follow its advice
+//! A release that knows the real error uses it. Other releases show its `text` and retry as `retry` says
 //! ([`Error::Newer`]).
 
 use std::collections::BTreeMap;
@@ -61,8 +61,8 @@ impl Error {
         let text = self.to_string();
         let retry = self.retry();
         let error = if let Self::Newer { .. } = self { Value::Null } else { serde_json::to_value(self)? };
-        // Send a refusal as `BadArgument`, which release 5ff9131 prints at once. The default mapping would make it an
-        // internal error.
+        // Send login and permission errors as `BadArgument`, which release 0.1 prints at once. `nearest_old_error`
+        // would make them internal errors.
         let nearest = if matches!(self, Self::NotLoggedIn { .. } | Self::Denied { .. }) {
             Self::BadArgument { what: elide_middle(&text) }
         } else {
@@ -77,7 +77,7 @@ impl Error {
         Ok(wrapped)
     }
 
-    /// Whether release 5ff9131 knows this error. Return false for new errors.
+    /// Whether release 0.1 (commit 5ff9131) knows this error. Return false for new errors.
     fn is_in_5ff9131(&self) -> bool {
         match self {
             Self::Newer { .. }
@@ -126,10 +126,10 @@ impl Error {
     }
 }
 
-/// Name of the field that contains an error that release 5ff9131 lacks.
+/// Name of the field that contains an error that release 0.1 lacks.
 const NEWER: &str = "newer";
 
-/// The error of release 5ff9131 with the same [`Retry`].
+/// An error that release 0.1 knows, and that has the same [`Retry`].
 fn nearest_old_error(retry: Retry, text: String) -> Error {
     let handle = ChunkHandle::default();
     match retry {

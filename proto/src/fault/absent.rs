@@ -1,4 +1,4 @@
-//! The functions of builds without fail points: they are empty, and the compiler removes them.
+//! Stubs for builds without fail points: they are empty, and the compiler removes them.
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};

@@ -15,7 +15,7 @@ use super::live::{POLL, apply_file_on_change};
 use crate::time::{Clock, Moment, SystemClock, UnixMs};
 use crate::{Error, Result};
 
-/// Largest offset of a wall clock, a day: more is a typing error.
+/// Largest offset of a wall clock, a day. A larger value is refused as a likely typo.
 const WALL_MS_MAX: i64 = 24 * 3600 * 1000;
 /// Largest error of a clock's rate: the clock must still run forward.
 const RATE_PPM_MAX: i64 = 900_000;
@@ -75,7 +75,7 @@ impl SkewPeriod {
     }
 }
 
-/// A clock that adds an error to a right clock. Its moments never go back, whatever error is set.
+/// A clock that adds an error to a correct clock. Its monotonic time never goes back, whatever error is set.
 #[derive(Debug)]
 struct SkewedClock<C> {
     real_clock: C,

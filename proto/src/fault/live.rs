@@ -13,7 +13,7 @@ use crate::{Error, Result};
 
 /// Interval at which the files with settings are read.
 pub(super) const POLL: Duration = Duration::from_millis(20);
-/// Longest pause: a longer one is a typing error.
+/// Longest pause of the action `sleep`. A longer one is refused as a likely typo.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// What a fail point does when it triggers.
@@ -34,7 +34,7 @@ struct ArmedPoint {
     triggers_left: u64,
 }
 
-/// Host number of the whole process, if this is not a simulation.
+/// The host number under which fail points are armed when this process is not a simulation.
 const PROCESS: u64 = 0;
 
 #[derive(Default)]
@@ -63,7 +63,7 @@ static TUNED: LazyLock<BTreeMap<String, u64>> = LazyLock::new(|| {
     pairs.filter_map(|(name, value)| Some((name.trim().to_owned(), value.trim().parse().ok()?))).collect()
 });
 
-/// Counts a pass, and returns what the fail point does now.
+/// Counts that the code has reached this fail point, and returns the action to take now, if any.
 fn count_pass_and_get_action(point: &'static str) -> Option<Action> {
     let mut registry = REGISTRY.lock();
     let Registry { armed, counts, simulated, .. } = &mut *registry;
@@ -174,7 +174,7 @@ pub fn tunable_value(name: &'static str, value: u64) -> u64 {
     TUNED.get(name).copied().unwrap_or(value)
 }
 
-/// Reads the settings from the environment, and follows the files named there. Call once at the start of a process.
+/// Reads the settings from environment variables, and polls the files that they name. Call once at process start.
 pub fn start() -> Result<()> {
     if let Some(path) = std::env::var_os("GFS_CLOCK_FILE") {
         super::clock::start(Path::new(&path))?;

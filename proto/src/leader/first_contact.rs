@@ -11,8 +11,8 @@ use super::{Duration, Error, Master, MasterChannel, Result, TURN_TIMEOUT, pb};
 
 impl MasterChannel {
     /// Asks the masters for their cluster and leader. If they belong to different clusters, picks the one that the
-    /// configured list means. Fails with [`Error::BadArgument`] if that can't be decided, and with
-    /// [`Error::DeadlineExceeded`] if no master answers.
+    /// configured addresses most likely refer to. Fails with [`Error::BadArgument`] if that can't be decided, and
+    /// with [`Error::DeadlineExceeded`] if no master answers.
     pub async fn identify_cluster(&self, patience: Duration) -> Result<pb::LeaderReply> {
         let first = self.ask_any_then_leader(patience, ask_for_leader).await?;
         let (initial_count, unknown) = {
@@ -30,7 +30,8 @@ impl MasterChannel {
         let mut others = Vec::new();
         let mut answers: FuturesUnordered<_> =
             unknown.into_iter().map(|master| timeout(TURN_TIMEOUT, ask_for_leader(master))).collect();
-        // Don't require all: the configured addresses may differ from those that the masters use among themselves.
+        // Stop at a majority. A configured address that is missing in the member list may just be another name of
+        // a member.
         while 2 * agreeing <= initial_count {
             match answers.next().await {
                 Some(Ok(Ok(reply))) if reply.cluster == first.cluster => agreeing += 1,
@@ -74,7 +75,7 @@ fn choose_cluster(
     Ok(chosen)
 }
 
-/// Whether the masters of the cluster `new` have taken over addresses of the cluster `old`.
+/// Whether every master of the cluster `new` has an address that the cluster `old` lists for one of its members.
 fn has_taken_addresses_of(new: &pb::LeaderReply, old: &pb::LeaderReply) -> bool {
     let is_old = |address: &String| old.members.iter().any(|member| member.address == *address);
     !new.members.is_empty() && new.members.iter().all(|member| is_old(&member.address))

@@ -72,7 +72,8 @@ struct OutgoingFrame {
     head: Bytes,
     length: u32,
     body: Body,
-    /// The slot is released when the frame is written and its call is over.
+    /// This call's place among the `CALLS_MAX` of the connection. Released when the frame is written and the call
+    /// is over.
     _slot: Arc<OwnedSemaphorePermit>,
 }
 
@@ -101,7 +102,7 @@ struct SentRequest {
     shared: Arc<Shared>,
     request: u64,
     sent_ms: u64,
-    /// Whether transferred bytes show that the peer is alive, if it sends no signs of life.
+    /// For a peer that sends no `Working` frames (signs of life): whether transferred bytes count as such a sign.
     is_slow_link: bool,
     /// Bytes that the connection had transferred before this call.
     transferred_before: u64,
@@ -132,7 +133,7 @@ impl Link {
         connection: Connection,
         theirs: &pb::HelloMeta,
     ) -> Arc<Self> {
-        // The queue has as many places as there are slots, so a caller with a slot always finds a place.
+        // The queue is as long as the semaphore has permits, so a caller with a permit never finds the queue full.
         let (queue, outgoing) = mpsc::channel(CALLS_MAX);
         let slots = Arc::new(Semaphore::new(CALLS_MAX));
         let shared = Arc::new(Shared {
@@ -220,8 +221,8 @@ impl Call {
         self
     }
 
-    /// Waits for the answer. `patience` limits the silence of the peer: the call continues as long as the peer sends
-    /// signs of life. A peer of release 5ff9131 sends no signs of life, so it has to answer within the patience.
+    /// Waits for the answer. `patience` limits the silence of the peer: the call continues as long as the peer
+    /// sends signs of life. A peer of release 0.1 sends none, so it has to answer within `patience`.
     pub(super) async fn wait_for_answer(self, patience: Duration) -> Result<(Frame, Bytes)> {
         let Self { sent, answer } = self;
         match sent.wait(patience, answer).await {
@@ -251,7 +252,7 @@ impl SentRequest {
         }
     }
 
-    /// When the peer last gave a sign of life; `None` if the peer sends no signs of life.
+    /// When the peer last showed that it is alive, by any frame or by progress on a slow link; `None` if unknown.
     fn last_sign_ms(&self) -> Option<u64> {
         if self.shared.sends_signs_of_life {
             return Some(self.shared.last_received_ms.load(Ordering::Relaxed));
@@ -362,7 +363,7 @@ impl Shared {
                 next = if gathered.len() < GATHER_BYTES { queue.try_recv().ok() } else { None };
             }
             writer.write_all(&gathered).await?;
-            // TLS keeps the last bytes back if the socket is full.
+            // Flush, because the TLS layer buffers the last bytes if the socket is full.
             writer.flush().await?;
             gathered.clear();
         }
@@ -417,7 +418,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The pieces of a forwarded frame ended early: its call fails, the connection stays usable.
+    /// Fails the call of a forwarded frame whose payload ended early. The connection stays usable.
     fn fail_incomplete_forward(&self, request: u64) {
         if let Some(call) = self.waiting.lock().calls.remove(&request) {
             call.send(Err(Error::unavailable("the data to forward ended early"))).ok();

@@ -56,7 +56,7 @@ impl PieceReceiver {
             };
             writer.write_all(&piece).await?;
             rest -= piece.len();
-            // If the receiver has gone, the pieces are dropped here.
+            // Hand the written piece back to `Forward`. If that was dropped, the piece is just freed.
             self.written.try_send(piece).ok();
         }
         let complete = rest == 0;

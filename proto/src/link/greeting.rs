@@ -42,7 +42,7 @@ async fn connect(net: &dyn Net, address: &str, route: Route) -> io::Result<Conne
     match route {
         None | Some(pb::Transport::Tls) => net.connect(address).await,
         Some(pb::Transport::Plain) => net.connect_plain(address).await,
-        // An attacker who forces this fallback gains nothing: the cluster still serves callers without credentials.
+        // Falling back to plain TCP is safe: masters send `Either` only while the cluster is not closed.
         Some(pb::Transport::Either) => match net.connect(address).await {
             Ok(connection) => Ok(connection),
             Err(_) => net.connect_plain(address).await,

@@ -44,7 +44,7 @@ struct Machine {
     capacity_bytes: u64,
     /// Quota: writes beyond it fail, but the free space does not show it.
     quota_bytes: u64,
-    /// Number of changes until the process dies.
+    /// Number of further file changes after which the simulated process dies.
     changes_until_death: Option<u64>,
     syncs_fail: bool,
     /// The next sync of a file whose path contains this text fails.
@@ -293,7 +293,7 @@ impl Machine {
     fn free_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.used_bytes())
     }
-    /// How many bytes fit, and the error of a write that adds more.
+    /// How many more bytes fit, and the error for a write beyond that: disk full, or quota exceeded.
     fn room_left(&self) -> (u64, io::ErrorKind) {
         let free = self.free_bytes();
         let quota = self.quota_bytes.saturating_sub(self.used_bytes());

@@ -33,8 +33,8 @@ pub(crate) fn put_part(out: &mut Vec<u8>, head: PartHead, payload: [&[u8]; 2]) {
     out.resize(out.len().next_multiple_of(ALIGN), 0);
 }
 
-/// The part that starts here, if its checksum is valid and it has this `life`. Parts with another `life` are
-/// from an earlier opening of the log.
+/// Parses the part of a log record at the start of `bytes`. `None` if its checksum is wrong, or if it has another
+/// `life` (the random id of one opening of the log) and so is left from an earlier opening.
 pub(crate) fn parse_part_with_life(life: u64, bytes: &[u8]) -> Option<PartHead> {
     // Compare the life first, which is cheap: the checksum may cover the whole rest of a segment.
     if bytes.get(8..16) == Some(&life.to_le_bytes()) { parse_part(bytes) } else { None }

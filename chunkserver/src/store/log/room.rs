@@ -11,7 +11,8 @@ pub(crate) struct LogPermit<'a> {
     pub(super) left: u64,
 }
 
-/// The error with which making room failed. Records of at most `spare_bytes` still fit after a checkpoint.
+/// Why no more room could be made in the log. Reservations of at most `spare_bytes` don't fail with this error,
+/// because they will fit after a checkpoint.
 pub(super) struct Refusal {
     error: Error,
     spare_bytes: u64,
@@ -31,7 +32,8 @@ impl Log {
             return Err(Error::Busy { what: "the log, which is too small for this record," });
         }
         let mut queue = self.shared.queue.lock();
-        // Only failures to make room after this point count: space may have been freed since earlier ones.
+        // Fail only if making room fails from now on. Earlier failures don't count: space may have been freed
+        // since.
         let refusals = queue.refusals;
         if !self.reserve_or_request_room(&mut queue, cost, refusals)? {
             // This thread has to wait now, so move other tasks off it first.
@@ -47,7 +49,8 @@ impl Log {
         Ok(LogPermit { shared: &self.shared, left: cost })
     }
 
-    /// Reserves without waiting. For the keeper thread, which would wait for space that only it can make.
+    /// Reserves without waiting. For the keeper thread, which makes room in the log and so must never wait for
+    /// room.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Result<Option<LogPermit<'_>>> {
         let cost = max_record_bytes(bytes, self.shared.segment_bytes);
         let mut queue = self.shared.queue.lock();
@@ -70,7 +73,8 @@ impl Log {
             queue.reserved_bytes += cost;
             return Ok(true);
         }
-        // Return the error instead of waiting: the disk may stay full, while other disks have space (trap T34).
+        // If making room has failed, return that error instead of waiting: this disk may stay full, and the data
+        // could go to other disks that have space (trap T34).
         if let Some(Refusal { error, spare_bytes }) = &queue.refused
             && queue.refusals > refusals
             && cost > *spare_bytes

@@ -12,7 +12,7 @@ use super::{CLUSTER_FILE, ClusterFile};
 
 /// Disk space that a new server needs for its log and tables.
 const SERVER_BYTES: u64 = 72 << 20;
-/// Free space that chunkservers never use.
+/// Free disk space that chunkservers keep for their logs and checkpoints, and never fill with chunks.
 const KEPT_BYTES: u64 = 512 << 20;
 /// If a port is in use, other ranges of ports are tried. They begin this far apart.
 const PORT_STEP: u16 = 100;

@@ -22,7 +22,7 @@ const STOP_PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct ServerProcesses {
     servers: Vec<Server>,
     running: BTreeMap<String, Child>,
-    /// The process ids of all servers, also of dead ones: `cluster.json` lists their last process.
+    /// The last process id of each server, even of a dead one, because `cluster.json` lists all servers.
     pids: BTreeMap<String, u32>,
 }
 

@@ -17,7 +17,7 @@ pub(super) fn token_file(dir: &Path) -> PathBuf {
     dir.join("token")
 }
 
-/// The first master keeps the invitation for chunkservers here.
+/// Path of the file in which the first master stores the invitation for chunkservers.
 pub(super) fn chunkserver_invitation(dir: &Path) -> PathBuf {
     dir.join("invitation")
 }

@@ -61,7 +61,8 @@ pub(crate) async fn run(flags: args::Dev) -> Result<()> {
         check::ensure_disk_has_room(&flags.dir, servers.len())?;
     }
     plan.save(&flags.dir)?;
-    // Create the directories now: servers expand a `$` in a path only if that path does not exist.
+    // Create the directories now. A server takes an existing path literally, but would expand a `$` in a missing
+    // one.
     servers.iter().try_for_each(|server| create_data_directory(&flags.dir.join(&server.name)))?;
     remove_if_exists(&flags.dir.join(CLUSTER_FILE))?;
 

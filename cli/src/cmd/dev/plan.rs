@@ -187,8 +187,8 @@ impl ClusterPlan {
         (0..).zip(named).map(|(index, (role, name))| self.server_command(dir, index, role, name)).collect()
     }
 
-    /// Whether any master has started before. Then the first one must not create a cluster, even if its own
-    /// directory is lost.
+    /// Whether any master has started before. If so, the cluster exists, and the first master must not create
+    /// another one, even if its own directory is lost.
     fn has_cluster(&self, dir: &Path) -> bool {
         (1..=self.masters)
             .any(|number| gfs_master::identity::has_started(&dir.join(format!("master-{number}"))))

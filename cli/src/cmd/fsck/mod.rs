@@ -61,7 +61,7 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
             } else if entry.is_directory() {
                 checker.check_directory(path, entry.id).await?;
             } else {
-                // FIFOs, sockets and devices have no chunks.
+                // Report a FIFO, socket or device as not found: it has no chunks to check.
                 return Err(Cause::NotFound { what: path.to_owned() }.into());
             }
         }
@@ -121,7 +121,7 @@ struct ProblemCounts {
     misplaced: u64,
     /// Chunks that can't be repaired because chunkservers are full.
     without_space: u64,
-    /// Chunks that want more replicas than chunkservers are alive.
+    /// Chunks that should have more replicas than there are live chunkservers.
     without_servers: u64,
 }
 

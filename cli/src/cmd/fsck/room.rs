@@ -32,7 +32,7 @@ impl Shortage {
 impl ServersByRoom {
     pub(super) fn from_cluster(details: &ClusterDetails) -> Self {
         let needed = details.status.chunk_bytes.saturating_mul(ROOM_CHUNKS);
-        // A server whose disks have all failed has no size.
+        // Leave out a server whose disks have all failed: it reports a total size of 0.
         let is_usable = |server: &&ServerStatus| {
             server.alive && server.total_bytes > 0 && details.drain_of(server.id).is_none()
         };

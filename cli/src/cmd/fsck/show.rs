@@ -73,7 +73,8 @@ pub(super) fn describe_loss_if_accepted(chunk: &CheckedChunk, server: u64) -> Op
     })
 }
 
-/// The server of the replica with the most acknowledged data, if an operator can accept a replica.
+/// The server whose replica an operator should accept as the chunk's content: of the undamaged replicas that are
+/// partial or outdated, the one with the newest content. `None` if there is none.
 pub(super) fn server_with_best_replica(chunk: &CheckedChunk) -> Option<u64> {
     let fits = |(replica, inspected): &(&CheckedReplica, &InspectReplicaReply)| {
         let is_older = inspected.adopted < chunk.confirmed || !replica.member;

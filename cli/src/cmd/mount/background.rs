@@ -41,7 +41,7 @@ pub(super) fn start_keeper() -> Result<()> {
     let (program, arguments) = command_line_replacing_flag(BACKGROUND, KEEPER)?;
     let mut command = std::process::Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
-    // With this variable, the new process would end together with this one.
+    // This variable makes a process end with its parent, but the keeper must outlive this process.
     command.env_remove(parent::VARIABLE);
     // A caller other than systemd may wait until our stderr is closed, so the keeper must not inherit it.
     command.stderr(if logs_to_journal() { Stdio::inherit() } else { Stdio::piped() });
@@ -86,10 +86,10 @@ pub(super) async fn keep_mounted(point: &Path, are_paths_absolute: bool) -> Resu
     // Leave the terminal's session: the mount must stay when the terminal closes.
     rustix::process::setsid()?;
     let mut stop = StopSignal::listen()?;
-    // An upgrade can replace the program meanwhile: find its path now.
+    // Find the program's path now, before an upgrade can replace its file.
     let (program, arguments) = command_line_replacing_flag(KEEPER, DETACHED)?;
     if are_paths_absolute {
-        // The user may have called this in the mounted directory, which the keeper must not keep in use.
+        // Leave the working directory: if it is inside the mount, the keeper would keep the mount busy.
         std::env::set_current_dir("/")?;
     }
     let mut log = if logs_to_journal() { None } else { Some(SystemLog::open()) };

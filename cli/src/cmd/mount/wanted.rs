@@ -81,8 +81,8 @@ impl MountRequest {
             options,
         };
         if wanted.is_for_mount && rustix::process::geteuid().is_root() {
-            // Mounts from /etc/fstab are for all users. mount(8) defaults to `suid` and `dev`, but does not pass them
-            // on.
+            // Mounts from /etc/fstab are for all users. Also add `suid` and `dev`: they are the defaults of
+            // mount(8), which does not pass them to this program.
             ["allow_other", "suid", "dev"].into_iter().try_for_each(|option| wanted.add_option(option))?;
         }
         for option in &args.options {

@@ -83,8 +83,8 @@ pub(super) async fn store_stdin(context: &StoreContext, remote: &str) -> Result<
     Ok(FileOutcome::Transferred(stored.length.unwrap_or(0)))
 }
 
-/// Runs an upload with the command's options. `fresh` drops the replaced file's attributes: the caller has already set
-/// those that the new file keeps.
+/// Runs an upload with the command's options. The new file inherits no attributes from a file that it replaces:
+/// the caller has already put those to keep into `upload`.
 async fn run_upload<'a>(
     context: &StoreContext,
     upload: Upload<'a, impl AsyncRead + Unpin + Send + 'a>,

@@ -34,11 +34,11 @@ use crate::record::RecordId;
 #[serde(try_from = "String", into = "String")]
 pub struct Bookmark {
     pub(super) cluster: Option<ClusterId>,
-    /// Position in the file that has the log's name, if no file is known yet.
+    /// Where to start in the file that has the log's name. Cleared once that file is found.
     pub(super) position: Option<u64>,
     /// Files up to this one have been read to their end.
     pub(super) done: CreationOrder,
-    /// The files that are read, oldest first.
+    /// The files that the reader tracks, each with its position, oldest first.
     pub(super) files: Vec<FileProgress>,
     pub(super) seen: SeenRecords,
 }

@@ -65,8 +65,8 @@ impl OpenLog {
 }
 impl_into_future!(OpenLog -> Log);
 
-/// A log: a file to which many clients append records at the same time. Each record is there once, and readers find
-/// where it begins and ends. Clones share the log and its numbers.
+/// A log: a file to which many clients append records at the same time. Each record is there once, and readers
+/// find where it begins and ends. Clones share the open file and the counter for record ids.
 ///
 /// Other programs may rotate the log: rename the file to a name that continues with `.`, `-` or `_` and a digit, such as
 /// `events.1` or `events-2026-12-24`. Within ten seconds, the log continues in a new file, and readers find both.
@@ -77,7 +77,7 @@ pub struct Log(Arc<SharedLog>);
 struct SharedLog {
     /// How to find the file again, or to make a new one.
     opening: OpenLog,
-    /// The random number in the ids of all records of this log.
+    /// The random producer id in the ids of all records that this `Log` appends.
     producer: u64,
     next: AtomicU64,
     /// Locked briefly, never across `.await`.
@@ -167,7 +167,7 @@ impl Log {
         }
         match self.reopen_or_create_file().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
-                // Appending needs no master as long as the client has a lease.
+                // The masters don't answer: keep using the old file. Appends need no master while the lease lasts.
                 Ok(self.0.current.lock().file.clone())
             }
             found => found,

@@ -20,7 +20,7 @@ pub(super) enum NextRecord {
     Record(Record),
     /// No further record yet.
     Nothing,
-    /// The last record is not at its place any more: the file was truncated, or deleted.
+    /// The last record that was read is no longer at its position: the file was truncated, or deleted.
     Truncated,
 }
 
@@ -62,7 +62,7 @@ impl LogFileReader {
     pub(super) fn file(&self) -> &OpenFile {
         &self.file
     }
-    /// Everything before this position was looked at.
+    /// The file position up to which the bytes have been fed to the scanner.
     pub(super) fn scanned_until(&self) -> u64 {
         self.scanner.wanted_position()
     }
@@ -123,8 +123,8 @@ impl LogFileReader {
         let (mut index, _) = self.file.locate_offset(from)?;
         let mut last = part.last;
         loop {
-            // Read zero bytes: only then does the returned length include all acknowledged appends. A secondary answers
-            // a read of old bytes without asking the primary.
+            // Read zero bytes to get a length that includes all acknowledged appends. For a read of bytes that it
+            // knows to be committed, a secondary would not ask the primary, and could return an older length.
             let piece = Piece { index, within: 0, length: 0 };
             let answer = match self.read_piece(piece).await {
                 Ok(answer) => answer,
@@ -134,7 +134,8 @@ impl LogFileReader {
                 Err(error) => return Err(error),
             };
             let end = self.update_end(index, &answer);
-            // A truncation gives the chunk another handle.
+            // New data or a new handle may follow a truncation: check that the last record is still at its
+            // position.
             if let Some((place, id)) = last.take()
                 && (end > self.scanned_until() || self.checked_handle != Some(answer.handle))
             {

@@ -133,7 +133,7 @@ impl Records {
         self.bookmark.clone()
     }
 
-    /// Notes that a record was returned, now or earlier.
+    /// Moves the bookmark past a record that is returned now, or that is skipped as a duplicate.
     fn mark_returned(&mut self, record: &Record) {
         let current = self.reading.as_ref().map(|(id, _)| *id);
         if let Some(part) = self.bookmark.files.iter_mut().find(|part| Some(part.age.id) == current) {
@@ -221,7 +221,7 @@ impl Records {
         Error::from(Cause::Changed { what }).with_path(&self.path)
     }
 
-    /// Lists the files of the log: the one with its name, and those that were rotated.
+    /// Lists the files of the log: the current one, which has the log's name, and the rotated ones.
     async fn refresh_files(&mut self) -> Result<()> {
         let cluster = self.fs.core().cluster;
         if let Some(theirs) = self.bookmark.cluster.filter(|theirs| *theirs != cluster) {
@@ -263,7 +263,7 @@ impl Records {
         let mut gone = self.gone.clone();
         let mut parts = Vec::new();
         let mut waiting = Vec::new();
-        // Programs may go on writing to a file that was moved to another directory.
+        // Keep following known files that are no longer listed: writers may still append to a file that was moved.
         for part in known.iter().filter(|part| !is_found(part.age.id)) {
             parts.push(*part);
             if gone.contains(&part.age.id) {
@@ -336,7 +336,7 @@ impl Records {
         Ok(())
     }
 
-    /// Leaves out everything that is in the log now.
+    /// Moves the bookmark to the current end of the log, so that only later records are returned.
     pub(super) async fn skip_all(&mut self) -> Result<()> {
         self.refresh_files().await?;
         for part in &mut self.bookmark.files {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::record::RecordId;
 
-/// Maximum number of ranges of all producers together. A producer that loses no record has one.
+/// Maximum number of ranges of all producers together. A producer whose numbers have no gaps needs only one.
 pub(super) const RANGES_MAX: usize = 65_536;
 
 /// First and last number of a range.
@@ -18,7 +18,8 @@ pub(super) type Range = (u64, u64);
 pub(super) struct SeenRecords {
     producers: BTreeMap<u64, Producer>,
     ranges: usize,
-    /// Counts the records, to know which producer has been silent for longest.
+    /// Counts the records seen. Each producer stores the count at its last record, which shows who is silent
+    /// longest.
     turn: u64,
     /// Whether there were too many ranges, and the oldest were dropped.
     pub(super) has_forgotten: bool,

@@ -41,9 +41,9 @@ impl LogReader {
             }
             more
         };
-        // Open the iterator while the tail is locked: otherwise the log could change in between, and the entries
-        // on the disk might not match the cached ones. A snapshot is not enough, because a purge also deletes
-        // the files behind a snapshot. An iterator keeps its files.
+        // Open the iterator while `tail` is locked: otherwise the log could change in between, and the entries on the
+        // disk might not match the cached ones. A RocksDB snapshot is not enough, because a purge deletes files even if
+        // a snapshot needs them. An iterator keeps its files.
         let tail = self.shared.tail.read();
         let from = from.max(next_index(tail.last_purged()));
         let until = until.min(next_index(tail.last_log_id()));
@@ -72,8 +72,8 @@ impl LogReader {
         Ok(self.shared.db.raw_iterator_cf_opt(column_family(&self.shared.db, ENTRIES)?, options))
     }
 
-    /// Reads the `wanted` entries; a gap is an error. If `has_first` is false, the log may begin later than
-    /// `wanted`. Returns false if `push` declined an entry.
+    /// Passes the `wanted` entries to `push`; a gap is an error. If `has_first` is false, the log may begin after the
+    /// start of `wanted`. Returns false if `push` declined an entry.
     fn read_from_disk(
         &self,
         mut rows: DBRawIterator<'_>,

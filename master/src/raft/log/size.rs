@@ -8,8 +8,8 @@ use rocksdb::{DB, Range};
 
 use super::{ENTRIES, column_family};
 
-/// Entries are counted in pieces of this size. A piece that is partly purged or truncated counts in full
-/// until all its entries are gone.
+/// The log's size is tracked for runs of consecutive entries (pieces) of about this size. A piece that is partly
+/// purged or truncated counts in full until all its entries are gone.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// Number of key ranges that are sampled when a log is opened, to estimate its size.

@@ -69,7 +69,7 @@ impl LogTail {
         if id.index >= self.written {
             return Some(false);
         }
-        // Purged entries were committed, so every leader has the same ones.
+        // A purged entry was committed, so it matches the entry that any leader has at this index.
         if id.index < next_index(self.purged) || self.last == Some(id) {
             return Some(true);
         }

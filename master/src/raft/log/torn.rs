@@ -4,8 +4,8 @@
 //! RocksDB appends each batch to its write-ahead log and then syncs it. A power cut before the end of the
 //! sync can leave the file at its new length with zeros in place of some pages. RocksDB can't tell this from
 //! damage to synced records: it refuses to open in both cases, or skips the rest of a block without an error.
-//! The writer syncs each record before it writes the next one. So only the last record can be torn, and a
-//! damaged record with another record after it was synced.
+//! The writer syncs each record before it writes the next one. So only the last record can be torn. If a damaged
+//! record is followed by another one, it had been synced, and the damage is not from a power cut.
 //!
 //! ```text
 //! file     := block.. of 32 KiB, the last one shorter; fewer than 7 bytes at the end of a block stay unused
@@ -13,7 +13,7 @@
 //! fragment := crc32c of kind and data, masked (4) length of data (2) kind (1) data      little-endian
 //! kind     := 1 whole record | 2 first | 3 middle | 4 last fragment of a record
 //! ```
-//! Not detected: zeros from the first byte of a synced record to the end of the log look like a torn write.
+//! One case is not detected: if synced records are zeroed up to the end of the log, that looks like a torn write.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -63,7 +63,7 @@ pub(super) fn check_and_repair(dir: &Path) -> io::Result<()> {
             WalCondition::EndDamaged { intact } if is_newest && has_unwritten_sector(&file, intact)? => {
                 truncate_file(path, intact, length)?;
             }
-            // RocksDB ignores a record that is only incomplete, and refuses a damaged one.
+            // Leave other damage at the end to RocksDB: it ignores an incomplete record, and refuses a damaged one.
             WalCondition::EndDamaged { .. } | WalCondition::Intact => {}
         }
     }

@@ -56,7 +56,7 @@ struct Checkpoint {
     dir: DeletableDir,
     meta: SnapshotMeta,
     files: Vec<CheckpointFile>,
-    /// The state prepared from this checkpoint, until it is installed.
+    /// The database that was prepared from this checkpoint. It is kept here until it is installed.
     prepared: Mutex<Option<PreparedState>>,
 }
 
@@ -233,7 +233,7 @@ pub(crate) fn delete_leftover_directories(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         items => items?,
     };
-    // Without a valid `CURRENT`, live directories are kept.
+    // If `CURRENT` is missing or damaged, keep all `live-*` directories: any of them may hold the state.
     let current = super::current_live_directory(dir).ok().flatten();
     for item in items {
         let item = item?;

@@ -43,7 +43,7 @@ impl StateStore {
 
     fn copy_and_open(&self, handle: &CheckpointHandle) -> io::Result<PreparedState> {
         let unfinished = |path| DeletableDir::temporary(path, "an old state");
-        // Copy the checkpoint to get the live directory, because RocksDB changes files in a directory that it opens.
+        // The new database gets a copy of the checkpoint, because RocksDB changes files in a directory that it opens.
         let name = format!("live-{}", self.next_serial());
         let dir = unfinished(self.dir.join(&name));
         fault::try_at("raft::install::before_copy")?;

@@ -1,4 +1,4 @@
-//! Invariants of attributes, further names, and the sums of directories.
+//! Invariants of attributes, hard links, and the totals (entries and bytes) of directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::state::table::{Table, View};
 
 type Entries = BTreeMap<u64, Entry>;
 
-/// Checks the further names of files, and removes them from `names`.
+/// Checks the rows of additional hard links, and removes these links from `names`.
 pub(super) fn check_and_remove_links(
     view: &dyn View,
     entries: &Entries,
@@ -43,7 +43,7 @@ pub(super) fn check_and_remove_links(
     Ok(())
 }
 
-/// Checks sums, numbers of subdirectories and lengths.
+/// Checks the totals and subdirectory counts of directories, and the lengths of files.
 pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
     let level = read::cluster_level(view).map_err(|error| error.to_string())?;
     if level < ATTRIBUTES_LEVEL {
@@ -149,7 +149,7 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
     Ok(())
 }
 
-/// Below level 2, the state only has rows that release 5ff9131 also writes.
+/// Below level 2, the state only has rows that release 0.1 (commit 5ff9131) also writes.
 fn check_below_level_2(view: &dyn View, entries: &Entries) -> Result<(), String> {
     let rows = all_rows(view, Table::Entry);
     ensure(rows.len() == entries.len(), || "an entry has further rows below level 2".to_owned())?;

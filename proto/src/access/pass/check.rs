@@ -28,7 +28,7 @@ pub enum Sender {
     Nobody,
 }
 
-/// The table of all kinds of frames.
+/// Who may send frames of this kind.
 pub const fn sender_of(kind: Kind) -> Sender {
     const WRITERS: &[Right] = &[Right::Write, Right::ReadAndWrite];
     match kind {
@@ -78,7 +78,7 @@ impl PassChecker {
         let Ok(pb::PassMeta { pass }) = frame.meta() else { return false };
         let Ok(shown) = pass.as_ref().try_into() else { return false };
         let Some((terms, peers)) = Terms::decode(&pass[..TERMS_BYTES]) else { return false };
-        // Check the proof first, so that the timing of a refusal tells a stranger nothing about the epoch.
+        // Check the proof first, so that a caller without a valid pass can't learn `oldest_epoch` from the timing.
         self.verify_and_remember(shown, key) && terms.epoch >= oldest_epoch && allows(&terms, &peers, frame)
     }
 
@@ -106,13 +106,13 @@ fn allows(terms: &Terms, peers: &PeerDigest, frame: &Frame) -> bool {
     }
     let are_named = |others: &[pb::Replica]| others.is_empty() || digest_of_peers(others.iter()) == *peers;
     if head.kind == Kind::Push {
-        // A push has no version: its data changes nothing until a write names it.
+        // No version check for a push: pushed data changes nothing until a write, which is checked, refers to it.
         frame.meta::<pb::PushMeta>().is_ok_and(|meta| are_named(&meta.chain))
     } else if head.kind == Kind::Draft {
         head.version == terms.version
             && frame.meta::<pb::DraftMeta>().is_ok_and(|meta| are_named(&meta.others))
     } else if head.kind == Kind::Read {
-        // A replica decides by itself which older versions a reader may name.
+        // A pass also allows reads that name an older version. The replica decides whether it serves them.
         head.version <= terms.version
     } else {
         head.version == terms.version

@@ -1,4 +1,4 @@
-//! Makes passes, and the receipts with which a client proves that a draft was given to it.
+//! Makes passes, and receipts: signatures that prove that the masters gave a draft's handle to this user.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::pb;
 /// Maximum number of cached chunkserver keys. When the cache is full, it is cleared.
 const KEYS_MAX: usize = 4096;
 
-/// Makes the passes of one root key.
+/// Makes passes with the cluster's root key, from which the key of each chunkserver is derived.
 pub struct PassIssuer {
     root: Vec<u8>,
     receipts: hmac::Key,
@@ -39,7 +39,7 @@ impl PassIssuer {
         self.root == root
     }
 
-    /// A pass for each of these servers. With a right to send data, each server may forward it to the others.
+    /// A pass for each of these servers. If it allows sending data, the server may forward it to the others.
     pub fn issue(&self, terms: Terms, servers: &[pb::Replica], transport: pb::Transport) -> Vec<pb::Pass> {
         let pass_for = |replica: &pb::Replica| {
             let peers = match terms.right {
