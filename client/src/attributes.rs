@@ -7,8 +7,7 @@ use bytes::Bytes;
 use gfs_proto::id::EntryId;
 use gfs_proto::{Error, Result, pb};
 
-use crate::entry::{Chunk, Entry, EntryKind};
-use crate::passes::ChunkPasses;
+use crate::entry::{Chunk, ChunkPasses, Entry, EntryKind};
 
 /// Mode that is shown for a file if the masters are of an older release, which stores no modes.
 pub(crate) const FILE_MODE: u32 = 0o644;

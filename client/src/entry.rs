@@ -1,5 +1,8 @@
 //! The types that describe files, directories and chunks to callers.
 
+use std::collections::BTreeMap;
+
+use gfs_proto::access::pass::Passes;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
@@ -113,5 +116,23 @@ impl From<pb::ChunkLocation> for Chunk {
             goal: chunk.goal,
             primary: (chunk.primary != 0).then(|| ServerId::from_raw(chunk.primary)),
         }
+    }
+}
+
+/// The passes for the chunks of one answer of a master; none in an open cluster.
+#[derive(Debug, Default)]
+pub(crate) struct ChunkPasses(pub(crate) BTreeMap<ChunkHandle, Passes>);
+
+impl ChunkPasses {
+    /// Moves the passes out of these locations.
+    pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
+        let with_passes = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
+        let take = |chunk: &mut pb::ChunkLocation| {
+            (ChunkHandle::from_raw(chunk.handle), std::mem::take(&mut chunk.passes).into())
+        };
+        Self(with_passes.map(take).collect())
+    }
+    pub(crate) fn of(&self, handle: ChunkHandle) -> Passes {
+        self.0.get(&handle).cloned().unwrap_or_default()
     }
 }

@@ -12,10 +12,9 @@ use crate::at::At;
 use crate::attributes::{Attributes, Kind, LookupReply};
 use crate::cache::Location;
 use crate::core::Core;
-use crate::entry::{Chunk, Entry};
+use crate::entry::{Chunk, ChunkPasses, Entry};
 use crate::lease::LocatedChunks;
 use crate::opened::{FileEnd, FileState};
-use crate::passes::ChunkPasses;
 
 /// Number of chunks that are located when a file is opened: most files have fewer.
 pub(crate) const OPEN_CHUNKS: u32 = 16;

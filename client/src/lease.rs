@@ -12,9 +12,8 @@ use gfs_proto::{Error, Result, Retry, pb};
 
 use crate::cache::{Lease, Location};
 use crate::core::Core;
-use crate::entry::{Chunk, Entry, Server};
+use crate::entry::{Chunk, ChunkPasses, Entry, Server};
 use crate::opened::FileState;
-use crate::passes::ChunkPasses;
 use crate::session::acquire_within;
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).

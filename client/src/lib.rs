@@ -40,6 +40,7 @@ pub mod tokens;
 // Requests that all masters understand.
 mod lease;
 mod older;
+mod passes;
 
 // Names, attributes, and the calls for operators: requests to the masters only.
 mod access;
@@ -73,7 +74,6 @@ mod claim;
 mod connect;
 mod extended;
 mod login;
-mod passes;
 mod plan;
 mod transfer;
 mod unpadded;

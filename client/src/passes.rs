@@ -1,34 +1,14 @@
 //! The passes that come with the locations of chunks (docs/protocol.md, Passes).
 
-use std::collections::BTreeMap;
-
 use gfs_proto::access::pass::Passes;
-use gfs_proto::id::{ChunkHandle, EntryId};
+use gfs_proto::id::EntryId;
 use gfs_proto::leader::Master;
 use gfs_proto::{Result, pb};
 
 use crate::cache::ListedChunk;
 use crate::core::Core;
-use crate::entry::Chunk;
+use crate::entry::{Chunk, ChunkPasses};
 use crate::opened::FileState;
-
-/// The passes for the chunks of one answer of a master; none in an open cluster.
-#[derive(Debug, Default)]
-pub(crate) struct ChunkPasses(BTreeMap<ChunkHandle, Passes>);
-
-impl ChunkPasses {
-    /// Moves the passes out of these locations.
-    pub(crate) fn take_from(chunks: &mut [pb::ChunkLocation]) -> Self {
-        let with_passes = chunks.iter_mut().filter(|chunk| !chunk.passes.is_empty());
-        let take = |chunk: &mut pb::ChunkLocation| {
-            (ChunkHandle::from_raw(chunk.handle), std::mem::take(&mut chunk.passes).into())
-        };
-        Self(with_passes.map(take).collect())
-    }
-    pub(crate) fn of(&self, handle: ChunkHandle) -> Passes {
-        self.0.get(&handle).cloned().unwrap_or_default()
-    }
-}
 
 impl Core {
     /// Caches the passes of chunks that are listed for the caller, who may then read single replicas of them.
