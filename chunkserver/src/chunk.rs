@@ -150,15 +150,15 @@ impl State {
         self.replica.as_mut().ok_or(Error::NoSuchChunk { handle })
     }
 
-    /// Wakes all waiting tasks so that they check the state again, and forgets `tickets`. Call this when the
-    /// replica's version or role changes.
+    /// Wakes all tasks that wait for a mutation, so that they check the state again, and stops tracking which
+    /// mutations are not durable yet (`tickets`). Call this when the replica's version or role changes.
     pub(crate) fn wake_waiters_and_drop_tickets(&mut self) {
         self.turn_waiters.clear();
         self.commit_waiters.clear();
         self.tickets.clear();
     }
 
-    /// Keeps the ticket of a mutation, so that a repeated request can wait for the same ticket.
+    /// Keeps a mutation's ticket (a future that completes when it is durable), for repeated requests to wait on.
     pub(crate) fn remember_ticket(&mut self, serial: Serial, ticket: Ticket) -> Shared<Ticket> {
         while self.tickets.pop_front_if(|(_, ticket)| ticket.peek().is_some_and(Result::is_ok)).is_some() {}
         let ticket = ticket.shared();
@@ -166,7 +166,7 @@ impl State {
         ticket
     }
 
-    /// The ticket of a mutation that was applied before. `None` if the mutation is durable and its ticket was dropped.
+    /// The future that completes when an earlier mutation is durable. `None` if it is durable and was forgotten.
     pub(crate) fn ticket(&self, serial: Serial) -> Option<Shared<Ticket>> {
         self.tickets.iter().find(|(known, _)| *known == serial).map(|(_, ticket)| ticket.clone())
     }

@@ -58,7 +58,7 @@ impl Chunkserver {
 
 pub(crate) struct CredentialKeeper {
     pub(crate) server: Arc<Chunkserver>,
-    /// Used to get the first certificate from the masters: its connections present no certificate of this server.
+    /// The network for getting the first certificate. Unlike `server.environment`, it shows masters no certificate.
     pub(crate) environment: Environment,
     pub(crate) masters: Vec<String>,
     pub(crate) invitation: InvitationSource,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::server::Chunkserver;
 
-/// How many times the leader is asked for expired sessions during the time for which their request ids are kept.
+/// How often the leader is asked for expired sessions within `keep`, the time that request ids outlive a session.
 const ROUNDS_PER_KEEP: u32 = 8;
 /// Bounds of the time between two rounds of questions to the leader.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -42,16 +42,16 @@ impl ExpiredSessions {
         if self.learned_at.contains_key(&client) { Err(Error::SessionExpired { client }) } else { Ok(()) }
     }
 
-    /// Records that a session has ended. If the list is full, skips this client; a later round asks about it
-    /// again. Evicting another client instead would restart the wait for that client's ids, which might then never
-    /// be forgotten.
+    /// Records that a session has ended; its request ids may be forgotten `keep` later. If the list is full, skips
+    /// this client until a later round. Evicting another client instead would restart that client's wait of `keep`,
+    /// so that its ids might never be forgotten.
     fn mark_expired_if_room(&mut self, client: ClientId, keep: Duration, now: Moment) {
         if self.contains(client) {
             return;
         }
         if self.order.len() >= EXPIRED_MAX {
-            // Make room by dropping the oldest entry, but only after twice the time for which request ids are
-            // kept. By then, a round has certainly forgotten the ids of that client.
+            // Make room by dropping the oldest entry, but only if it is twice as old as `keep`. By then, the periodic
+            // `run_expiry_round` has certainly forgotten the request ids of that client.
             let keep = keep.saturating_mul(2);
             let is_old =
                 |first: &mut ClientId| self.learned_at.get(first).is_none_or(|at| now.since(*at) >= keep);
@@ -90,7 +90,7 @@ pub(crate) async fn run_request_id_expiry(server: Arc<Chunkserver>, stop: Cancel
     }
 }
 
-/// The pause before the next round: short if clients remain unchecked (`next` is not 0).
+/// The pause before the leader is asked for expired sessions again: short if clients remain (`next` is not 0).
 fn pause_before_next_round(next: ClientId, keep: Duration) -> Duration {
     let pause = (keep / ROUNDS_PER_KEEP).clamp(PERIOD_MIN, PERIOD_MAX);
     if next == ClientId::default() { pause } else { pause.min(NEXT_CLIENTS_PAUSE) }

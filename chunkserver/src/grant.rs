@@ -17,7 +17,7 @@ use crate::server::Chunkserver;
 use crate::store::{CopyOptions, Membership, VersionedChunk};
 use crate::trace;
 
-/// How long an exclusion waits for a chunk's lock.
+/// How long the leader's order to stop serving a chunk (`exclude`) waits for the chunk's lock.
 const EXCLUDE_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Chunkserver {
@@ -99,7 +99,7 @@ impl Chunkserver {
                 if let Some(replica) = &mut state.replica {
                     replica.exclude(version, self.now())?;
                     state.wake_waiters_and_drop_tickets();
-                    // The new grant is under way, so the leader need not hear of a failure under the old version.
+                    // Stop reporting a member's failure at the old version: the leader is already making a new grant.
                     self.failures.lock().remove(&handle);
                 }
                 Ok::<_, Error>(())
@@ -262,8 +262,8 @@ impl Drop for CopyInProgress<'_> {
     }
 }
 
-/// Refuses version 0, which means "none". A replica that has never adopted has `adopted` = 0, so at version 0 it
-/// would look as if it had adopted its content.
+/// Refuses version 0, which means "none". A replica that has never taken over the content of a grant has
+/// `adopted` = 0. At version 0, `adopted` would equal its version, and it would wrongly look up to date.
 fn check_version(version: ChunkVersion) -> Result<()> {
     if version == ChunkVersion::NONE { Err(Error::bad_argument("version 0 is not valid")) } else { Ok(()) }
 }

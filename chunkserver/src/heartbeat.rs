@@ -41,8 +41,8 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replicas in one batch of a report.
 const BATCH: usize = 2000;
-/// Number of report batches that are remembered. A heartbeat answer names the last batch that the master had
-/// received, and newer batches may have been sent since.
+/// Number of report batches that are remembered. The newest alone is not enough: a heartbeat answer refers to the
+/// last batch that the master had received when it answered, which may be an older one.
 const BATCHES_KEPT: usize = 64;
 
 /// What the server tells masters about itself.
@@ -60,7 +60,7 @@ pub(crate) struct ServerInfo {
     pub(crate) registration: Arc<RegistrationStatus>,
     /// The masters that the operator configured.
     pub(crate) masters: MasterChannel,
-    /// Cached id of the cluster that these masters belong to. A new server names it in its first registration.
+    /// Cached id of the cluster that `masters` belong to. A new server sends it in its first registration.
     pub(crate) cluster: Arc<OnceCell<String>>,
 }
 
@@ -227,7 +227,6 @@ impl MasterConnection {
         }
     }
 
-    /// Logs the outcome of a heartbeat, and warns the operator if no master answers.
     fn log_heartbeat_outcome(&self, outcome: Result<()>) {
         if let Err(error) = &outcome {
             tracing::debug!(master = self.address, %error, "heartbeat failed");
@@ -330,7 +329,7 @@ impl MasterConnection {
             progress.reported
         };
         let request = server.build_heartbeat(epoch, sequence, reported)?;
-        // Guard from_receipt: the answer is valid for a time that begins now, before the request is sent.
+        // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
         let sent = now;
         fault::try_reach("heartbeat::before_send").await?;
         let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client.clone().heartbeat(request)).await;
@@ -420,7 +419,6 @@ impl MasterConnection {
         }
     }
 
-    /// Reports all replicas, in batches.
     async fn send_full_report(&self, epoch: Epoch) -> Result<()> {
         let reached = self.server.journal.lock().last_change();
         let mut after = None;
@@ -457,7 +455,6 @@ impl MasterConnection {
         self.handle_report_reply(epoch, sequence, reached, reply)
     }
 
-    /// Records that the master answered a batch of a report, or that sending the batch failed.
     fn handle_report_reply(
         &self,
         epoch: Epoch,

@@ -87,7 +87,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long background work may take at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often commit marks are written, and how often outdated entries are removed from the server's lists.
+/// How often the committed position of chunks is stored, and expired buffers and heartbeat entries are dropped.
 const TIDY_PERIOD: Duration = Duration::from_millis(500);
 /// The number of deleted replicas is logged once in this many `TIDY_PERIOD`s.
 const LOG_ROUNDS: u32 = 20;
@@ -288,7 +288,7 @@ async fn dispatch_connection(
     }
 }
 
-/// Drops outdated entries of the server's lists and old pushed data. Never waits for a disk.
+/// Periodically drops old pushed data, and lease uses and failures that need no report. Never waits for a disk.
 async fn run_cleanup(
     server: Arc<Chunkserver>,
     data: Arc<DataPlane<ReplicaHandler>>,

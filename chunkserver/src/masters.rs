@@ -70,7 +70,6 @@ pub(crate) struct SilenceMonitor {
     warned_at: Option<Moment>,
 }
 
-/// A change to be logged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum SilenceNotice {
     /// No master has answered for this long. The text is the last error.

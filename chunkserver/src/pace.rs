@@ -38,7 +38,7 @@ pub(crate) struct MemberTimings {
 struct PacePeriods {
     began: Moment,
     running: BTreeMap<ServerId, MutationTimes>,
-    /// Each member's added-up times in the last complete period, and (`periods`) the number of complete periods.
+    /// Each member's added-up times in the last complete period.
     last: BTreeMap<ServerId, MutationTimes>,
     periods: u64,
 }
@@ -54,7 +54,6 @@ impl PacePeriods {
 }
 
 impl MemberTimings {
-    /// Records how long each member took for one mutation.
     pub(crate) fn record_mutation(&self, took: &[(ServerId, Duration)], now: Moment) {
         if took.len() < MEMBERS_MIN {
             return;

@@ -14,15 +14,15 @@ use tokio::time::Instant;
 
 /// A call that takes longer than this has waited for the disk, not only for a processor.
 const BRIEF: Duration = Duration::from_millis(50);
-/// After a call slower than [`BRIEF`], this many further calls are expected to wait for the disk, too.
+/// After a call slower than [`BRIEF`], this many further calls first move other tasks off their thread.
 const CAREFUL_CALLS: u32 = 20;
 /// How many times a call tries to get a `BlockingPermit`. Between the tries, other threads can release theirs.
 const ATTEMPTS: usize = 3;
 
-/// Number of runtime threads that are in a short call without having handed off their other tasks.
+/// Number of runtime threads that are in a disk call without having moved their other tasks to another thread.
 static BLOCKED_THREADS: AtomicUsize = AtomicUsize::new(0);
 
-/// Decides for one disk whether short calls stay on their thread.
+/// Runs short calls to one disk on the async thread. If the disk was slow lately, moves other tasks off it first.
 #[derive(Debug, Default)]
 pub(crate) struct AdaptiveDiskCalls {
     /// Number of coming calls that hand their thread's other tasks to another thread, because the disk was slow.
@@ -66,7 +66,7 @@ impl BlockingPermit {
 
     fn try_acquire() -> Option<Self> {
         let blocked = BLOCKED_THREADS.fetch_add(1, Ordering::Relaxed);
-        // Make the permit first: if the limit is reached, dropping it undoes the count.
+        // Make the permit before checking the limit: if it is refused, its `drop` decrements `BLOCKED_THREADS`.
         let permit = Self;
         let most = Handle::try_current().map_or(usize::MAX, |runtime| runtime.metrics().num_workers() / 2);
         (blocked < most).then_some(permit)

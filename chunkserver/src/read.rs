@@ -28,7 +28,7 @@ enum ReadStep {
 }
 
 impl Chunkserver {
-    /// A client's read; see [`crate::data::Handler::read`].
+    /// Checks and plans a client's read. `None` if it must be repeated with `request.verify`, to read into memory.
     pub(crate) async fn read_chunk(&self, request: &ReadRequest) -> Result<Option<ReadPlan>> {
         fault::try_reach("replica::read_received").await?;
         let chunk = self.chunk_for_request(request.handle)?;
@@ -88,7 +88,7 @@ impl Chunkserver {
         };
         let readable = readable.inspect_err(|error| {
             if let Error::NotValidated { .. } = error {
-                // The answer to the last heartbeat may be older than this chunk: send the next heartbeat at once.
+                // The leader may not have allowed reads of this chunk yet if it is new: ask with a heartbeat at once.
                 self.request_heartbeat();
                 // After a restart, this server may know no primary to ask how much is committed. Tell the leader,
                 // which makes a new grant if no primary is active.
@@ -147,7 +147,6 @@ impl Chunkserver {
         self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(take))
     }
 
-    /// How much the active primary has committed.
     pub(crate) fn committed_position(
         &self,
         handle: ChunkHandle,

@@ -92,7 +92,7 @@ impl Chunkserver {
                 Step::Pending(grant) => grant,
             };
             let known = state.reconciling.as_ref().filter(|(at, _)| *at == version);
-            // Wait for an attempt that is still running. After a failed one, start again.
+            // If a reconciliation of this version is still running, wait for it. If it has failed, start another.
             if let Some((_, running)) = known.filter(|(_, running)| running.borrow().is_none()) {
                 return Ok(Ok(running.clone()));
             }

@@ -66,13 +66,13 @@ pub(crate) struct Chunkserver {
     pub(crate) failures: Mutex<BTreeMap<ChunkHandle, MemberFailure>>,
     /// Chunks whose reads failed because no primary reported the committed length, each with the time of the last read.
     pub(crate) failed_reads: Mutex<BTreeMap<ChunkHandle, (MemberFailure, Moment)>>,
-    /// Chunks whose commit mark on disk is outdated, each with its last applied serial at the previous check.
+    /// Chunks whose committed position has yet to be stored, each with its last applied serial at the last check.
     pub(crate) outdated_marks: Mutex<BTreeMap<ChunkHandle, Option<Serial>>>,
-    /// Chunks that were locked when they were last reported, so that the report may be outdated.
+    /// Chunks to report to the masters again: their lock was busy, so their last report used a cached state.
     pub(crate) outdated_reports: Mutex<BTreeSet<ChunkHandle>>,
-    /// Handles of the copies that are being made on this server.
+    /// Handles of the new chunks that `copy_replica` is making, for copy on write or a truncation.
     pub(crate) copying: Mutex<BTreeSet<ChunkHandle>>,
-    /// Limits the rate of background copies.
+    /// Limits the rate at which this server fetches replicas from other servers.
     pub(crate) throttle: Throttle,
     channels: Mutex<BTreeMap<String, Channel>>,
     /// The master that last answered as the leader.
@@ -154,8 +154,8 @@ impl Chunkserver {
         }
     }
 
-    /// Records a new replica for the next report. No heartbeat answer so far validates it. The caller holds the
-    /// chunk's lock.
+    /// Records a new replica for the next report. It serves no reads until the leader has answered a later heartbeat.
+    /// The caller holds the chunk's lock.
     pub(crate) fn record_new_replica(
         &self,
         handle: ChunkHandle,
@@ -282,7 +282,6 @@ impl Chunkserver {
         })
     }
 
-    /// Runs the call, then removes the chunk from the table if it has no replica.
     fn run_then_remove_if_empty<T>(
         &self,
         chunk: &Arc<Chunk>,
@@ -317,7 +316,6 @@ impl Chunkserver {
         self.journal.lock().record(handle, change);
     }
 
-    /// Marks a replica as corrupt and tells the masters.
     pub(crate) fn mark_corrupt_and_report(&self, handle: ChunkHandle, block: u32) {
         tracing::warn!(%handle, block, "damaged block found, to be replaced from another replica: checksum mismatch");
         let Some(chunk) = self.find_chunk(handle) else { return };

@@ -67,7 +67,7 @@ impl Chunkserver {
         Ok(())
     }
 
-    /// Rereads a replica's state after the store has marked it as possibly outdated, and ends its validation.
+    /// Reloads a replica that the store has marked as coming from an older copy of its directory. Stops its reads.
     fn invalidate_outdated_replica(&self, handle: ChunkHandle) {
         let Some(chunk) = self.find_chunk(handle) else { return };
         chunk.with_state(|state| {

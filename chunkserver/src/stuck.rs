@@ -153,8 +153,8 @@ impl Chunkserver {
         }
     }
 
-    /// Waits for work of other tasks or servers that also uses this chunk's disk. Fails with [`Error::MemberFailed`] if
-    /// the disk hangs; the work then goes on without the caller.
+    /// Waits for `work`, which other tasks or servers do and which needs this chunk's disk. If that disk hangs, stops
+    /// waiting and fails with [`Error::MemberFailed`]; those tasks or servers carry on.
     pub(crate) async fn wait_unless_disk_hangs<T>(
         &self,
         handle: ChunkHandle,

@@ -9,7 +9,7 @@ use gfs_proto::time::machine_ns;
 
 use crate::replica::Grant;
 
-/// The version is on the disk, which ends any role of this server in an older version.
+/// Traces that this server has stored a grant's version on disk, which ends its role in any older version.
 pub(crate) fn log_version_stored(handle: ChunkHandle, grant: &Grant) {
     let members = || grant.members.iter().map(|member| member.server.raw().to_string()).collect::<Vec<_>>();
     tracing::trace!(

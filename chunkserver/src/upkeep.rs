@@ -79,9 +79,9 @@ impl Chunkserver {
         self.outdated_marks.lock().entry(handle).or_default();
     }
 
-    /// Writes the commit marks of fully committed chunks, so that they can be read after a restart without asking their
-    /// primary. Returns the chunks that were idle since the last call, but whose last mutation is not known to be
-    /// committed. The caller must ask their primaries, because no later mutation may come to report the commit.
+    /// Writes the commit marks of fully committed chunks, so that after a restart they can be read without their
+    /// primary. Returns the chunks that were idle since the last call and whose last mutation is not known to be
+    /// committed. The caller must ask their primaries: otherwise only the next mutation would tell of the commit.
     pub(crate) fn mark_commits_and_list_unknown(&self) -> Vec<ChunkWithUnknownCommit> {
         let marks = std::mem::take(&mut *self.outdated_marks.lock());
         let mut unknown = Vec::new();
@@ -221,8 +221,8 @@ impl Chunkserver {
         self.find_chunk(handle)?.try_with_state(Duration::ZERO, committed).flatten()
     }
 
-    /// Describes these chunks for a report: existing replicas, and the handles of removed ones. A chunk whose lock is
-    /// busy is described by its last summary, and reported again later.
+    /// Describes these chunks for a report: existing replicas, and the handles of removed ones. If a chunk stays
+    /// locked, the report has its state from when it was last unlocked, and the chunk is reported again later.
     pub(crate) fn report_present_and_removed(
         &self,
         changes: &[(ChunkHandle, Change)],
@@ -272,7 +272,6 @@ impl Chunkserver {
         }
     }
 
-    /// Logs how many replicas were deleted since the last call.
     pub(crate) fn log_deleted_count(&self) {
         let replicas = self.deleted_count.swap(0, Ordering::Relaxed);
         if replicas > 0 {
@@ -306,8 +305,8 @@ impl Chunkserver {
         Ok(Some(length))
     }
 
-    /// Forgets the failed members of versions that have ended on this server. Their chunks have newer grants,
-    /// and without this cleanup heartbeats would report the failures for ever.
+    /// Forgets a member's failure once this server is no longer the primary of the version in which it failed. The
+    /// chunk has a newer grant by then, and without this cleanup heartbeats would report the failure for ever.
     fn drop_obsolete_failures(&self) {
         // Lock order: chunk first, then failures.
         let reported: Vec<_> =

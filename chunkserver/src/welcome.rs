@@ -12,9 +12,9 @@ use tokio_util::sync::CancellationToken;
 const QUIET: Duration = Duration::from_secs(5);
 const REMINDER: Duration = Duration::from_secs(30);
 
-/// The masters' answers to the registration. Before a master has accepted the server, the server stops if its directory
-/// belongs to another server, or if all configured masters belong to another cluster. Afterwards it stops only if it
-/// runs on a copy of another live server's directory.
+/// The masters' answers to this server's registration. Until a master has accepted it, the server shuts down if
+/// its directory belongs to another server, or if all configured masters belong to another cluster. Once accepted,
+/// it shuts down only if it runs on a copy of another live server's directory.
 #[derive(Debug)]
 pub(crate) struct RegistrationStatus {
     /// Locked for a few instructions only.
@@ -42,7 +42,6 @@ impl RegistrationStatus {
         Self { state: Mutex::new(state), end, masters }
     }
 
-    /// Records the outcome of a registration.
     pub(crate) fn record_answer(&self, outcome: &Result<()>, master: &str, now: Moment) {
         let mut state = self.state.lock();
         match outcome {

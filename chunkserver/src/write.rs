@@ -371,8 +371,8 @@ impl Chunkserver {
         fault::try_reach("replica::before_apply_ack").await
     }
 
-    /// Applies a mutation if its turn has come. Otherwise returns the wake-up to wait for. The caller holds
-    /// the chunk's lock.
+    /// Applies a mutation if all lower serials are applied. Otherwise returns a receiver that fires when they are.
+    /// The caller holds the chunk's lock.
     fn apply_if_next(
         &self,
         chunk: &Chunk,

@@ -142,8 +142,8 @@ impl AuditLog {
         let result = match error {
             None => Outcome::Ok,
             Some(Error::Denied { .. } | Error::NotLoggedIn { .. }) => Outcome::Refused,
-            // Count this as a refusal whatever the error: servers are refused with `Unavailable`, because a
-            // permanent error would make an older chunkserver exit.
+            // A call that only servers may make was turned away before its handler ran. That is a refusal, whatever the
+            // error: such callers get `Unavailable`, because a permanent error would make an older chunkserver exit.
             Some(_) if notes.is_none() && method.is_only_for_servers() => Outcome::Refused,
             Some(Error::Unavailable { .. } | Error::NotLeader { .. } | Error::Internal { .. })
                 if has_begun_change =>

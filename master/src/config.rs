@@ -69,7 +69,6 @@ impl MasterConfig {
         }
     }
 
-    /// Checks that all values are allowed and fit together.
     pub fn check(&self) -> Result<()> {
         if !(1..=REPLICATION_MAX).contains(&self.replication) {
             return Err(Error::bad_argument(format!("replication must be from 1 to {REPLICATION_MAX}")));

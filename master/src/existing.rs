@@ -37,7 +37,7 @@ const CLOSE_PATIENCE: Duration = Duration::from_millis(200);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of connections that wait to be served.
 const CONNECTIONS_MAX: usize = 64;
-/// Larger requests are ignored. Every server also sends small ones, and one of those reveals its cluster.
+/// Larger requests are ignored. That is enough, because every server also sends small ones with its cluster's id.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// Size of the buffer for the first message of a TLS handshake; large enough for the whole message.
 const HANDSHAKE_BYTES: usize = 2048;

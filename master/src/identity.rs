@@ -83,7 +83,7 @@ pub(crate) fn save_address(dir: &Path, address: &str) {
     }
 }
 
-/// Like [`has_started`], but fails if the identity can't be read, because the directory's cluster may exist.
+/// Like [`has_started`], but fails if the identity file can't be parsed: the directory's cluster may exist.
 pub(crate) fn read_started_flag(dir: &Path) -> Result<bool> {
     match fs::read(dir.join(IDENTITY)) {
         Ok(bytes) => Ok(parse_identity(dir, &bytes)?.started),
@@ -141,7 +141,6 @@ impl DataDir {
     pub fn has_started(&self) -> bool {
         self.identity.started
     }
-    /// The error for a member that has started before and has lost its log.
     pub fn lost_log_error(&self) -> Error {
         directory_error(
             &self.dir,
@@ -149,7 +148,6 @@ impl DataDir {
              directory and --join (not --bootstrap) to join as a new member",
         )
     }
-    /// The error for a master that is no longer a member of its cluster.
     pub fn removed_member_error(&self) -> Error {
         directory_error(
             &self.dir,
@@ -184,7 +182,6 @@ impl DataDir {
         }
     }
 
-    /// Records that the log and the state are fully created.
     pub fn mark_started(&mut self) -> Result<()> {
         if self.identity.started {
             return Ok(());

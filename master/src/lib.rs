@@ -146,8 +146,8 @@ pub async fn run_node(
     ended
 }
 
-/// Maximum number of connections. It leaves enough file descriptors for the stores and for calls to other servers: a
-/// store that can't open a file stops the node. The node's clients would then overload the next leader in the same way.
+/// Maximum number of connections. It leaves file descriptors for the databases and for calls to other servers: a
+/// master stops if a database can't open a file, and its clients would then bring down the next leader, too.
 fn connections_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);

@@ -86,8 +86,8 @@ impl ReadAhead {
         }
     }
 
-    /// Reads a range of a file of at least `length` bytes, and prefetches the next 1 MiB units. `epoch` is a
-    /// counter that rises when the content changes: units fetched at an earlier value are dropped.
+    /// Reads `range` of a file of at least `length` bytes, and prefetches the next `window` MiB. `epoch` rises
+    /// when the content changes: data that was prefetched at another `epoch` is dropped.
     pub(crate) async fn read(
         &self,
         file: &File,

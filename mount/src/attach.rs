@@ -149,7 +149,7 @@ fn receive_descriptor(socket: &UnixStream) -> Option<OwnedFd> {
 
 fn helper_error(text: &[u8]) -> io::Error {
     let text = String::from_utf8_lossy(text).trim().to_owned();
-    // Assume missing permission: other causes, such as a missing directory, were ruled out before.
+    // `fusermount` gives only a text. Assume missing permission: a missing directory was ruled out earlier.
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 

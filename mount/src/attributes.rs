@@ -18,7 +18,6 @@ pub(crate) const PRIVILEGES: u32 = SET_UID | SET_GID;
 const SET_UID: u32 = 0o4000;
 /// The set-gid bit. On a directory, it means that new entries inherit the directory's group.
 pub(crate) const SET_GID: u32 = 0o2000;
-/// Permission bits.
 pub(crate) const MODE: u32 = 0o7777;
 /// The block size that is reported to programs. They use it for reads and writes. A larger size would make
 /// buffered random reads slow.
@@ -116,7 +115,6 @@ pub(crate) fn without_set_id_bits(mode: u32) -> u32 {
 fn device_number(major: u32, minor: u32) -> u32 {
     (minor & 0xff) | ((major & 0xfff) << 8) | ((minor & 0xfff00) << 12)
 }
-/// The major and minor number in a device number.
 pub(crate) fn split_device(number: u32) -> (u32, u32) {
     (number >> 8 & 0xfff, (number & 0xff) | (number >> 12 & 0xfff00))
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// directory itself was just created.
 const FILES: u32 = 3;
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long a directory counts as new.
+/// For this long after a directory's creation, one new file is enough to claim it.
 const NEW: Duration = Duration::from_secs(10);
 /// The claim on a directory is released when no file was created there for this time.
 const IDLE: Duration = Duration::from_secs(5);

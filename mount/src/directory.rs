@@ -12,8 +12,8 @@ use crate::errno::{KernelResult, into_errno};
 const ENTRIES_MAX: usize = 1000;
 /// A listing keeps every `KEPT`th name as a point to resume from.
 const KEPT: u64 = 1000;
-/// Maximum number of name hashes in a listing (8 MiB). Past this many names, a program that seeks back can miss names
-/// if others were deleted meanwhile.
+/// A listing remembers the hashes of at most this many returned names (8 MiB), to resume after a seek back.
+/// Beyond them it resumes by counting names, and so can miss some if others were deleted meanwhile.
 const HASHES_MAX: usize = 1 << 20;
 
 /// A directory that a program lists. Attributes are fetched again for each answer, because old attributes could
@@ -29,7 +29,8 @@ impl OpenDirectory {
         Self { id, positions: tokio::sync::Mutex::default() }
     }
 
-    /// Returns up to `count` entries from a position on, and the position behind each. Position 0 restarts the listing.
+    /// Returns up to `count` entries from a `readdir` position on, and for each the position of the next entry.
+    /// Position 0 restarts the listing.
     pub(crate) async fn read_from(
         &self,
         fs: &Gfs,

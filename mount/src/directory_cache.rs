@@ -73,7 +73,8 @@ struct CachedAttributes {
 struct CachedNames {
     /// When a master was asked.
     asked: Instant,
-    /// The listing has all names that existed at this time. `is_free` needs this to be no older than the claim.
+    /// The listing has all names that existed at this time. If the directory has been claimed since then or
+    /// earlier, no other host can have added a name.
     current: Instant,
     /// `None` while the answer is awaited.
     entries: Option<BTreeMap<String, Attributes>>,
@@ -270,8 +271,8 @@ impl CachedDirectories {
         }
     }
 
-    /// Updates a cached directory's times after this mount has created a file there. Does nothing if the cached
-    /// attributes lack this mount's previous change to the directory, made at `before`: they stay outdated.
+    /// Updates a cached directory's times for a file that this mount created at `made`. `before` is the time of
+    /// the mount's previous change there: cached attributes that lack it are left outdated.
     fn update_times_for_new_file(
         &mut self,
         directory: EntryId,
@@ -308,7 +309,7 @@ impl CachedDirectories {
     }
 }
 
-/// How much longer an answer of the masters stays valid; `None` if that is less than [`MISSING`].
+/// How much longer an answer requested at `asked` may be cached; `None` if less than 100 ms (`MISSING`) are left.
 fn time_left_valid(asked: Instant, now: Instant) -> Option<Duration> {
     FRESH.checked_sub(now.saturating_duration_since(asked)).filter(|left| *left >= MISSING)
 }

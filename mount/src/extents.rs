@@ -17,7 +17,6 @@ impl Extents {
     pub(crate) fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
-    /// Number of bytes in all ranges.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -72,7 +71,6 @@ impl Extents {
     pub(crate) fn copy_all(&self) -> Vec<(u64, Bytes)> {
         self.ranges.iter().map(|(offset, data)| (*offset, Bytes::copy_from_slice(data))).collect()
     }
-    /// The offset of the first stored byte.
     pub(crate) fn first_offset(&self) -> Option<u64> {
         self.ranges.first_key_value().map(|(start, _)| *start)
     }

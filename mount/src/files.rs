@@ -61,7 +61,6 @@ pub(crate) struct UnstoredChanges {
 }
 
 impl UnstoredChanges {
-    /// Number of bytes that the cluster does not have.
     pub(crate) fn bytes(&self) -> usize {
         self.writes.iter().map(|(_, data)| data.len()).sum::<usize>() + self.appended.len()
     }
@@ -70,9 +69,9 @@ impl UnstoredChanges {
 /// What a program opens a file for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Access {
-    /// Reading, through the kernel's cache or past it.
+    /// Reading. The mount may bypass the kernel's page cache if the file is changing.
     Read,
-    /// Reading through the kernel's cache: before Linux 6.6, shared mappings need that.
+    /// Reading, always through the page cache: before Linux 6.6, a shared `mmap` fails without it.
     CachedRead,
     Write,
 }
@@ -94,9 +93,9 @@ pub(crate) struct Handle {
     pub(crate) file: Arc<Inode>,
     access: Access,
     caching: Caching,
-    /// The file's change counter at `open`. Reset to 0 when the kernel first uses the handle.
+    /// The file's change counter at `open`, until the first read or the release passes it to `file`; then 0.
     opened_at_change: AtomicU64,
-    /// For each `ReportingCall`, the file's count of lost saves when that call last reported a loss.
+    /// For `write`, `fsync` and `close`: how many of the file's losses of unsaved data need no further report.
     reported: Mutex<[u64; 3]>,
     pace: Mutex<ReadPattern>,
 }
@@ -350,7 +349,6 @@ impl OpenFiles {
         let writing = handles.values().filter(|handle| handle.access == Access::Write);
         writing.map(|handle| handle.file.id).collect()
     }
-    /// The changes that the cluster does not have.
     pub(crate) async fn copy_unstored(&self) -> Vec<UnstoredChanges> {
         let mut unstored = Vec::new();
         for file in self.unsaved_files() {

@@ -101,7 +101,7 @@ struct FileUsage {
     is_ours: bool,
     /// The file's change counter when the kernel cached its pages; 0 if it is not known.
     pages: u64,
-    /// When another host's change was last seen, or an append was stored. Both outdate the kernel's cache.
+    /// When the kernel's cached length or pages last became outdated: by another host's change, or by an append.
     changed_unseen: Option<Instant>,
     /// The hold at the masters that keeps the file usable after its last name is deleted.
     held: Option<File>,
@@ -147,8 +147,8 @@ impl Inode {
 
     // What programs see.
 
-    /// Applies attributes from the masters. If they show changed content, notes that the kernel's cache is
-    /// outdated, or drops the kernel's pages if the kernel can't see the change itself.
+    /// Applies attributes from the masters. If the length or mtime has changed, marks the file as changing. If
+    /// only the change counter has, the kernel can't notice that, so it is told to drop its cached pages.
     pub(crate) fn apply_report(&self, report: &AttributeReport) {
         let difference = self.state.lock().apply_report(report);
         if difference == AttributeDifference::Content {
@@ -199,7 +199,6 @@ impl Inode {
     pub(crate) fn is_current(&self) -> bool {
         self.is_unannounced() || !self.state.lock().time_left_valid(*self.shared.removed.lock()).is_zero()
     }
-    /// Asks the masters for the file's attributes.
     pub(crate) async fn refresh_attributes(&self) -> Result<()> {
         let asked = Instant::now();
         let mut entry = self.file.attributes().await?;
@@ -214,8 +213,8 @@ impl Inode {
     pub(crate) async fn save_before_stat(&self) {
         let is_new = self.is_unannounced();
         let unsaved = *self.state.lock().unsaved();
-        // Don't save a file that is empty and unknown to the masters, even though a later save may change its
-        // times.
+        // Don't create a new, unwritten file at the masters just for a `stat`. Its times may therefore still
+        // change when it is saved.
         let has_times = unsaved.has_changes() && (unsaved.is_written || !is_new);
         if has_times && self.usage.lock().retry.is_none() {
             self.save_or_retry_later().await;
@@ -374,8 +373,8 @@ impl Inode {
         Ok(truncated.is_some())
     }
 
-    /// Keeps attributes that a program sets on a file that it writes or has just written, to save them together: `cp -a`,
-    /// `tar` and `rsync -a` set several in a row. Returns false if the attributes can't wait.
+    /// Buffers a change of attributes of a file that this mount has written, to save several in one request:
+    /// `cp -a` and `tar` set several in a row. Returns false if the caller must save the change at once.
     pub(crate) async fn try_defer_update(self: &Arc<Self>, update: &AttributeUpdate) -> bool {
         // Wait for a running save: at its end it would clear these attributes without having saved them.
         let _content = self.content.lock().await;
@@ -570,7 +569,8 @@ impl Inode {
             return Ok(());
         };
         let entry = self.file.attributes().await?;
-        // Our own first attempt may have changed the version. So if all content is ours, compare the bytes too.
+        // Our failed attempt may itself have changed mtime or length. So if this mount made or emptied the
+        // file, also retry if the offsets to write hold only zeros or our own bytes.
         if ContentVersion::from_attributes(&entry) == retry.version
             || (is_ours && content.is_free_of_foreign_writes().await?)
         {
@@ -609,7 +609,6 @@ impl Inode {
         state.discard_unsaved();
         error
     }
-    /// A copy of the changes that the cluster does not have.
     pub(crate) async fn copy_unstored(&self) -> (Vec<(u64, Bytes)>, Bytes) {
         self.content.lock().await.copy_unstored()
     }

@@ -27,7 +27,7 @@ const MAGIC: &[u8; 8] = b"gfs-kept";
 const VERSION: u32 = 1;
 const HEAD_BYTES: usize = 16;
 const SUM_BYTES: usize = 4;
-/// The directory for kept changes: `OF_ROOT` for root, `OF_USERS` below the home directory for other users.
+/// Where unsaved changes go at exit: `OF_ROOT` for root, `OF_USERS` below the home directory for other users.
 const OF_ROOT: &str = "/var/lib/gfs/unsaved";
 const OF_USERS: &str = ".local/state/gfs/unsaved";
 /// Suffix of the name of a file that is still being written.

@@ -61,7 +61,7 @@ pub(crate) struct FuseHandler {
     /// Open directories. Locked briefly, never across `.await`.
     listings: Arc<Mutex<BTreeMap<u64, Arc<OpenDirectory>>>>,
     next_listing: AtomicU64,
-    /// How this kernel lets programs open files that they only read.
+    /// The `Access` for read-only opens: `CachedRead` if this kernel can't `mmap` files opened for direct I/O.
     read_access: Access,
 }
 
@@ -169,7 +169,6 @@ fn cache_flags(how: OFlags, caching: Caching) -> FopenFlags {
         (false, Caching::Drop) => FopenFlags::empty(),
     }
 }
-/// The file type that a mode contains.
 fn file_type_of_mode(mode: u32) -> Option<FileType> {
     Some(match rustix::fs::FileType::from_raw_mode(mode) {
         rustix::fs::FileType::RegularFile => FileType::RegularFile,

@@ -9,10 +9,10 @@ const MIB: u64 = 1 << 20;
 /// What each part of a mount may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct MemoryShares {
-    /// Number of files that can be streamed (written sequentially) at a time. Each stream keeps up to 40 MiB in
+    /// Number of files that can have a pipelined sequential writer at a time. Each writer keeps up to 40 MiB in
     /// memory: data in flight, and data that is not synced yet.
     pub(crate) streams: usize,
-    /// Bytes that are buffered outside of streams.
+    /// Bytes for all other buffered writes: small, scattered or appended ones.
     pub(crate) buffered: usize,
     /// Number of units of 1 MiB that are read ahead.
     pub(crate) units: usize,

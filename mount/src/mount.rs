@@ -373,7 +373,6 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
     Err(if is_all_kept { MountError::Kept { directory } } else { MountError::Lost })
 }
 
-/// Finds the directory to mount.
 async fn open_tree(fs: &Gfs, directory: &str, options: &MountOptions) -> Result<Arc<Tree>, Error> {
     let root = fs.attributes(directory).await?;
     if !root.is_directory() {

@@ -15,7 +15,7 @@ use crate::table::{self, MountTableEntry};
 const READ_AHEAD_KIB: u32 = 2048;
 /// Timeout for probing an existing mount. If it runs out, the mount's process is taken to be slow, not dead.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Maximum number of mounts whose process has ended that are detached from one mount point.
+/// At most this many dead mounts (their process has ended) are detached from a mount point before mounting.
 const DEAD_MAX: u32 = 100;
 
 /// A directory and this process's mount there.

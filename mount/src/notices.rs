@@ -3,9 +3,9 @@
 //! The kernel uses attributes for up to a second ([`FRESH`]). If another host has changed the file since, a program that opens
 //! the file would read the new content up to the old length.
 //!
-//! A *notice* is a FUSE invalidation message. It also makes the kernel discard the replies to its pending requests
-//! for the file's attributes, so the waiting programs use the old length. Therefore a notice is sent only once,
-//! and only while the kernel may still use wrong attributes.
+//! A *notice* is a FUSE invalidation message. It has a side effect: the kernel discards the replies to pending
+//! attribute requests for the file, and the waiting programs use the old length. So the mount sends one notice
+//! per change, and only while the kernel may still have wrong attributes cached.
 //!
 //! [`FRESH`]: crate::attributes::FRESH
 
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::recent::RecentMap;
 
-/// Number of entries to remember: more than the mount can answer before the kernel's cached attributes expire.
+/// Number of inodes whose last reported attributes are remembered: more than can be reported within their TTL.
 const ANSWERS_MAX: usize = 100_000;
 /// The kernel applies an answer only when the calling program runs again. On a busy machine that can take this long.
 const DELAY_MAX: Duration = Duration::from_millis(250);

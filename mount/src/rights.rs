@@ -10,7 +10,7 @@ use crate::attributes::{IdSwap, KernelView};
 use crate::errno::KernelResult;
 use crate::update::AttributeUpdate;
 
-/// A host token may act for user and group ids from this one up.
+/// A token for a whole host (not for one user) may act for all user and group ids from this one up.
 const HOST_ID_MIN: u32 = 1000;
 /// Owner and group of the entries that a host token creates for ids that it may not act for.
 const NOBODY: u32 = 65_534;

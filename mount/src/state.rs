@@ -114,7 +114,6 @@ impl FileState {
             (true, true) => AttributeDifference::Hidden,
         }
     }
-    /// Notes that the masters' last answer is outdated.
     pub(crate) fn mark_outdated(&mut self) {
         self.asked = None;
     }
@@ -128,7 +127,6 @@ impl FileState {
         unsaved.update.modified = None;
         self.epoch += 1;
     }
-    /// Notes attributes that a program has set.
     pub(crate) fn record_update(&mut self, update: &AttributeUpdate) {
         self.unsaved.update.merge(update);
     }
@@ -163,7 +161,7 @@ impl FileState {
     pub(crate) fn length(&self) -> u64 {
         self.stored.length.unwrap_or(0).max(self.unsaved.end) + self.unsaved.appended
     }
-    /// How long the masters' answer can still be used: zero if it is older than [`FRESH`], or than `since`.
+    /// How much longer the cached attributes are valid: zero if fetched over [`FRESH`] ago, or before `since`.
     pub(crate) fn time_left_valid(&self, since: Option<Instant>) -> Duration {
         let asked = self.asked.filter(|asked| since.is_none_or(|since| *asked >= since));
         asked.map_or(Duration::ZERO, |asked| FRESH.saturating_sub(asked.elapsed()))

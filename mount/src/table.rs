@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 pub(crate) const KIND: &str = "fuse.gfs";
 const TABLE: &str = "/proc/self/mountinfo";
 
-/// One mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MountTableEntry {
     id: u32,
@@ -49,7 +48,7 @@ impl MountTableEntry {
         let point = PathBuf::from(OsString::from_vec(unescape(words.nth(1)?)));
         let text = |word: &[u8]| String::from_utf8_lossy(&unescape(word)).into_owned();
         let own = text(words.next()?);
-        // There may be any number of words before the dash.
+        // Skip the optional fields, such as `shared:1`, which end at a lone `-`.
         let mut words = words.skip_while(|word| *word != b"-").skip(1);
         let kind = text(words.next()?);
         let source = text(words.next()?);

@@ -159,7 +159,6 @@ impl Tree {
         }
     }
 
-    /// The directory above a directory.
     pub(crate) async fn parent_of(&self, id: EntryId) -> KernelResult<KernelEntry> {
         let above = self.fs.attributes(id).await.map_err(into_errno)?.parent;
         self.attributes(above.filter(|_| id != self.view.root).ok_or(Errno::ENOENT)?, false).await
@@ -175,7 +174,6 @@ impl Tree {
         }
         Ok(self.report_to_kernel_entry(AttributeReport { entry, asked }))
     }
-    /// Lists the entries of a directory from a position on.
     pub(crate) async fn list(
         &self,
         listing: &OpenDirectory,
@@ -259,7 +257,6 @@ impl Tree {
             self.files.shared.notices.invalidate_if_different(&attributes);
         }
     }
-    /// Creates a file and opens it.
     pub(crate) async fn create(
         self: &Arc<Self>,
         (directory, new_name): (EntryId, &OsStr),
@@ -498,7 +495,7 @@ impl Tree {
         }
     }
 
-    /// Creates pending new files at the masters: the file with this name, or the files in this directory.
+    /// Creates at the masters the unannounced file named `at`, or, if `at` is a directory, those inside it.
     async fn announce_name_and_children(&self, at: (EntryId, &str)) {
         self.files.announce_name(at).await;
         if self.files.shared.unannounced.is_empty() || self.is_free(at) {

@@ -23,8 +23,8 @@ pub(crate) struct UnannouncedFile {
 }
 
 impl UnannouncedFile {
-    /// Tells the masters of the file, with its content and attributes. `later` are attributes that were set after the
-    /// file was made. Also returns whether the content is stored: if not, it has to be written.
+    /// Creates the file at the masters, with `content` and with the attributes set since its creation (`later`).
+    /// Returns its attributes, and whether `content` was stored: if not, the caller must write it.
     pub(crate) async fn announce(
         &self,
         file: &File,

@@ -5,7 +5,6 @@ use gfs_client::{Attributes, Changes};
 
 use crate::attributes::{MODE, PRIVILEGES};
 
-/// Attributes that a program sets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AttributeUpdate {
     pub(crate) length: Option<u64>,
@@ -54,8 +53,8 @@ impl AttributeUpdate {
             modified.is_none(),
         ] == [true; 6]
     }
-    /// Whether this update may be saved later, together with others. Not if it sets the length or a set-id bit. A
-    /// time of "now" would be evaluated too late, so it may wait only if the masters don't know the file yet.
+    /// Whether this update may be saved later, together with others. Not if it sets the length or a set-id bit.
+    /// Nor if it sets a time to "now" (the masters would use the time of the save), unless `is_unannounced`.
     pub(crate) fn can_be_deferred(&self, is_unannounced: bool) -> bool {
         let is_now = |time: Option<TimeOrNow>| matches!(time, Some(TimeOrNow::Now));
         self.length.is_none()

@@ -128,7 +128,7 @@ impl WriteBuffer {
     pub(crate) fn unsaved_since(&self) -> Option<Instant> {
         self.since
     }
-    /// Whether there are writes at offsets that the cluster does not have.
+    /// Whether there are unsaved writes other than appends.
     pub(crate) fn has_positioned_writes(&self) -> bool {
         self.stream.is_some() || !self.collected.is_empty()
     }

@@ -56,7 +56,7 @@ impl PushAdmission {
         let permit = self.bytes.clone().acquire_many_owned(bytes.min(BYTES_MAX)).await;
         let permit = permit.map_err(Error::internal)?;
         let hold = self.hold_limit();
-        // If a push takes much longer than recent ones, its client is slow: free its place for other pushes.
+        // Release the permit after `hold` at the latest, so that a slow client doesn't keep other pushes waiting.
         let holding = tokio::spawn(async move {
             tokio::time::sleep(hold).await;
             drop(permit);

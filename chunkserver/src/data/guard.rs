@@ -190,7 +190,7 @@ impl<'a, H: Handler> Guard<'a, H> {
         }
         let Head { handle, version, .. } = frame.head;
         match (sender_of(frame.head.kind), self.certified_peer()) {
-            // Since the greeting, the peer's key was revoked or the cluster was closed.
+            // The peer was admitted as a chunkserver, but since then its key was revoked or the cluster was closed.
             (_, None) if self.claims_to_be_server => Err(io::ErrorKind::PermissionDenied.into()),
             (Sender::Anybody | Sender::Nobody, _) => Err(io::ErrorKind::InvalidInput.into()),
             (Sender::Member, Some(server)) => Ok(self.handler.check_member(server, handle, version)),

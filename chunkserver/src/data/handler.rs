@@ -13,9 +13,9 @@ use super::request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
 /// The future of a method always runs to its end, even if the peer has disconnected. A request's `patience` is the
 /// peer's timeout for the answer, counted from the call.
 ///
-/// The payload of a mutation is a `Result`, because pushed data is dropped once it is applied, but a repeated
-/// mutation must still succeed. So look up the request id or serial first, and use `payload?` only for a new
-/// mutation ([`gfs_proto::Error::DataUnknown`]).
+/// A mutation's `payload` is [`gfs_proto::Error::DataUnknown`] if its pushed data has left the buffer, as it does
+/// once the mutation is applied. A repeated mutation must still succeed, so look up the request id or serial
+/// first, and use `payload?` only for a new mutation.
 pub trait Handler: Send + Sync + 'static {
     /// The cluster and this server's id. Fails with [`gfs_proto::Error::Unavailable`] before the first registration.
     fn identity(&self) -> Result<(ClusterId, ServerId)>;
@@ -46,15 +46,15 @@ pub trait Handler: Send + Sync + 'static {
     fn store_draft(&self, request: DraftRequest, payload: Payload)
     -> impl Future<Output = Result<()>> + Send;
 
-    /// Checks whether this replica may serve a client's read, and plans the answer with [`super::read::plan_parts_and_read_edges`]. The
-    /// chunk stays locked during both steps. `None` if the data must be read into memory: the caller then
-    /// reserves memory and repeats the call with `request.verify`.
+    /// Checks whether this replica may serve a client's read, and plans which bytes are sent from the file and which
+    /// from memory, both under the chunk's lock. `None` if all of the data must be read into memory: the caller then
+    /// reserves memory and repeats the call with `request.verify` set.
     fn read(&self, request: ReadRequest) -> impl Future<Output = Result<Option<ReadPlan>>> + Send;
 
-    /// Like `read`, for a member that adopts this server's content at this version.
+    /// Like `read`, but for another chunkserver that copies this replica to become a member of a grant.
     fn fetch(&self, request: ReadRequest) -> impl Future<Output = Result<ReadPlan>> + Send;
 
-    /// Tells another replica how much this server has committed as the active primary.
+    /// Answers a secondary that asks this server, the chunk's active primary, how much of the chunk is committed.
     fn committed_position(
         &self,
         handle: ChunkHandle,
@@ -72,6 +72,6 @@ pub trait Handler: Send + Sync + 'static {
     /// Fails if the chunk's disk hangs. Requests that wait for the disk then get this error. Never blocks.
     fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()>;
 
-    /// Asks for an early verification of a chunk whose file could not be sent. Returns at once.
+    /// Starts verifying a chunk's checksums in the background, after sending from its file has failed.
     fn schedule_verification(&self, handle: ChunkHandle);
 }

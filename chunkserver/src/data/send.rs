@@ -34,7 +34,7 @@ const AHEAD_BYTES: u64 = 8 << 20;
 /// Number of chunks for which a connection remembers the reading position.
 const STREAMS_MAX: usize = 64;
 
-/// Runs `fadvise`, which sometimes waits for the disk.
+/// Runs the read-ahead call `fadvise`. If it waited for the disk lately, moves other tasks off the thread first.
 static AHEAD: AdaptiveDiskCalls = AdaptiveDiskCalls::new();
 
 /// An answer, and the semaphore permits (request slot, memory) that are released once it is sent.
@@ -232,7 +232,7 @@ impl AnswerWriter {
             }
         };
         // Reading ahead is only a hint: if it fails, the read is just slower. `fadvise` can block while the disk's
-        // queue is full, so it runs through `AHEAD`.
+        // queue is full; `AHEAD` then moves other tasks off the thread before the next calls.
         let length = std::num::NonZeroU64::new(to.saturating_sub(from));
         if let Err(error) = AHEAD.run(|| rustix::fs::fadvise(file, from, length, Advice::WillNeed)) {
             tracing::trace!(%error, "read-ahead failed");

@@ -35,7 +35,7 @@ use super::request::{
 use super::send::{self, Answer};
 use super::signs::{REQUESTS_MAX, RequestTracker, StallTimeoutReader};
 
-/// Limit on connections; a client has up to nine.
+/// Maximum number of data connections to this server. One client opens up to nine.
 const CONNECTIONS_MAX: usize = 2048;
 /// Answers of one connection waiting to be sent.
 const ANSWERS_MAX: usize = REQUESTS_MAX;
@@ -263,7 +263,7 @@ impl<H: Handler> DataPlane<H> {
     async fn answer_read(&self, frame: &Frame, peer: &PeerState) -> Result<Answer> {
         let mut request = parse_read(frame)?;
         let ReadRequest { length, verify, patience, .. } = request;
-        // Upper bound of the memory needed: the whole range, or its partial blocks. Reserved before reading.
+        // Reserve memory before reading: for the whole range with `verify`, else for a partial block at each end.
         let bytes = if verify { length } else { length.min(2 * BLOCK_BYTES) };
         let mut held = self.reserve_answer_memory(peer, bytes, patience).await?;
         let mut plan = if frame.head.kind == Kind::Fetch {
@@ -329,7 +329,7 @@ impl<H: Handler> DataPlane<H> {
             let answer = answer.unwrap_or_else(|error| Answer::failed(request, &error));
             for_task.end_request_and_answer(request, answer).await;
         });
-        // Poll once here, so that the handler sees a primary's mutations in the order of arrival.
+        // Poll a mutation from a primary once before spawning it, so that the handler sees them in arrival order.
         if in_order {
             peer.signs.set_request_blocking_reads(Some(request));
             let is_done = futures::poll!(&mut work).is_ready();

@@ -33,7 +33,7 @@ pub(super) struct RequestTracker {
     pub(super) requests: Arc<Semaphore>,
     /// Set from the arrival of a request's head until its data has been received.
     pub(super) receiving: AtomicBool,
-    /// The requests that wait for chunks, by number. Locked for single operations only.
+    /// The reads, mutations and queries in progress, by request number. Locked for single operations only.
     waiting: Mutex<BTreeMap<u64, PendingRequest>>,
     /// The request that the connection's reading task is carrying out. No frame is read meanwhile.
     blocking_request: AtomicU64,

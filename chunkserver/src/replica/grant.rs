@@ -29,8 +29,8 @@ impl Grant {
         self.members.iter().find(|member| member.server == self.primary)
     }
 
-    /// Whether the members may adopt this server's content. The replica must be undamaged, and either whole, restored
-    /// from an older copy of its directory, or accepted by an operator with this grant.
+    /// Whether the members may copy their content from this server's replica. It must not be corrupt. It may be
+    /// partial only if its directory was restored from an older copy, or if an operator accepted it for this grant.
     pub(crate) fn accepts_as_source(&self, server: ServerId, held: &ReplicaSummary) -> bool {
         // Guard partial_forgotten, power_cut_ignored: a partial replica must not be the source until it has
         // adopted. An operator can override this, for this version and this server only (docs/decisions/0020).
@@ -50,7 +50,7 @@ pub(crate) struct ReplicaSummary {
     pub(crate) end: ChunkPosition,
     /// The replica has joined but not adopted yet, or may have lost data. It serves nothing and is not in the base.
     pub(crate) partial: bool,
-    /// A checksum did not match: treated like a partial replica until it has adopted anew.
+    /// A checksum did not match: the replica serves nothing until a grant has repaired it from another member.
     pub(crate) corrupt: bool,
     /// The replica is partial only because its data directory was restored from an older copy. It may still be in
     /// the base: it may lack recent mutations, but then a member that has them is chosen as the source.
@@ -61,7 +61,7 @@ pub(crate) struct ReplicaSummary {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Participation {
     AlreadyStored,
-    /// The server creates an empty chunk, which counts as adopted.
+    /// The chunk is new: the server creates an empty replica, which needs no content from other members.
     Fresh,
     /// The server keeps its content.
     Base,
@@ -69,7 +69,6 @@ pub(crate) enum Participation {
     Joiner,
 }
 
-/// Whether a step is still to be done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step<T> {
     Pending(T),

@@ -34,9 +34,9 @@ const AHEAD_MAX: u64 = 2 * primary::OPEN_MAX as u64;
 enum Role {
     /// A secondary, or no member at all; also the state after a restart.
     None,
-    /// The primary of a prepared grant, asking the members what they hold.
+    /// The primary of a grant that is not confirmed yet, while it makes all members adopt the same content.
     Collecting,
-    /// The primary after all members have adopted, waiting for the confirm.
+    /// The primary after all members have the same content, waiting for the leader to confirm the grant.
     Reconciled,
     /// The active primary: orders mutations and knows what is committed.
     Active(Primary),
@@ -104,8 +104,8 @@ pub(crate) struct ContentSource {
 }
 
 impl Replica {
-    /// A replica as the store has it, without a role. At a start, `commit` is `Committed` if the commit mark
-    /// covers all of the content.
+    /// A replica as the store has it; it is not the primary. `commit` says whether all of its content is known to be
+    /// committed. After a restart, that is so if the stored commit mark covers the last mutation.
     pub(crate) fn from_disk(
         us: ServerId,
         handle: ChunkHandle,
@@ -142,7 +142,6 @@ impl Replica {
         &self.progress
     }
 
-    /// The state of the active primary, if this replica is the active primary.
     pub(crate) fn primary(&self) -> Option<&Primary> {
         match &self.role {
             Role::Active(primary) => Some(primary),
@@ -158,7 +157,6 @@ impl Replica {
         if asked == self.summary.version { Ok(()) } else { Err(self.version_mismatch_error(asked)) }
     }
 
-    /// The state of the active primary, if this replica is the active primary of this version.
     pub(crate) fn primary_at(&self, version: ChunkVersion) -> Result<&Primary, Error> {
         let primary = self.primary().filter(|_| version == self.summary.version);
         primary.ok_or_else(|| self.not_primary_error(version))
@@ -215,10 +213,10 @@ impl Replica {
     ) {
         debug_assert!(held.version == grant.version);
         let counts = grant.accepts_as_source(self.us, &held);
-        // Any role ends with the old version; a joiner also loses its validation.
+        // Any role at the old version ends. Only the grant's primary gets a new one, if its replica is usable.
         self.role = match participation {
             _ if grant.primary != self.us || !counts => Role::None,
-            // All members start empty, so there is nothing to collect.
+            // All members start empty, so their contents need not be compared.
             Participation::Fresh => Role::Reconciled,
             Participation::AlreadyStored | Participation::Base | Participation::Joiner => Role::Collecting,
         };
@@ -229,8 +227,8 @@ impl Replica {
             self.validation.void_until = Some(now);
         }
         // Reads that name an older version are normally still served, because the chunk is still the same part of
-        // the file. After a grant without a writer they are refused: a copy may then replace this chunk in the
-        // file (guard copy_without_bump; trap T15).
+        // the file. They are refused after a grant that revokes the lease: copy on write or a truncation may then
+        // replace this chunk in the file (guard copy_without_bump; trap T15).
         if !grant.writer || starts_empty {
             self.readable_from = grant.version;
         }
@@ -249,7 +247,7 @@ impl Replica {
         }
     }
 
-    /// Grant step 3, at a member: returns what the member holds, so that its content can be collected. The
+    /// Grant step 3, at a member: describes this replica, so that the primary can compare it with the others. The
     /// content can't change after this, because mutations of older versions are refused.
     pub(crate) fn summary_if_version_matches(&self, version: ChunkVersion) -> Result<ReplicaSummary, Error> {
         self.check_version(version)?;
@@ -264,7 +262,7 @@ impl Replica {
         Ok(if self.summary.adopted == version { Step::Done } else { Step::Pending(()) })
     }
 
-    /// Grant step 4, after the content is durable; `same` if no byte has changed.
+    /// Grant step 4: records that the adopted content is on the disk. `same` is true if the replica had it already.
     pub(crate) fn on_adopted(&mut self, held: ReplicaSummary, same: bool) {
         debug_assert!(held.adopted == held.version && !held.partial);
         // Guard committed_before_confirm: adopted content doesn't count as committed before the primary is
@@ -330,13 +328,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Ends this server's role as primary, as a restart would. No member is blamed, so the next grant may keep
-    /// all.
+    /// Ends this server's role as primary, as a restart would. No member is reported as failed, so the next grant may
+    /// keep all members.
     pub(crate) fn resign(&mut self) {
         self.role = Role::None;
     }
 
-    /// A checksum did not match: the replica serves nothing until it has adopted anew.
+    /// Records a checksum mismatch: the replica serves nothing until a grant has repaired it from another member.
     pub(crate) fn mark_corrupt(&mut self) {
         self.summary.corrupt = true;
     }
@@ -383,7 +381,7 @@ impl Replica {
         }
     }
 
-    /// Returns the error of [`Primary::certain_failure_error`] for this version, but only once.
+    /// The error that says which member has stopped this primary's mutations, once that is certain. Returned once.
     pub(crate) fn take_failure_error_once(&mut self, version: ChunkVersion) -> Option<Error> {
         let handle = self.handle;
         self.primary_mut(version)?.take_failure_error_once(handle)
@@ -496,7 +494,7 @@ impl Replica {
         now: Moment,
     ) -> Result<ChunkPosition, Error> {
         self.primary_at(version)?;
-        // Guard unfenced_primary_reads: the other replica relies on this answer when it serves a reader.
+        // Guard unfenced_primary_reads: the asking secondary serves reads from this answer, so it counts as a read.
         self.check_validated(fence, now)?;
         self.progress.committed_position().ok_or_else(|| self.not_primary_error(version))
     }

@@ -10,9 +10,9 @@ use gfs_proto::size::ChunkBytes;
 
 use super::Grant;
 
-/// Maximum number of request ids in a chunk. When it is reached, the next append seals the chunk as if it were
-/// full. A client normally takes two entries (decision 0018), so the limit is reached only with very many clients,
-/// or with a client that never says which answers it has received.
+/// Maximum number of request id entries in a chunk; at this limit, the next append seals the chunk. A client
+/// normally takes two: its last outcome, and the number below which it repeats nothing (decision 0018). Only very
+/// many clients reach the limit, or a client that never says which answers it has received.
 pub(crate) const REQUESTS_MAX: usize = 60_000;
 /// Maximum number of mutations of one chunk that are in flight.
 pub(crate) const OPEN_MAX: usize = 1024;
@@ -143,7 +143,7 @@ impl Primary {
         others.all(silent).then_some(Error::CutOff { handle })
     }
 
-    /// Returns the error of [`Self::certain_failure_error`] the first time that there is one, and `None` afterwards.
+    /// The error that says why this primary has stopped ordering mutations, once that is certain. Returned once.
     pub(super) fn take_failure_error_once(&mut self, handle: ChunkHandle) -> Option<Error> {
         if self.verdict_taken {
             return None;
@@ -159,7 +159,7 @@ impl Primary {
     }
 
     /// The result of a request, if it was applied to the chunk.
-    /// Fails with [`Error::BadArgument`] if its client has given the request up.
+    /// Fails with [`Error::BadArgument`] if the result was forgotten because the client promised not to repeat it.
     pub(crate) fn request_outcome(
         &self,
         id: RequestId,

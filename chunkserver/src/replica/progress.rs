@@ -66,7 +66,6 @@ impl CommitProgress {
         self.is_base_committed.then_some(self.base)
     }
 
-    /// Whether all content held is known to be committed.
     pub(crate) fn is_all_committed(&self) -> bool {
         self.is_base_committed && self.in_flight.is_empty()
     }

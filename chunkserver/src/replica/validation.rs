@@ -34,7 +34,7 @@ pub(crate) struct ChunkValidation {
     pub(crate) first_change: ChangeNumber,
     /// Answers to heartbeats sent up to this moment don't validate this chunk.
     pub(crate) void_until: Option<Moment>,
-    /// The newest version whose grant left this server out, as the leader said before it confirmed that grant.
+    /// The newest version of the chunk whose grant leaves this server out, from the leader's `exclude` order.
     pub(crate) excluded: ChunkVersion,
 }
 
@@ -67,7 +67,7 @@ impl Fence {
         self.term
     }
 
-    /// Checks the term of an order; false if a newer leader has been seen.
+    /// Remembers the term of a leader's order if it is the highest so far. False if a newer leader has been seen.
     pub(crate) fn raise_term_if_current(&mut self, term: Term) -> bool {
         // Only the highest term counts, so orders of a deposed leader are refused (trap T22).
         let newest = term >= self.term;
@@ -75,7 +75,7 @@ impl Fence {
         newest
     }
 
-    /// Ends all validation for good. Returns the epoch that has ended.
+    /// Ends this server's permission to serve reads for good. Returns the current epoch, to be sent to the leader.
     pub(crate) fn end_for_shutdown(&mut self) -> Epoch {
         self.is_shut_down = true;
         self.answer = None;
@@ -100,7 +100,7 @@ impl Fence {
             return false;
         }
         self.term = answer.term;
-        // The last accepted answer has expired, which ends its epoch. Ignore all further answers of that epoch.
+        // The last accepted answer has expired, so this server must begin a new epoch before it accepts another.
         if self.answer.as_ref().is_some_and(|known| now >= known.sent.plus(VALIDITY)) {
             return false;
         }
@@ -123,7 +123,7 @@ impl Fence {
         self.answer.as_ref().is_some_and(|answer| now < answer.sent.plus(VALIDITY))
     }
 
-    /// If the validation has run out, ends it, begins a new epoch, and returns true.
+    /// If the leader's last heartbeat answer has expired, begins a new epoch (at least `next`) and returns true.
     pub(crate) fn start_new_epoch_if_expired(&mut self, now: Moment, next: Epoch) -> bool {
         let lapsed = self.answer.as_ref().is_some_and(|answer| now >= answer.sent.plus(VALIDITY));
         if lapsed {

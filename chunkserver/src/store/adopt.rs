@@ -24,7 +24,7 @@ use super::files::{File, Open};
 use super::format::Record;
 use super::log::AppendOptions;
 
-/// Which replica the content is from.
+/// The replica from which an adoption takes its content. Decides whether the bytes have to be fetched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
     /// The content comes from this replica itself.
@@ -257,7 +257,7 @@ impl Adoption {
         Ok(summary)
     }
 
-    /// Fails if another adoption or a new version has replaced this adoption.
+    /// Fails if the replica was deleted, got a new version, or began another adoption since this one began.
     fn check_not_overtaken(&self, state: &State) -> Result<()> {
         if state.removed || state.adoption != self.number || state.meta.version != self.version {
             return Err(Error::AdoptionOvertaken { handle: self.chunk.handle });

@@ -245,7 +245,6 @@ fn write_past_end(disk: &Disk, chunk: &Chunk, state: &mut State, offset: u32, da
     }
 }
 
-/// Changes the metadata in memory, and adds the change to the log.
 fn apply_to_meta_and_log(
     disk: &Arc<Disk>,
     chunk: &Arc<Chunk>,
@@ -280,8 +279,8 @@ fn apply_overwrite(
         write_past_end(disk, chunk, state, length, behind)?;
     }
     state.lent_blocks.forbid_new_lending();
-    // When the ticket completes, this mutation and all earlier ones survive a power cut. That is enough for
-    // every `Durability`.
+    // Whatever `Durability` was requested, an overwrite is reported as done only when it and all earlier mutations
+    // survive a power cut.
     let completion = Completion::default();
     let ticket = Ticket::new(change.offset, change.chunk_length, completion.clone());
     let offset = change.offset;

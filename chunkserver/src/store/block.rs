@@ -7,7 +7,6 @@ use gfs_proto::size::BLOCK_BYTES;
 
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
-/// Index of the block that contains this byte.
 pub(crate) fn block_of(offset: u32) -> u32 {
     offset / BLOCK_BYTES
 }

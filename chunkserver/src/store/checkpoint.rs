@@ -32,8 +32,8 @@ pub(crate) enum CheckpointKind {
 pub(crate) fn checkpoint(disk: &Arc<Disk>, kind: CheckpointKind) -> Result<()> {
     let mut tables = disk.tables.lock();
     disk.check_not_failed()?;
-    // Read the log position before `dirty`. Then `dirty` has the chunks of all records before this position,
-    // because a chunk is added to it before its record is logged (`Disk::log_record`).
+    // Read the log position before taking `dirty`, the set of changed chunks. The set then has the chunks of all
+    // records before this position, because a chunk is added to it before its record is logged.
     let cut = disk.log.next_sequence();
     let dirty = std::mem::take(&mut *disk.dirty.lock());
     let full =

@@ -90,7 +90,7 @@ impl Chunk {
         let write_back_queued = AtomicBool::new(false);
         Arc::new(Self { handle, state: Mutex::new(state), write_back_queued, syncing: Mutex::default() })
     }
-    /// Locks the chunk for a mutation. Moves other tasks off this thread if the lock is not free soon.
+    /// Locks the chunk. If the lock is not free soon, first moves this thread's other async tasks to another thread.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.try_lock_for(LOCK_PATIENCE).unwrap_or_else(|| blocking(|| self.state.lock()))
     }
@@ -109,7 +109,7 @@ impl LentBlocks {
         }
     }
 
-    /// Forbids lending further blocks, because existing bytes are about to change. Lent blocks stay lent.
+    /// Forbids sending further blocks straight from the file, since bytes will be overwritten. Keeps the sent range.
     pub(crate) fn forbid_new_lending(&mut self) {
         *self = match std::mem::take(self) {
             Self::None => Self::Over(0..0),
@@ -117,7 +117,7 @@ impl LentBlocks {
         };
     }
 
-    /// Whether one of these blocks may have been lent.
+    /// Whether one of these blocks may still be being sent to a reader straight from the file.
     pub(crate) fn overlaps(&self, blocks: &Range<u32>) -> bool {
         match self {
             Self::None => false,
@@ -155,7 +155,7 @@ impl Meta {
         Self { version, generation, ..Self::default() }
     }
 
-    /// Applies a mutation to the metadata, when the mutation is new and when the log is replayed.
+    /// Applies a mutation to the metadata. Used both for new mutations and for the replay of the log.
     pub(crate) fn apply(&mut self, change: &Change) {
         let content = &mut self.content;
         content.length = change.chunk_length;

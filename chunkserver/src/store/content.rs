@@ -6,8 +6,8 @@ use gfs_proto::pb::{self, MutationKind};
 
 use super::requests::{Outcome, Requests};
 
-/// Maximum number of request outcomes in one chunk. The primary stops at less than half of that, so that a member
-/// still has room for new ones if it forgets expired sessions later than the primary (decision 0012).
+/// Maximum number of request outcomes in one chunk. A primary stops adding them at less than half of this, so that
+/// a secondary that forgets expired sessions later than the primary still has room (decision 0012).
 pub const REQUESTS_MAX: usize = 128 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

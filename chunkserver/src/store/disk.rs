@@ -29,13 +29,13 @@ use crate::quick::AdaptiveDiskCalls;
 /// Maximum size of a log record without its data and its lists (checksums, requests, clients).
 pub(crate) const SMALL_RECORD_BYTES: usize = 256;
 
-/// Maximum number of bytes written between two checks of the free space: far less than `headroom_bytes` keeps
-/// free.
+/// Maximum number of bytes written between two checks of the free space. Far less than the space that is kept free
+/// for the log and checkpoints (`headroom_bytes`).
 const SPACE_GRANT_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) type ChunksByHandle = BTreeMap<ChunkHandle, Arc<Chunk>>;
 
-/// Returns chunks to the list that they were taken from. Entries that were added meanwhile are newer, and stay.
+/// Merges `taken` back into `list`, from which it was taken. If both have a chunk, the newer entry in `list` wins.
 pub(crate) fn put_back(list: &Mutex<ChunksByHandle>, mut taken: ChunksByHandle) {
     let mut list = list.lock();
     taken.append(&mut list);
@@ -67,16 +67,16 @@ pub(crate) struct Disk {
     /// Number of names added to the directory of chunks, and how many of them are durable.
     pub(crate) name_changes: AtomicU64,
     pub(crate) names_synced: Mutex<u64>,
-    /// Size of the checkpoint files (tables) on this disk. `headroom_bytes` keeps twice as much free.
+    /// Size of the checkpoint files on this disk. Twice as much space is kept free for the next checkpoints.
     pub(crate) table_bytes: AtomicU64,
-    /// Held while a chunk's file is replaced by a copy.
+    /// Held while `replace_file_by_copy` copies a chunk's file, so that free space for one copy is enough.
     pub(crate) renewing: Mutex<()>,
     /// Bytes that mutations may still write before the free space is checked again.
     pub(crate) space_granted: AtomicU64,
     /// Held while the history file is written.
     pub(crate) history: Mutex<History>,
-    /// The log's next sequence number when the directory last got a stamp (see `stamp.rs`). If the log is still at
-    /// this number, no chunk has changed since, and no new stamp is needed.
+    /// The log's next sequence number when the directory's stamp (the id that tells it from older copies) was last
+    /// renewed. If the log is still at this number, no chunk has changed since, and no renewal is needed.
     pub(crate) stamped_at: AtomicU64,
     /// The lock of the directory, held until the store is closed.
     pub(crate) lock: Mutex<Option<Box<dyn Lock>>>,
@@ -152,7 +152,7 @@ impl Disk {
         self.check_free_space_after(bytes).map(drop)
     }
 
-    /// The free space that is left above the headroom after writing this many more bytes.
+    /// The bytes that chunks may still use after writing `bytes` more. Fails if `bytes` don't fit.
     fn check_free_space_after(&self, bytes: u64) -> Result<u64> {
         let space =
             self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))?;
@@ -187,7 +187,7 @@ impl Disk {
         self.name_changes.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// Returns a generation that no file has used: the number in the name of a new chunk file.
+    /// Returns an unused number for the name of a new chunk file.
     pub(crate) fn next_generation(&self) -> u64 {
         self.generation.fetch_add(1, Ordering::Relaxed)
     }
@@ -244,7 +244,6 @@ impl Disk {
         self.open_file(&self.path_of(chunk.handle, state.meta.generation), Open::Existing).map(Some)
     }
 
-    /// Removes an unused chunk file.
     pub(crate) fn remove_file(&self, path: &std::path::Path) -> Result<()> {
         fault::at("store::file::before_remove");
         match self.open_files.remove(path) {
@@ -293,7 +292,7 @@ impl Disk {
         let state = chunk.state.lock();
         let path = self.path_of(chunk.handle, state.meta.generation);
         if let Some(file) = self.open_files.file_if_unsynced(&path) {
-            // `TrackedFile` narrows the range to the unsynced bytes.
+            // Pass the whole chunk: the file's wrapper (`TrackedFile`) writes back only the unsynced range.
             file.start_writeback(0, state.length().into());
         }
     }

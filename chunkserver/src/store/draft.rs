@@ -19,7 +19,7 @@ use super::replica;
 use super::ticket::Ticket;
 
 /// Makes a replica at the first version, with this content as its first mutation. Replica and content are
-/// durable when the ticket completes. Before that, a crash can leave the replica empty.
+/// durable when the returned future (`Ticket`) completes. Before that, a crash can leave the replica empty.
 pub(crate) fn create_with_content(
     disk: &Arc<Disk>,
     handle: ChunkHandle,

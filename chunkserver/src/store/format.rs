@@ -31,8 +31,8 @@ use super::requests::{Outcome, Requests};
 
 pub(crate) use part::{PartHead, parse_part, parse_part_with_life, part_bytes, put_part};
 
-/// The format of a data directory. A higher one is refused. Format 1 lacks `first_unacked` in changes and `first_kept`
-/// in contents (records 1 and 3, table entries of kind 1): it can be read, and is rewritten as format 2.
+/// The format of a data directory; a higher one is refused. Format 1 does not store the request number below which
+/// a client repeats nothing (`first_unacked`, `first_kept`). It can be read, and is rewritten as format 2.
 pub(crate) const FORMAT: u32 = 2;
 /// Bytes before the payload of a log record's part.
 pub(crate) const HEAD_BYTES: usize = 40;
@@ -93,7 +93,7 @@ pub(crate) struct Change {
 pub(crate) enum Record {
     /// Record type 8 (1 in format 1): replaces all metadata of the replica.
     Full { handle: ChunkHandle, meta: Meta },
-    /// Record type 2: a base member stored a version.
+    /// Record type 2: the replica got a new version, and keeps its content.
     Version { handle: ChunkHandle, version: ChunkVersion },
     /// Record type 9 (3 in format 1): a mutation was applied.
     Change(Change),
@@ -342,9 +342,9 @@ pub(crate) struct TableHeader {
     /// The random number of the current log, chosen when the log was opened. Log records with another number
     /// are ignored.
     pub(crate) life: u64,
-    /// The sequence of the first log record that the tables do not include.
+    /// The first log record to replay at a start. Earlier ones are covered by this checkpoint and those before it.
     pub(crate) log_from: u64,
-    /// The next unused generation (`Meta::generation`).
+    /// The next unused number for the name of a chunk file (`Meta::generation`).
     pub(crate) generation: u64,
     pub(crate) entries: u64,
     /// Whether the table has all chunks. Otherwise it has only the chunks that changed since the previous table.

@@ -33,8 +33,8 @@ const RANDOM_BYTES: usize = 12;
 pub(crate) struct History {
     /// The stamps, the newest last.
     stamps: Vec<Uuid>,
-    /// Replicas that have to be compared with other members, as pairs of chunk and adopted version. An entry no longer
-    /// applies once its replica has adopted another version.
+    /// Replicas that may be outdated because this directory was restored from an older copy, as pairs of chunk and
+    /// adopted version. An entry no longer applies once its replica has adopted another version.
     restored: Vec<(u64, u64)>,
 }
 
@@ -77,7 +77,7 @@ impl History {
         self.stamps.drain(..surplus);
     }
 
-    /// Raises the number of the newest stamp.
+    /// Increments the counter in the newest stamp, so that earlier copies of the directory can be recognised.
     pub(crate) fn renew_newest_stamp(&mut self) {
         if let Some(last) = self.stamps.last_mut() {
             *last = Uuid::from_bytes((u128::from_be_bytes(last.bytes()) + 1).to_be_bytes());
@@ -93,7 +93,7 @@ impl History {
         self.stamps.extend(newest);
     }
 
-    /// The replicas that have to be compared with other members, each with the version that it had adopted.
+    /// The replicas that were restored from an older copy of the directory, each with its adopted version then.
     pub(crate) fn restored_replicas(&self) -> BTreeMap<ChunkHandle, ChunkVersion> {
         let entry = |(handle, adopted): &(u64, u64)| {
             (ChunkHandle::from_raw(*handle), ChunkVersion::from_raw(*adopted))
@@ -101,7 +101,7 @@ impl History {
         self.restored.iter().map(entry).collect()
     }
 
-    /// Replaces the list of replicas that have to be compared with other members.
+    /// Replaces the list of replicas that may be outdated because the directory was restored from an older copy.
     pub(crate) fn set_restored_replicas(&mut self, replicas: Vec<(ChunkHandle, ChunkVersion)>) {
         self.restored = replicas.iter().map(|(handle, adopted)| (handle.raw(), adopted.raw())).collect();
     }

@@ -48,7 +48,6 @@ impl IdentityFile {
         self.cluster.zip(self.server)
     }
 
-    /// Reads the identity of a directory, if it has one.
     pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<Self>> {
         let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
         let file = match files.open(&directory.join(NAME), Open::Existing) {

@@ -161,7 +161,6 @@ impl Store {
         }
         Ok(())
     }
-    /// Free space and failure of each disk.
     pub fn disks(&self) -> Vec<DiskSpaceReport> {
         let disks = self.inner.disks.iter().map(|disk| disk.space_report());
         disks.chain(self.inner.lost.iter().cloned()).collect()
@@ -194,7 +193,7 @@ impl Store {
         Ok(chunk.state.lock().meta.content.clone())
     }
 
-    /// The status of a request, and the number of request entries in the chunk.
+    /// Whether a request was applied to a chunk, and how many request id entries the chunk stores.
     pub fn request_status(&self, handle: ChunkHandle, request: RequestId) -> Result<(RequestStatus, usize)> {
         let (_, chunk) = self.find_on_working_disk(handle)?;
         let state = chunk.lock();
@@ -211,7 +210,7 @@ impl Store {
         self.create_or_update_replica(handle, version, EmptyReplicaKind::Fresh, replica::recreate_empty)
     }
     /// Makes a replica at the first version with the content of a new file. The content can be read as soon
-    /// as the call returns, and is durable when the ticket completes.
+    /// as the call returns, and is durable when the returned future (`Ticket`) completes.
     /// Fails with [`Error::VersionMismatch`] if there is a replica of this chunk; otherwise as [`Store::apply`].
     pub fn create_with_content(&self, handle: ChunkHandle, data: Bytes) -> Result<(ReplicaState, Ticket)> {
         if let Ok((_, chunk)) = self.find(handle) {
@@ -221,7 +220,7 @@ impl Store {
         }
         draft::create_with_content(self.emptiest_disk()?, handle, data)
     }
-    /// Stores a higher version, durably. Repeating the call changes nothing. Guard *version_not_durable*.
+    /// Stores a higher version, durably (guard *version_not_durable*). Repeating the call changes nothing.
     /// Fails with [`Error::VersionMismatch`] if the stored version is higher; [`Error::NoSuchChunk`] if a base
     /// member has no replica; errors of the disk.
     pub fn store_version(
@@ -311,7 +310,7 @@ impl Store {
         }
         Ok(())
     }
-    /// Marks a replica as corrupt until its next adoption.
+    /// Marks a replica as corrupt, until a grant has repaired its content.
     pub fn mark_corrupt(&self, handle: ChunkHandle) -> Result<()> {
         let (disk, chunk) = self.find(handle)?;
         read::mark_corrupt(disk, &chunk, &mut chunk.state.lock());
@@ -385,7 +384,6 @@ impl Store {
         Ok(None)
     }
 
-    /// Copies a replica to the disk with this index.
     pub(crate) fn copy_to_disk(&self, handle: ChunkHandle, to: usize) -> Result<Option<Relocation>> {
         let (from, chunk) = self.find(handle)?;
         match self.inner.disks.get(to).filter(|to| !Arc::ptr_eq(from, to)) {
@@ -408,7 +406,6 @@ impl Store {
         self.find(handle).and_then(|(disk, chunk)| disk.check_not_failed().map(|()| (disk, chunk)))
     }
 
-    /// The disk for a new replica: the one with the most free space.
     fn emptiest_disk(&self) -> Result<&Arc<Disk>> {
         let emptiest = self.responsive_disks().max_by_key(|disk| disk.space_report().free_bytes);
         emptiest.ok_or_else(|| match self.healthy_disks().next() {
@@ -426,7 +423,7 @@ impl Store {
         first_from(Excluded(handle)).or_else(|| first_from(Unbounded))
     }
 
-    /// Makes an empty replica on the disk with the most free space, or calls `again` for the existing one.
+    /// If a replica exists, calls `again` with it. Otherwise makes an empty one on the disk with the most free space.
     fn create_or_update_replica(
         &self,
         handle: ChunkHandle,

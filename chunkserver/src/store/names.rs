@@ -66,7 +66,7 @@ impl ChunkFileNames {
         for Name { text: name, .. } in &self.0 {
             if let Some((_, number)) = name.split_once('-')
                 && let Ok(number) = u64::from_str_radix(number, 16)
-                // Ignore higher numbers: this program never writes them.
+                // Ignore files with a generation above `COUNT_MAX`: this program never creates them.
                 && number <= COUNT_MAX
             {
                 next = next.max(number + 1);

@@ -143,7 +143,7 @@ pub(crate) fn open(
     Ok(inner)
 }
 
-/// Recovers several disks in parallel, unless the store has no threads.
+/// Recovers several disks in parallel, or one by one in a simulation (`Workers::Inline`).
 fn recover_disks(
     mut found: Vec<DirectoryRecovery>,
     options: &Options,
@@ -196,8 +196,8 @@ fn lock_directory(files: &dyn Files, path: &Path) -> Result<LockedDirectory> {
 }
 
 impl LockedDirectory {
-    /// Marks the replicas that come from an older copy of the directory and have not been compared with other
-    /// members yet. Also adds this start's stamp to the directory's history (see `history.rs`).
+    /// Flags the replicas that come from an older copy of the directory as `restored`, unless a grant has since
+    /// compared them with other members. Also adds this start's stamp to the directory's list of stamps, and saves it.
     fn mark_restored_and_add_stamp(
         &mut self,
         files: &dyn Files,
@@ -280,7 +280,6 @@ fn check_or_create_identities(
     Ok(agreed)
 }
 
-/// Starts the log and the threads of a recovered disk.
 fn start_disk(
     directory: LockedDirectory,
     options: Options,
@@ -344,9 +343,9 @@ fn start_disk(
     Ok((disk, threads))
 }
 
-/// Removes one of two replicas of a chunk on different disks. Duplicates arise when a failed disk returns after its
-/// replicas were made again on another disk. The newer version stays. At equal versions, a disk failed while the
-/// replica was made, so the one with more content stays. An error stops only the affected disk.
+/// Removes one of two replicas of a chunk on different disks. Duplicates arise when a failed disk returns after
+/// its replicas were made again on another disk. The newer version stays. Equal versions mean that a disk failed
+/// while the replica was being made, so the fuller replica stays. An error stops only the affected disk.
 fn remove_duplicate_replicas(disks: &[Arc<Disk>]) {
     for (index, disk) in disks.iter().enumerate() {
         for other in &disks[index + 1..] {

@@ -17,14 +17,14 @@ use super::files::{File, Files, Open};
 /// How many chunk files of one disk may be open.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenFileLimits {
-    /// Above this number of open files, only files with unsynced bytes stay open.
+    /// When more files than this are open, those without unsynced bytes are closed.
     synced: usize,
     /// Maximum number of open files.
     all: usize,
 }
 
 impl OpenFileLimits {
-    /// The share of one disk, if this many files of all disks together may be open.
+    /// Computes the limits of one disk. `files` is the limit of open chunk files for all `disks` together.
     pub(crate) fn per_disk(files: usize, disks: usize) -> Self {
         let process = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
         Self::for_process_limit(process.unwrap_or(usize::MAX), files, disks.max(1))

@@ -66,14 +66,14 @@ fn read_locked(disk: &Disk, chunk: &Arc<Chunk>, offset: u32, length: u32) -> Res
     result
 }
 
-/// Whole blocks, to be sent straight from the file. Refused if existing bytes of the chunk have been overwritten.
-/// Appends are no obstacle, because they change no whole block.
+/// Returns whole blocks for sending straight from the file. Fails if existing bytes of the chunk have been
+/// overwritten. Appends don't make it fail, because they change no complete block.
 pub(crate) fn file_range(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -> Result<FileRange> {
     disk.check_not_failed()?;
     let mut state = chunk.state.lock();
     check_range(chunk, &state, offset, length)?;
     let whole = offset.is_multiple_of(BLOCK_BYTES) && length.is_multiple_of(BLOCK_BYTES) && length > 0;
-    // Guard sent_and_overwritten: blocks of a file with overwritten bytes are not lent.
+    // Guard sent_and_overwritten: after an overwrite, readers no longer get blocks straight from the file.
     if !whole || matches!(state.lent_blocks, LentBlocks::Over(_)) {
         return Err(Error::NotFromFile { handle: chunk.handle });
     }
@@ -119,7 +119,7 @@ pub(crate) fn read_verified_blocks(
 
 fn take_read_snapshot(disk: &Disk, chunk: &Chunk, state: &State, blocks: Range<u32>) -> Result<ReadSnapshot> {
     let missing = || Error::Corrupt { handle: chunk.handle, block: blocks.start };
-    // Too many open files don't mean that the bytes are damaged.
+    // Failing to open the file counts as damage, unless the process has merely run out of file descriptors.
     let file = disk
         .existing_file(chunk, state)
         .map_err(|error| Error::busy_if_too_many_files(&error).unwrap_or_else(missing))?;

@@ -43,7 +43,7 @@ pub(crate) struct Recovery<'a> {
     pub(crate) directory: &'a Path,
     pub(crate) segment_bytes: u32,
     pub(crate) boot_id: String,
-    /// Random number of the new log, different from those of all earlier logs.
+    /// Random id of the new log. It tells the log's records from those that earlier logs left in the same files.
     pub(crate) life: u64,
     /// Use only this thread, and go through the chunks in order.
     pub(crate) single_threaded: bool,
@@ -130,7 +130,6 @@ impl Recovery<'_> {
         Error::failed(self.directory, "recovering", error)
     }
 
-    /// All segments, each with its length.
     fn open_segments(&self) -> io::Result<Vec<(Arc<Segment>, u64)>> {
         let mut segments = Vec::new();
         for index in 0..SEGMENTS_MAX {
@@ -380,8 +379,8 @@ impl ReplayedChunk {
         self.has_unsynced_acks = promised;
     }
 
-    /// Keeps the changes that are not known to be synced as far as their checksums match, and drops the rest. Then
-    /// cuts the file to the content's length, and syncs it.
+    /// Keeps the changes that may not have been synced, up to the first one whose checksums don't match the file,
+    /// and drops the rest. Then cuts the file to the content's length, and syncs it.
     fn keep_valid_changes_and_sync(
         &mut self,
         handle: ChunkHandle,
@@ -396,8 +395,8 @@ impl ReplayedChunk {
         if self.verify_and_rewrite_blocks(handle, &kept, &pending, file)? {
             self.meta = kept;
         } else {
-            // Try each change on a copy without the request ids: there may be many, and checking blocks doesn't
-            // need them.
+            // Check the changes one by one, each on a copy of the chunk's metadata. The copy leaves out the request
+            // ids: there may be many, and checking blocks doesn't need them.
             let bare = |content: &Content| Content {
                 length: content.length,
                 block_crcs: content.block_crcs.clone(),
@@ -484,7 +483,7 @@ impl ReplayedChunk {
     }
 }
 
-/// Whether a change of a chunk with `before` bytes leaves exactly one checksum for each block.
+/// Whether a chunk of `before` bytes has exactly one checksum for each of its blocks after `change`.
 fn is_consistent_change(change: &Change, before: u32) -> bool {
     let [here, wanted] = [before, change.chunk_length].map(|length| u64::from(length.div_ceil(BLOCK_BYTES)));
     let end = u64::from(change.first_block) + change.crcs.len() as u64;

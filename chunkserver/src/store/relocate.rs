@@ -48,7 +48,7 @@ pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Optio
     (free(emptiest) > free(fullest) + u128::from(1_000_000 / EVEN_PARTS)).then_some((from, to))
 }
 
-/// Whether a replica is whole and at rest: no grant is under way, and all of it is in its file.
+/// Whether a replica may move to another disk: it is whole, no grant is under way, and its file has all its data.
 fn can_move(state: &State) -> bool {
     let Meta { version, adopted, partial, corrupt, .. } = state.meta;
     let is_whole = adopted == version && !partial && !corrupt && !state.restored;

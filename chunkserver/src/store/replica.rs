@@ -203,7 +203,7 @@ pub(crate) fn raise_version_as_partial(disk: &Disk, chunk: &Arc<Chunk>, version:
     disk.log.wait_durable(sequence)
 }
 
-/// Answers a repeated order after the log record of the original order is durable.
+/// Answers an order that the leader has sent again, once the first order's log record (`sequence`) is durable.
 fn sync_log_for_repeated_order(disk: &Disk, sequence: u64, summary: ReplicaState) -> Result<ReplicaState> {
     if disk.log.durable_sequence() < sequence {
         let mut permit = disk.log.reserve(SMALL_RECORD_BYTES)?;

@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, RequestId};
 
-/// A reserved client id for a fake request, whose entry says for which file and chunk index this chunk was made as
-/// a copy. As a request, this reaches every replica with the content, and older releases keep it.
+/// A reserved client id. A chunk made by copy on write or truncation stores its file and index as a fake request
+/// of this client, because requests reach every replica with the content, and older releases keep them.
 pub(crate) const FILE_POSITION_CLIENT: ClientId = ClientId::from_raw(u64::MAX);
 
 /// Where the data of a request is in the chunk.
@@ -91,7 +91,7 @@ impl Requests {
         Self::new(self.outcomes().map(|(request, at)| (request, cut(at))), self.first_kept())
     }
 
-    /// Stores the file for which the chunk was copied, and the index of the chunk in that file.
+    /// Stores in a fake request which file this chunk (a copy of another chunk) belongs to, and its index there.
     pub(crate) fn set_file_position(&mut self, place: Option<(EntryId, ChunkIndex)>) {
         self.forget_clients(&[FILE_POSITION_CLIENT]);
         if let Some((file, index)) = place {
@@ -99,15 +99,15 @@ impl Requests {
             self.outcomes.insert(request, Outcome { offset: index.raw(), length: 0 });
         }
     }
-    /// The file and the index for which the chunk was copied, if it is a copy.
+    /// The file that this chunk belongs to, and its index there. Known only if it was made by copying another chunk.
     pub(crate) fn file_position(&self) -> Option<(EntryId, ChunkIndex)> {
         let (request, outcome) =
             self.outcomes.last_key_value().filter(|(request, _)| request.client == FILE_POSITION_CLIENT)?;
         Some((EntryId::from_raw(request.sequence), ChunkIndex::from_raw(outcome.offset)))
     }
 
-    /// Adds the outcome of a request, and forgets the client's requests below `first_unacked`. All members
-    /// and replays forget the same requests, because `first_unacked` is part of the mutation.
+    /// Adds the outcome of a request, and forgets the client's requests below `first_unacked`, which it won't repeat.
+    /// That number is part of the mutation, so all members and all replays of the log forget the same requests.
     pub fn record(&mut self, request: RequestId, first_unacked: u64, outcome: Outcome) {
         let RequestId { client, sequence } = request;
         let first = first_unacked.min(sequence);

@@ -188,7 +188,7 @@ impl Replay {
             let here = || self.places.iter().filter(|place| place.segment == index);
             let ends = here().map(|place| place.offset + part_bytes(place.length as usize) as u64);
             if let (Some(start), Some(end)) = (here().map(|place| place.offset).min(), ends.max()) {
-                // Include the head of zeros after the last record.
+                // Also rewrite the zeros after the last record, which mark the end of the log.
                 segment.rewrite_range(start, end + HEAD_BYTES as u64)?;
             }
             segment.sync()?;

@@ -12,7 +12,7 @@ use super::disk::Disk;
 use super::error::{Error, Result};
 use super::history::History;
 
-/// How long a registration waits for a history file that is being written.
+/// How long the server, when it registers, waits for a directory's list of stamps while that list is being saved.
 const HISTORY_PATIENCE: Duration = Duration::from_millis(500);
 
 /// A data directory, as described to the masters.
@@ -35,7 +35,7 @@ impl Store {
             identities.iter().map(|(index, identity)| (&self.inner.disks[*index], identity.directory));
         let working = disks.filter(|(disk, _)| disk.check_not_failed().is_ok());
         let directory = |(disk, uuid): (&std::sync::Arc<Disk>, Uuid)| {
-            // The history is locked while it is written. Skip a disk that hangs in that write, like a failed disk.
+            // The list of stamps is locked while it is saved. If the disk hangs in that write, leave it out.
             let stamps = disk.history.try_lock_for(HISTORY_PATIENCE)?.stamps().to_vec();
             let own_disk = disk.files.has_own_disk(&disk.directory).unwrap_or_default();
             Some(Directory { uuid, path: disk.directory.clone(), own_disk, stamps })
@@ -59,9 +59,9 @@ impl Store {
         Ok(any)
     }
 
-    /// Handles a directory that is an older copy: it lacks `stamp`, which the masters know. Durably marks its
-    /// replicas as restored, so that they serve nothing until compared with other members. Adds the stamp, and
-    /// returns the chunks.
+    /// Handles a data directory that is an older copy: it lacks `stamp`, which the masters know. Durably marks its
+    /// replicas as restored, so that they serve nothing until a grant has compared them with other members. Adds
+    /// `stamp` to the directory's stamps, and returns the handles of its chunks.
     /// Fails with [`Error::DiskFailed`], also if there is no such directory.
     pub fn mark_directory_outdated(&self, directory: Uuid, stamp: Uuid) -> Result<Vec<ChunkHandle>> {
         let index = {
@@ -84,7 +84,7 @@ impl Store {
 }
 
 impl Disk {
-    /// Changes the stamps of the directory, and notes which replicas still have to be compared with other members.
+    /// Applies `change` to the directory's stamps. Saves them, along with the list of replicas marked as restored.
     fn change_and_save_history(&self, change: impl FnOnce(&mut History)) -> Result<()> {
         let mut history = self.history.lock();
         let restored = self

@@ -25,7 +25,6 @@ impl Ticket {
         Self { offset, length, completion }
     }
 
-    /// Offset of the mutation in the chunk.
     pub fn offset(&self) -> u32 {
         self.offset
     }

@@ -38,9 +38,9 @@ pub(crate) struct WorkQueue {
     queue: Mutex<Queue>,
     jobs: Condvar,
     keeper: Condvar,
-    /// Wakes the disk's task, if the store has no threads.
+    /// Wakes the async task that does the work of the disk's threads in simulations.
     task: Notify,
-    /// Makes room in the log. Only set if the store has no threads.
+    /// Makes room in the log. Only set in simulations, where the store starts no threads.
     inline: OnceLock<MakeRoom>,
 }
 
@@ -65,7 +65,7 @@ impl WorkQueue {
         self.queue.lock().jobs_end = true;
         self.jobs.notify_all();
     }
-    /// Ends the keeper thread. Call this last: the workers may wait until this thread has made room in the log.
+    /// Ends the keeper, the thread that makes room in the log. Call this last: the workers may be waiting for room.
     pub(crate) fn stop_keeper(&self) {
         self.queue.lock().keeper_ends = true;
         self.keeper.notify_all();

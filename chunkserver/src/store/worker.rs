@@ -84,7 +84,7 @@ async fn run_worker_task(disk: Weak<Disk>, work: Arc<WorkQueue>, pace: Pace) {
     }
 }
 
-/// Does the work of the keeper thread in a task, for a store without threads.
+/// Periodically writes checkpoints and commit marks. In simulations, this task replaces the keeper thread.
 async fn run_keeper_task(disk: Weak<Disk>) {
     loop {
         tokio::time::sleep(LAZY_PERIOD).await;
@@ -158,7 +158,7 @@ fn sync_and_log_for_waiters(disk: &Arc<Disk>, chunk: &Arc<Chunk>) -> Result<()> 
         complete_waiters(waiters, &Err(Error::AdoptionOvertaken { handle: chunk.handle }));
     } else {
         let all = state.meta.content.serial == through;
-        // Keep the flag if a mutation was applied during the sync: it may be acknowledged, but is not synced.
+        // Keep `has_unsynced_acks` if a mutation was applied during the sync: it may be acknowledged, yet unsynced.
         let promised = state.meta.has_unsynced_acks && !all;
         state.meta.has_unsynced_acks = promised;
         state.unsynced &= !all;
@@ -179,7 +179,6 @@ fn complete_waiters(waiters: Vec<Completion>, result: &Result<()>) {
     waiters.iter().for_each(|waiter| waiter.finish(result.clone()));
 }
 
-/// The keeper: keeps the log short, and writes the commit marks.
 fn run_keeper(disk: &Arc<Disk>) {
     while let Some(room_wanted) = disk.work.wait_for_keeper_work() {
         checkpoint_and_log_marks(disk, room_wanted);

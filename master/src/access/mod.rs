@@ -55,7 +55,7 @@ pub(crate) struct Access {
     pub(crate) reports: Mutex<BTreeMap<ServerId, (pb::AccessReport, Moment)>>,
     /// The current epoch of chunk passes (raising it revokes older passes), and when this master first saw it.
     pass_epoch: Mutex<(u64, Moment)>,
-    /// Users who came with a token that lacks the newest authority.
+    /// Users who have logged in with a token that doesn't name the cluster's newest certificate authority.
     outdated_users: Mutex<BTreeSet<String>>,
 }
 

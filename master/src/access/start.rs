@@ -15,7 +15,7 @@ use crate::raft::{NodeConfig, StartMode};
 /// How long a new master waits for its invitation and for the other masters, which may be starting, too.
 const PATIENCE: Duration = Duration::from_secs(120);
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
-/// How often an invitation from a file may be refused, and the pause before the file is read again.
+/// How many times the masters may refuse an invitation from a file, and the pause before the file is read again.
 const REFUSALS_MAX: u32 = 3;
 const REREAD_PAUSE: Duration = Duration::from_secs(1);
 
@@ -84,7 +84,7 @@ pub(crate) async fn open_gate(
         };
         match outcome {
             Ok(()) => return Ok(gate),
-            // After a restore, the file is outdated until the first master has written it again.
+            // After a restore from a backup, the invitation file is outdated until the first master rewrites it.
             Err(Error::NotLoggedIn { what })
                 if matches!(source, InvitationSource::File(_)) && refusals < REFUSALS_MAX =>
             {

@@ -22,7 +22,7 @@ pub(crate) struct KnownReplica {
 
 impl Cluster {
     /// Live servers that have reported a whole replica of the chunk without being confirmed members, with their racks.
-    /// If some replicas are newer than the state (the masters were restored), only the newest count.
+    /// If the masters were restored from a backup and don't know the newest version, only replicas of that one count.
     pub(crate) fn non_members_with_whole_replica(
         &self,
         chunk: &Chunk,

@@ -51,7 +51,6 @@ impl PlannedServers {
 }
 
 impl Cluster {
-    /// Notes which servers are being drained or in maintenance.
     pub(crate) fn load_server_plans(&mut self, view: &dyn View, now: Moment) {
         let Ok(rows) = read::servers(view) else { return };
         let drained: BTreeSet<ServerId> =
@@ -59,7 +58,7 @@ impl Cluster {
         let maintained: BTreeSet<ServerId> =
             rows.iter().filter(|row| row.plans.maintenance_until.is_some()).map(|row| row.server).collect();
         if maintained != self.plans.maintained {
-            // Maintenance decides which weak chunks are repaired, so all weak chunks are examined again.
+            // Replicas on servers in maintenance are not replaced, so check again which weak chunks need repair.
             self.plans.maintained = maintained;
             let weak: Vec<ChunkHandle> = self.weak_chunks().keys().copied().collect();
             self.recheck.extend(weak);
@@ -123,7 +122,7 @@ impl Cluster {
         let is_alive = self.is_alive(server, now);
         let members =
             drain.chunks.iter().filter(|handle| is_alive || self.weak_chunks().contains_key(handle)).count();
-        // If a chunk has no current replica, this server's replica may be all that is left of the chunk.
+        // Also count chunks without a current replica: this server is no member, but may have their last copy.
         let is_needed = |handle: &&ChunkHandle| {
             !drain.chunks.contains(*handle)
                 && self.weak_chunks().get(handle).is_some_and(|weakness| weakness.live == 0)

@@ -41,7 +41,7 @@ pub(super) fn may_serve(chunk: &Chunk, server: ServerId, version: ChunkVersion) 
 /// this master began to deny the chunk to the server.
 pub(crate) fn fence_end(server: Option<&Server>, reign: &Reign, prepared: Moment) -> Moment {
     // Guard left_ends_all_answers: a server that has announced its stop (`has_left`) serves no more reads in its
-    // current epoch. So only the heartbeat answers to its earlier epochs count.
+    // current epoch. So the fence counts from our last heartbeat answer before that epoch began.
     let last =
         server.and_then(|server| if server.has_left { server.answered_before } else { server.answered });
     // Guard no_term_wait / no_term_start: earlier leaders may have answered the server until our own term

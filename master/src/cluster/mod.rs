@@ -110,7 +110,6 @@ impl Cluster {
     pub(crate) fn count_alive_servers(&self, now: Moment) -> usize {
         self.servers.values().filter(|server| server.is_usable(now)).count()
     }
-    /// The chunks whose replicas are in fewer racks than they could be.
     pub(crate) fn misplaced_chunks(&self) -> &BTreeMap<ChunkHandle, TooFewRacks> {
         &self.misplaced
     }
@@ -136,7 +135,7 @@ impl Cluster {
         let Some(gone) = server.apply_report(report) else { return false };
         server.remember_lost_replicas(&gone, now);
         let changed: Vec<ChunkHandle> = report.replicas.iter().map(|(handle, _)| *handle).collect();
-        // A grant may have been prepared since `view` was taken. If so, `SoftState::with` refreshes its chunk again.
+        // `view` may miss a grant that was prepared just now. The next `SoftState::with` then refreshes that chunk.
         for handle in changed.into_iter().chain(gone) {
             self.refresh_chunk(handle, view, now);
         }
@@ -190,8 +189,8 @@ impl Cluster {
         Ok(server.denied.iter().map(|handle| handle.raw()).collect())
     }
 
-    /// Whether expired trash must stay, because a live server still has too many replicas to delete. Servers
-    /// that carry out no deletions don't count.
+    /// Whether a live server has so many replicas to delete that the leader should remove no more expired trash.
+    /// Ignores servers whose deletions have been failing for `DELETION_PATIENCE`.
     pub(crate) fn has_deletion_backlog(&self, now: Moment) -> bool {
         let refuses_deletions = |server: &Server| {
             server.deletions_failing_since.is_some_and(|since| now.since(since) >= DELETION_PATIENCE)
@@ -208,8 +207,8 @@ impl Cluster {
         }
     }
 
-    /// Reads one chunk from the state, and updates what is known of it. A chunk that can't be read counts as missing.
-    /// That is safe for forbidding servers to serve it, but code that deletes replicas must read the state itself.
+    /// Reads one chunk from the replicated state, and updates its soft state. After a read error, the chunk counts as
+    /// deleted, which only stops servers from serving it. Code that deletes replicas must not rely on that result.
     pub(crate) fn refresh_chunk(&mut self, handle: ChunkHandle, view: &dyn View, now: Moment) {
         self.update_chunk(handle, read::chunk(view, handle).ok().as_ref(), now);
     }
@@ -380,9 +379,9 @@ impl Cluster {
     /// reports of the chunk no longer count. But a replica that a member has lost after `since` stays lost.
     ///
     /// For example, a member may have reported during the grant that its replica was partial. If that report
-    /// still counted, the member would get the same replica again and drop its good copy. Only two kinds of
-    /// reports are newer than the adoption: reports of an epoch that began after `since`, as after a power
-    /// cut, and reports of damage at this same version.
+    /// still counted, repair would clone the chunk to this member again, and the member would drop its good replica.
+    /// Only two kinds of reports still count, because they may be newer than the grant: those of an epoch that began
+    /// after `since`, as after a power cut, and reports of damage at this same version.
     pub(crate) fn record_adoption(
         &mut self,
         handle: ChunkHandle,

@@ -18,8 +18,8 @@ impl Cluster {
         whole.map(|replica| replica.version).max().unwrap_or_default()
     }
 
-    /// Whether a whole replica has a version that this state never gave out. Then the masters lost their latest state,
-    /// and the chunk needs a grant. Until that grant, servers may refuse readers, who ask for the older version.
+    /// Whether a whole replica has a newer version than the masters know, as after their restore from a backup. The
+    /// chunk then needs a grant. Until that grant, servers may refuse readers, who ask for the masters' older version.
     pub(crate) fn has_version_newer_than_state(&self, chunk: &Chunk) -> bool {
         self.version_newer_than_state(chunk) != ChunkVersion::NONE
     }

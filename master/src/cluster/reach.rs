@@ -37,7 +37,6 @@ impl Cluster {
         unproven.map(|(id, _)| *id).take(limit).collect()
     }
 
-    /// Records whether a server has answered at this address.
     pub(crate) fn record_probe(&mut self, id: ServerId, address: &str, answer: Result<(), String>) {
         let Some(server) = self.servers.get_mut(&id).filter(|server| server.address == address) else {
             return;

@@ -175,8 +175,8 @@ impl Server {
         Self { address, rack, epoch, registered: now, last_heard: now, was_alive: true, ..Self::default() }
     }
 
-    /// Records a registration, which may begin a new epoch. The old reports stay until the new epoch's full report
-    /// arrives, so that a restart doesn't look like a lost disk. `answered` stays, because fences count from it.
+    /// Records a registration, which may begin a new epoch. Keeps the known replicas until the new epoch's full report
+    /// arrives, so that a restart doesn't look like a lost disk. Keeps `answered`, from which the fence is computed.
     pub(super) fn register(&mut self, registration: Registration, now: Moment) {
         if self.address != registration.address || self.epoch != registration.epoch {
             self.reach = Reachability::Unproven;
@@ -204,7 +204,7 @@ impl Server {
     pub(crate) fn is_usable(&self, now: Moment) -> bool {
         self.is_alive(now) && !self.suspect
     }
-    /// Whether a full report of the server's epoch has arrived (trap T22).
+    /// Whether the server has listed all its replicas to this master since its current epoch began (trap T22).
     pub(crate) fn has_full_report(&self) -> bool {
         matches!(self.reports.full, FullReport::Done)
     }

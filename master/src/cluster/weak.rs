@@ -90,13 +90,12 @@ impl MiscountedChunks {
 }
 
 impl Cluster {
-    /// The chunks with too few live replicas.
     pub(crate) fn weak_chunks(&self) -> &BTreeMap<ChunkHandle, Weakness> {
         &self.counted.weak
     }
 
-    /// Whether no server has restarted or fallen silent within `lost_after`. If so, repair need not wait for a server
-    /// to return: replicas are missing because a disk was lost, or a file's replication was raised.
+    /// Whether no server has restarted or fallen silent within the last `lost_after`. Then no missing replica is about
+    /// to come back (a disk was lost, or a file's replication was raised), and repair can start at once.
     fn expects_no_server_back(&self, lost_after: Duration, now: Moment) -> bool {
         self.servers.values().all(|server| {
             let since = if server.is_alive(now) { server.registered } else { server.last_heard };
@@ -133,12 +132,10 @@ impl Cluster {
         }
     }
 
-    /// The chunks without a live current replica.
     pub(crate) fn unreadable_chunks(&self) -> &BTreeSet<ChunkHandle> {
         &self.counted.unreadable
     }
 
-    /// The chunks with more live current replicas than wanted.
     pub(crate) fn over_replicated_chunks(&self) -> &BTreeSet<ChunkHandle> {
         &self.counted.surplus
     }

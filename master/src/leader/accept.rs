@@ -29,8 +29,8 @@ impl OperatorDecisions {
     /// Checks that an operator may make one server's replica the chunk's content: no replica may be whole.
     /// Returns whether the chosen replica is an older one, from before the last confirmed grant.
     ///
-    /// Asks the servers again, because their reports may be old. The result stays valid: a replica can only become
-    /// whole through a new grant, and the operator's decision does not apply to that grant's version.
+    /// Asks the servers again, because their reports may be old. The check can't become outdated: a replica becomes
+    /// whole only through a new grant, and a new grant cancels the operator's decision.
     pub(crate) async fn check_decision_and_is_older(
         &self,
         reign: &Reign,

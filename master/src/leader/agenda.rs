@@ -121,8 +121,8 @@ impl RepairPlanner<'_> {
     }
 }
 
-/// The next chunks with too few replicas, the most urgent first. `failures` tells how often the repair of a
-/// chunk has failed; `None` if the chunk can't be repaired now.
+/// The next chunks with too few replicas, the most urgent first. The callback `failures` returns how often a
+/// chunk's repair has failed, or `None` if the chunk can't be repaired now.
 fn next_weak_chunks_marking_trash(
     cluster: &mut Cluster,
     view: &dyn View,
@@ -158,8 +158,8 @@ fn next_weak_chunks_marking_trash(
     fresh
 }
 
-/// The next chunks without a current replica, from `searched` on. The next search continues after them, and wraps
-/// around after the last chunk.
+/// The next chunks without a current replica, starting at the handle `searched`. Moves `searched` past them for
+/// the next call, or back to the start after the last chunk.
 fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
     let unreadable = cluster.unreadable_chunks().range(*searched..).copied();
     let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
@@ -168,8 +168,8 @@ fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<
     unreadable
 }
 
-/// The next chunks to move off drained servers. A weak chunk must be repaired before it moves. But repair doesn't
-/// replace replicas on servers in maintenance, so a chunk that lacks only those may move.
+/// The next chunks to move off drained servers. A weak chunk must be repaired before it moves, unless its missing
+/// replicas are all on servers in maintenance: repair doesn't replace those.
 fn next_chunks_to_drain(
     cluster: &Cluster,
     view: &dyn View,
@@ -191,7 +191,6 @@ fn next_chunks_to_drain(
     movable.map(|(handle, _)| handle).take(repair::LOOKED_AT_MAX).collect()
 }
 
-/// The next chunks whose replicas are in too few racks.
 fn next_misplaced_chunks(
     cluster: &Cluster,
     now: Moment,
@@ -232,7 +231,7 @@ fn surplus_members(
 }
 
 impl RepairPlanner<'_> {
-    /// Plans new replicas of weak chunks. `running` is the most urgent stage that has repairs under way.
+    /// Plans new replicas of weak chunks. `running` is the urgency of the most urgent repair that is under way.
     fn plan_missing_replicas(
         &mut self,
         weak: Vec<(RepairRank, ChunkHandle)>,
@@ -254,7 +253,6 @@ impl RepairPlanner<'_> {
         Ok(())
     }
 
-    /// Plans the removal of replicas that are not wanted any more.
     fn plan_surplus_removals(
         &mut self,
         chunks: Vec<ChunkHandle>,

@@ -112,7 +112,7 @@ impl Chunkservers {
         self.soft.with(|cluster, _, now| cluster.server(server).is_some_and(|known| known.is_usable(now)))
     }
 
-    /// Asks one server about its replica. Unlike `inspect_replicas`, doesn't ask for the chunk's place in a file.
+    /// Asks one server about its replica. Unlike `inspect_replicas`, doesn't ask which file the chunk belongs to.
     pub(super) fn inspect_replica(
         &self,
         reign: &Reign,
@@ -158,8 +158,8 @@ impl Chunkservers {
         let bad: BTreeSet<ServerId> = bad.map(|(server, _)| *server).collect();
         if !bad.is_empty() {
             bad
-        // Guard one_accused: leave out the primary, not the others. If the cut-off primary stayed as the only member,
-        // new members could not reach it.
+        // Guard one_accused: all other members work, so leave out the primary. If the cut-off primary stayed as the
+        // only member, new members could not fetch the content from it.
         } else if others.iter().any(|server| base.contains(server)) {
             BTreeSet::from([primary])
         } else {

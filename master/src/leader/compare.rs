@@ -16,8 +16,8 @@ use crate::cluster::Reign;
 /// No further grant for restored replicas starts while this many grants are under way.
 const RUNNING_MAX: usize = 64;
 
-/// Starts the next grants that are needed because something was restored from an older copy: a member's
-/// data directory, or the masters' state. `compared` is the last chunk whose replicas were compared.
+/// Starts the next grants that are needed because a member's data directory or the masters' state was restored
+/// from an older copy. Continues after the chunk in `compared`, and updates that position for the next call.
 pub(super) fn start_grants_for_restored(
     parts: &LeaderParts,
     reign: &Reign,

@@ -25,7 +25,7 @@ const COPIES_MAX: usize = 64;
 /// Maximum number of handles reserved for unfinished copies. The sweep (garbage collection) keeps their replicas,
 /// because the state may get these chunks later.
 const RESERVED_MAX: usize = 10_000;
-/// Maximum number of copied chunks for which one tick starts the grant that detaches them from their originals.
+/// Maximum number of chunks made by copy on write or truncation whose first grant one tick retries.
 const DETACHED_MAX: usize = 256;
 
 /// The place of a chunk: its file and its index in that file.
@@ -59,7 +59,7 @@ pub(crate) struct Copies {
     running: SharedTasks<ChunkPosition, ()>,
     /// Handles of unfinished copies. Their replicas are not garbage, although the state has no such chunk (trap T16).
     reserved: Mutex<BTreeSet<ChunkHandle>>,
-    /// Copied chunks that still referred to their original at the last tick, because they had no grant of their own.
+    /// Chunks made by copy on write or truncation that still referred to their original at the last tick.
     attached: Mutex<BTreeSet<ChunkHandle>>,
 }
 
@@ -69,8 +69,8 @@ impl Copies {
         Self { context, grants, running, reserved: Mutex::default(), attached: Mutex::default() }
     }
 
-    /// Releases the handles that were reserved in earlier reigns. A new leader applies the log before its first
-    /// sweep, so it knows which of these copies are in the state.
+    /// Releases the handles that were reserved for copies in earlier reigns. That is safe: a new leader applies the
+    /// log before its first sweep, so the sweep sees which of those copies were committed.
     pub(super) fn begin_reign(&self) {
         self.reserved.lock().clear();
     }
@@ -95,8 +95,8 @@ impl Copies {
         position: ChunkPosition,
         handle: ChunkHandle,
     ) -> Result<ChunkHandle> {
-        // The caller's handle may be outdated: a repeated request gets its stored answer, which may predate a copy on
-        // write. By now that old chunk may belong only to the snapshot.
+        // Don't trust `handle`: if the client has repeated a request, the handle comes from the saved first reply. The
+        // chunk may have been copied on write since, and the old handle may now belong only to the snapshot.
         let present = chunk_at(&*self.context.log, position)?;
         if present.references < 2 {
             return Ok(present.handle);
@@ -247,8 +247,8 @@ impl Copies {
         Ok(members)
     }
 
-    /// Starts the first grant of a copied chunk. Until this grant, the copy refers to the original chunk, and that
-    /// keeps the original from being deleted.
+    /// Starts the first grant of a chunk made by copy on write or truncation. Until this grant, the copy refers to
+    /// the original chunk, and that keeps the original from being deleted.
     pub(super) fn start_detaching_copy(&self, reign: &Reign, copy: ChunkHandle) {
         let grants = self.grants.clone();
         let reign = reign.clone();
@@ -260,8 +260,8 @@ impl Copies {
         });
     }
 
-    /// Starts a grant for each copied chunk that has referred to its original since the last tick. The first grant of
-    /// these chunks has failed, perhaps because servers were down.
+    /// Retries the first grant of chunks made by copy on write or truncation that have referred to their original
+    /// since the last tick. The earlier attempt has failed, perhaps because servers were down.
     pub(super) fn detach_remaining_copies(&self, reign: &Reign) -> Result<()> {
         let copies = read::copies_with_origin(&*self.context.log.view(), DETACHED_MAX)?;
         let before = std::mem::replace(&mut *self.attached.lock(), copies.clone());

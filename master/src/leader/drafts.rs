@@ -21,8 +21,8 @@ use crate::state::{Applied, Command, DraftRange, read};
 const OPENED: u32 = 4096;
 /// How long a client has to publish a draft, that is, to make it a file. After that, it has to start again.
 const LIFE: Duration = Duration::from_secs(60);
-/// A range of handles is given up after this long without use, if all its drafts are published. While a range is
-/// open, garbage collection may mistake replicas of deleted files in it for drafts, and keep them.
+/// A range of handles is given up after this long without use, if all its drafts have become files. Until then,
+/// garbage collection may take replicas of deleted files with handles in this range for drafts, and keep them.
 const IDLE: Duration = Duration::from_secs(5);
 
 /// The ranges of handles that this leader gives out, by their first handle.
@@ -62,8 +62,8 @@ impl HandleRanges {
         taken
     }
 
-    /// Notes that a file refers to this draft. Returns when the handle became available, which is before the draft was
-    /// stored; `None` if an earlier leader gave out the handle.
+    /// Notes that a file refers to this draft. The result is the time at which the handle's range was opened, so it is
+    /// earlier than the storing of the draft. It is `None` if an earlier leader gave out the handle.
     fn mark_published(&self, handle: ChunkHandle) -> Option<Moment> {
         let mut ranges = self.0.lock();
         let (_, range) = ranges.range_mut(..=handle).next_back()?;
@@ -71,8 +71,8 @@ impl HandleRanges {
         (handle.raw() < range.next).then_some(range.opened)
     }
 
-    /// Whether a file was published with this handle, as far as this leader knows. If the state has no such
-    /// chunk, the file was deleted since.
+    /// Whether the draft with this handle has become a file, as far as this leader knows. If so, and the state has no
+    /// chunk with this handle, the file was deleted since.
     fn was_published(&self, handle: ChunkHandle) -> bool {
         let ranges = self.0.lock();
         let range = ranges.range(..=handle).next_back();

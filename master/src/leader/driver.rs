@@ -257,9 +257,9 @@ impl GrantDriver {
             sources = futures::try_join!(self.reconcile_members(reign, &chunk, &pending), fences)?.0;
             fault::try_reach("grant::reconciled").await?;
         }
-        // Guard cut_with_some_left_out: a truncation pauses a grant here, before the confirm. But if the grant left out
-        // a server and were abandoned during the pause, that server could serve its old version again. So a grant that
-        // leaves out a server doesn't pause, and the truncation starts another grant.
+        // Guard cut_with_some_left_out: a truncation of the chunk makes its grant wait here, before the confirm. A
+        // grant that leaves out a server must not wait: if it were abandoned meanwhile, that server could serve its old
+        // version again. So it goes on, and the truncation starts another grant.
         let leaves_out = chunk.members.iter().any(|server| !pending.members.contains(server));
         if !pending.writer && !leaves_out {
             self.gates.check_in_and_wait_if_frozen(handle, pending.version).await;
@@ -324,8 +324,8 @@ impl GrantDriver {
             self.context.servers.store_version(reign, *server, request)
         }))
         .await;
-        // A replica in a restored data directory may be in the base if another member is whole, or if restored replicas
-        // are all that is left of the chunk.
+        // A replica from an older copy of a data directory reports itself as partial. It may still be in the base if
+        // another member is whole, or if the chunk has no other kind of replica left.
         let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !reply.partial));
         let may_compare = has_whole
             || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
@@ -391,8 +391,8 @@ impl GrantDriver {
         Ok(if pending.writer { 0 } else { rate })
     }
 
-    /// Grant step 5: commits the confirm. `sources` are the points from `reconcile_members`. If there are any,
-    /// replicas that the grant leaves out stay current until a client gets the lease.
+    /// Grant step 5: commits the confirm. `sources` lists the points (version and mutation count) that have the same
+    /// content as the members. A left-out replica at one of these points stays usable until a client gets the lease.
     async fn confirm_grant(
         &self,
         handle: ChunkHandle,

@@ -55,14 +55,14 @@ const WRITES_PERIOD: Duration = Duration::from_secs(1);
 const FILES_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of chunks to which one step applies the changed replication of their files.
 const GOALS_MAX: u32 = 1000;
-/// How often the leader looks for copies that can replace lost chunks, after a restore from a backup (`lost.rs`).
+/// After a restore from a backup: how often the leader looks for lost chunks whose later copies can replace them.
 const LOST_PERIOD: Duration = Duration::from_secs(3);
 /// How often the leader measures the next batch of trash entries. The total tells operators the size of the trash.
 const TRASH_PERIOD: Duration = Duration::from_secs(1);
 /// How often expired trash and sessions are looked for, and how many one command removes.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const EXPIRY_BATCH: u32 = 1000;
-/// How often the leader looks for copied chunks that have had no grant, and so still refer to their originals.
+/// How often the leader looks for chunks made by copy on write or truncation that still lack their first grant.
 const COPIES_PERIOD: Duration = Duration::from_secs(15);
 /// Maximum number of expiry commands of one kind per tick. Each command is small, so that it doesn't hold up the
 /// log. With one command per tick, many clients could add trash and sessions faster than they are removed.

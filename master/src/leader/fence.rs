@@ -55,7 +55,7 @@ pub(super) async fn wait_for_exclusions(
     futures::future::join_all(left_out.copied().map(exclude)).await;
 }
 
-/// Guard exclusion_forgotten: an acknowledgement counts only if it comes from the server's current epoch.
+/// Guard exclusion_forgotten: a server's promise to stop serving a chunk counts only if made in its current epoch.
 fn is_current_epoch(soft: &SoftState, server: ServerId, epoch: u64) -> bool {
     soft.with(|cluster, _, _| cluster.server(server).is_some_and(|known| known.epoch.raw() == epoch))
 }

@@ -10,25 +10,25 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The gate of each frozen chunk. The chunk's revocation waits there until the gate opens.
+/// For each chunk that is being truncated: the barrier at which the grant that revokes its lease waits.
 #[derive(Default)]
 pub(super) struct FreezeGates(Mutex<BTreeMap<ChunkHandle, Arc<FreezeGate>>>);
 
-/// Where a revocation waits between its two commits.
+/// A barrier at which the grant that revokes a lease waits between its prepare and its confirm.
 pub(super) struct FreezeGate {
     /// The new version, once all members of the chunk have stored and adopted it.
     pub(super) arrived: watch::Sender<Option<ChunkVersion>>,
     open: CancellationToken,
 }
 
-/// Chunks whose revocations wait at their gates until this value is dropped.
+/// Chunks that nobody can read or write: the grants that revoke their leases pause until this value is dropped.
 pub(super) struct FrozenChunks {
     gates: Arc<FreezeGates>,
     pub(super) chunks: BTreeMap<ChunkHandle, Arc<FreezeGate>>,
 }
 
 impl FreezeGates {
-    /// Closes the gates of all these chunks, or of none.
+    /// Sets up a barrier for each chunk, where its revocation will pause. If one has a barrier already, sets up none.
     pub(super) fn close_all(
         self: &Arc<Self>,
         chunks: impl Iterator<Item = ChunkHandle>,
@@ -51,7 +51,7 @@ impl FreezeGates {
 
     /// Called by a revocation before its second commit: waits if the chunk is frozen.
     // Guard cut_before_store: a truncation changes the file only during this wait. By then every replica has the new
-    // version, so it refuses readers with an old location.
+    // version, so it refuses readers that have cached the old version.
     pub(super) async fn check_in_and_wait_if_frozen(&self, handle: ChunkHandle, version: ChunkVersion) {
         let gate = self.0.lock().get(&handle).cloned();
         if let Some(gate) = gate {

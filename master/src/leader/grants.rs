@@ -132,9 +132,9 @@ impl Grants {
         Err(Error::GrantPending { handle })
     }
 
-    /// If a chunk was copied from another one, raises the version of the original. Readers that have cached the
-    /// original's location then get an error instead of old bytes (guards *copy_without_bump*, *bump_before_map*; trap
-    /// T15).
+    /// If a chunk was made by copy on write or truncation, raises the version of the original. Readers that have
+    /// cached the original's location then get an error instead of old bytes (guards *copy_without_bump*,
+    /// *bump_before_map*; trap T15).
     ///
     /// Errors are ignored unless `writer` is set, because only a grant for writing needs the raised version.
     async fn raise_version_of_original(
@@ -190,7 +190,7 @@ impl Grants {
             tokio::select! {
                 biased;
                 arrived = arrived.wait_for(Option::is_some) => return arrived.map(drop).map_err(Error::internal),
-                // The grant that we joined has ended without pausing at the gate: start the revocation again.
+                // We joined a grant that has ended without pausing before its confirm: start the revocation again.
                 ended = wait_for_outcome(outcome) => ended?,
             }
         }

@@ -105,7 +105,7 @@ impl Leases {
         Self { context, grants, primaries, copies, writers, complaints: Mutex::default() }
     }
 
-    /// Like [`Self::unshare_and_lease_chunk`], without looking at the file.
+    /// Like [`Self::unshare_and_lease_chunk`], but doesn't check that the file is writable, or copy a shared chunk.
     #[cfg(any(test, fuzzing))]
     pub(crate) async fn lease_chunk(
         &self,
@@ -117,7 +117,7 @@ impl Leases {
     }
 
     /// The lease of a file's chunk. A chunk that is shared with a snapshot is copied first (GFS §3.4).
-    /// Fails with [`Error::GrantPending`] while a grant or copy takes long, or while the file's leases are blocked.
+    /// Fails with [`Error::GrantPending`] if that is slow, or while the file is snapshotted, deleted or truncated.
     pub(crate) async fn unshare_and_lease_chunk(
         &self,
         reign: &Reign,

@@ -184,7 +184,7 @@ impl Lengths {
     }
 
     /// Records all writes to a file that were acknowledged before this call. The masters normally hear of writes up to
-    /// half a second late. That is too late for "replace the file if it is unchanged", which would lose these writes.
+    /// half a second late, so a request to replace the file only if it is unchanged could miss them and destroy them.
     /// Costs nothing if no client has written the file lately.
     pub(crate) async fn record_latest_writes(&self, reign: &Reign, file: EntryId) -> Result<()> {
         let noted = writes::watched_chunks_of(&*self.context.log.view(), file)?;

@@ -23,7 +23,7 @@ const ORPHANS_MAX: usize = 10_000;
 /// Maximum number of orphans that servers are asked about at the same time.
 const ASKED_AT_ONCE: usize = 64;
 
-/// A copied chunk that the masters don't know, with the file and index for which it was made.
+/// An orphan that a truncation or a copy on write made, with the file and chunk index for which it was made.
 struct OrphanedCopy {
     file: EntryId,
     index: ChunkIndex,
@@ -76,7 +76,7 @@ async fn inspect_orphan(
     })
 }
 
-/// Replaces the chunk at the copy's position if that chunk is lost.
+/// Puts `copy` into its file, in place of the chunk at the same index, if that chunk is lost.
 async fn replace_if_lost(context: &Context, copy: OrphanedCopy) -> Result<()> {
     let OrphanedCopy { file, index, handle, members } = copy;
     // The file may have been deleted, or made after the backup.

@@ -59,7 +59,7 @@ pub(crate) use truncate::Truncation;
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
 
-/// The error "`reason`, so `subject` is busy: try again later". The last words are added when it is displayed.
+/// Builds the error "`reason`, so `subject` is busy: try again later". `Display` adds the words after `subject`.
 pub(crate) fn busy_error(subject: impl Display, reason: &str) -> Error {
     Error::Busy { what: format!("{reason}, so {subject}") }
 }
@@ -84,7 +84,7 @@ impl Leader {
         Arc::new(Self { node, soft, parts, duties, reign: watch::Sender::new(None) })
     }
 
-    /// The background work. Heartbeat handlers pass it the leases to extend and the failures to check.
+    /// The leader's background work. Heartbeat handlers give it leases to extend and failure reports to check.
     pub(crate) fn duties(&self) -> &Duties {
         &self.duties
     }

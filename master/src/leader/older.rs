@@ -24,8 +24,8 @@ const ORIGINS_MAX: usize = 10_000;
 /// Finds older replicas that have all data. Tracks the points (version and mutation count) that prove this.
 pub(super) struct OlderReplicas {
     context: Arc<Context>,
-    /// By chunk: the last version that the members have adopted, and the points at which older replicas have the same
-    /// content. If that grant is abandoned before the confirm, the next grant can reuse these points.
+    /// By chunk: the version that the members adopted last, and the points (version and mutation count) at which
+    /// older replicas have the same content. If that version is never confirmed, the next grant reuses the points.
     origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
 }
 
@@ -65,8 +65,8 @@ impl OlderReplicas {
         sources
     }
 
-    /// Servers that are not confirmed members but answer that they hold the whole content, with their racks.
-    /// Empty if the grant needs no new members and a confirmed member is current.
+    /// Finds the servers that are not confirmed members but report a replica with all data; returns each with its
+    /// rack. Empty if the grant needs no new members and a confirmed member is current.
     pub(super) async fn find_usable(
         &self,
         reign: &Reign,

@@ -20,12 +20,12 @@ pub(crate) struct GrantOptions {
     pub(crate) avoid: BTreeSet<ServerId>,
     /// The only servers that may join; `None` for any.
     pub(crate) joiners: Option<BTreeSet<ServerId>>,
-    /// Members that are left out as soon as there are enough other members.
+    /// Members to remove from the chunk. They stay members until there are enough others.
     pub(crate) leaves: BTreeSet<ServerId>,
     /// Whether a client waits for the lease, and may write at once. If no client waits, the replicas that the grant
     /// leaves out still have all data, and a later grant can use them again.
     pub(crate) for_client: bool,
-    /// A member that clients can't reach, or that is too busy to send its content. Another member becomes the primary.
+    /// A member that must not be the primary if another can: clients can't reach it, or it is busy sending copies.
     pub(crate) avoid_as_primary: Option<ServerId>,
 }
 
@@ -82,7 +82,7 @@ pub(super) fn plan_grant(
         // check, only a write would notice the loss.
         current.retain(|(server, _)| cluster.may_have_replica(*server, chunk.handle));
     }
-    // Without a current member the chunk can't be read, so this grant must not wait for new copies.
+    // Without a current member the chunk is unreadable until this grant ends, so don't spend time on clones.
     let wanted_members = if current.is_empty() { WantedMembers::Survivors } else { options.wanted_members };
     // Take only as many older replicas (of former members) as the chunk lacks.
     let leaves = |server: ServerId| cluster.is_draining(server) || options.leaves.contains(&server);
@@ -103,8 +103,8 @@ pub(super) fn plan_grant(
         candidates,
         primary: chunk.lease.as_ref().map(|lease| lease.primary),
         avoid_as_primary: options.avoid_as_primary,
-        // Former members may have missed a revocation of the lease. So a grant that takes them back allows no writes:
-        // it first makes them refuse readers that have an old location (trap T15).
+        // Former members may have missed the revocation of a lease. A grant that takes them back allows no writes,
+        // so that they refuse readers with an outdated chunk location before the data changes (trap T15).
         writer: options.writer && older.is_empty(),
         wanted_members,
     })

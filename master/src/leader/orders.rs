@@ -17,8 +17,8 @@ use super::seams::{Orders, Reply, ServerAddress};
 
 /// Timeout of orders for which a chunkserver syncs at most one file.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long members may take to adopt a whole chunk on slow disks. A dead primary doesn't cost this long: the
-/// leader notices its missing heartbeats much earlier.
+/// Timeout of orders that copy a whole chunk, long enough for slow disks. The leader doesn't wait this long for a
+/// dead primary: it notices the missing heartbeats much earlier.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of requests for which a chunkserver syncs no file.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);

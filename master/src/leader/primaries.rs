@@ -13,7 +13,6 @@ use super::writers::is_file_writable;
 use crate::cluster::Reign;
 use crate::state::read;
 
-/// Keeps a working primary for the chunks that need one.
 pub(crate) struct Primaries {
     context: Arc<Context>,
     grants: Arc<Grants>,
@@ -24,8 +23,8 @@ impl Primaries {
         Self { context, grants }
     }
 
-    /// Makes sure that a chunk has an active primary, for readers that need to know what is committed. The readers get
-    /// no lease, because a lease would make the replicas of former members stale.
+    /// Makes sure that a chunk has an active primary, which readers can ask what is committed. No client gets a
+    /// lease: that would allow writes, so the replicas of former members would no longer count as up to date.
     pub(crate) async fn ensure_active_primary(&self, reign: &Reign, handle: ChunkHandle) -> Result<()> {
         let finding = async {
             let chunk = self.context.chunk(handle)?;
@@ -41,9 +40,8 @@ impl Primaries {
         wait_for_grant(handle, finding).await
     }
 
-    /// Checks that a server is the active primary of a version and still orders mutations. If not, returns
-    /// the servers to leave out of the next grant. That is the server itself if it does not answer, or the
-    /// failed member that it names. The set is empty if the server has only restarted.
+    /// Checks that `server` is the active primary of `version`. If not, returns the servers to leave out of the next
+    /// grant: `server` if it is silent, or the member that it reports as failed; none if `server` has only restarted.
     pub(super) async fn check_primary(
         &self,
         reign: &Reign,
@@ -108,9 +106,8 @@ impl Primaries {
             return Ok(());
         }
         let primary = chunk.lease.as_ref().map(|lease| lease.primary);
-        // A member that can't answer readers reports its primary as failed, or itself if it knows no primary. So find
-        // the primary, to check it. The state names the primary only while there is a lease. Without a lease, take a
-        // reported member other than the reporter.
+        // A member that can't answer readers accuses its primary, or itself if it knows none. Find the primary, to
+        // check it: the lease names it. Without a lease, assume that it is an accused member other than the reporter.
         let is_other = |server: &ServerId| chunk.members.contains(server) && *server != reporter;
         let doubted = primary.or_else(|| accused.iter().copied().find(is_other));
         if accused.contains(&reporter) && primary != Some(reporter) {

@@ -90,7 +90,7 @@ pub(super) struct RepairJob {
     pub(super) copy: PlannedCopy,
     /// Members that lose their replica.
     pub(super) leaves: BTreeSet<ServerId>,
-    /// The primary, if it is busy with other copies. Then another member becomes the primary and sends the content.
+    /// The primary, if it is busy sending other replicas. Another member then becomes the primary and sends this one.
     pub(super) avoid_as_primary: Option<ServerId>,
     pub(super) began: Moment,
 }

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, SILENCE};
 use crate::raft::{ChangedChunks, Node};
 use crate::state::{Applied, Command, Proposal, Rejected, View, read};
 
-/// The answer to a command, and the log index at which it was decided.
+/// The log index at which a command was decided, and the command's result.
 pub(crate) type CommandOutcome = (LogIndex, Result<Applied, Rejected>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct ClientRequest {
 pub(crate) trait Log: Send + Sync {
     /// Appends a command of the leader itself to the log and applies it.
     fn propose(&self, command: Command) -> Reply<'_, Result<Applied, Rejected>>;
-    /// Like [`Log::propose`], for a client's request: a repeated request gets the first answer.
+    /// Like [`Log::propose`], for a client's request. A repeat is not executed again: it gets the same result.
     fn propose_request(&self, request: ClientRequest, command: Command) -> Reply<'_, CommandOutcome>;
     /// Fails with [`Error::MastersFull`] if the masters' disks are nearly full.
     fn check_room_to_grow(&self) -> Result<()>;
@@ -81,7 +81,7 @@ impl Log for RaftLog {
     }
 }
 
-/// The chunkserver that an order is for. The receiver checks the id.
+/// The chunkserver that an order is for. The server at `address` refuses the order unless its id is `server`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerAddress {
     pub(crate) server: ServerId,

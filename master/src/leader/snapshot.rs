@@ -47,7 +47,7 @@ pub(crate) struct Snapshots {
     context: Arc<Context>,
     grants: Arc<Grants>,
     writers: Arc<Writers>,
-    /// The root of the large snapshot under way, if it makes no progress, and since when.
+    /// Set while the running snapshot makes no progress: its root entry, and the time since which it is stuck.
     stuck: Mutex<Option<(EntryId, Moment)>>,
 }
 
@@ -61,7 +61,7 @@ impl Snapshots {
     }
 
     /// Revokes every lease on the files that a snapshot of this path covers, and finishes their pending
-    /// grants. The files get no new leases until the returned block is dropped.
+    /// grants. The files get no new leases until the returned `LeaseBlock` is dropped.
     /// After [`Error::GrantPending`], the grants continue in the background, so a later attempt succeeds.
     pub(crate) async fn revoke_and_block_leases_below(
         &self,
@@ -88,7 +88,6 @@ impl Snapshots {
         }
     }
 
-    /// Continues the unfinished snapshot, if there is one.
     pub(super) async fn continue_large_snapshot(&self, reign: &Reign) -> Result<()> {
         let begun = self.context.clock.moment();
         while !reign.over.is_cancelled() && self.context.clock.moment().since(begun) < TURN {

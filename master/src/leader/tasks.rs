@@ -32,8 +32,8 @@ impl<K: Ord + Copy + Send + 'static, T: Send + Sync + 'static> SharedTasks<K, T>
         self.running.lock().contains_key(&key)
     }
 
-    /// Joins the running task of this key. If there is none, spawns `work`, which runs without the caller until
-    /// it ends or the reign does. Returns `None` instead if `is_full` refuses the number of running tasks.
+    /// Returns a receiver for the result of the task with this key. If none runs, spawns `work`, which continues until
+    /// it or the reign ends, even if the caller leaves. `None` if `is_full`, given the task count, forbids one more.
     pub(super) fn join_or_spawn(
         &self,
         reign: &Reign,

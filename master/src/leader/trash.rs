@@ -20,9 +20,9 @@ pub(super) struct TrashSize(Mutex<TrashSums>);
 
 #[derive(Default)]
 struct TrashSums {
-    /// The sum, once all entries were added up in this reign.
+    /// The total size of the trash; `None` until this leader has added up all deleted entries once.
     bytes: Option<u64>,
-    /// The sum of the entries before `next`.
+    /// The subtotal of the current pass: the size of the entries that have been added up so far.
     part: u64,
     next: Option<(UnixMs, EntryId)>,
 }
@@ -38,7 +38,7 @@ impl TrashSize {
 
     pub(super) fn add_up_next_page(&self, context: &Context) -> Result<()> {
         let view = context.log.view();
-        // Wait until the masters know the lengths of all files, also of those from before cluster version 2.
+        // Wait until the directories' byte totals also include the files from before cluster version 2.
         if read::cluster_level(&*view)? < ATTRIBUTES_LEVEL || read::uncounted_entries(&*view)?.is_some() {
             return Ok(());
         }

@@ -57,8 +57,8 @@ impl Truncations {
         Self { running: SharedTasks::new(context.tasks.clone()), context, grants, copies, lengths, writers }
     }
 
-    /// Makes a file shorter, and returns the answer of the state. If that takes long, fails with [`Error::Busy`]. The
-    /// truncation goes on, and a repeat of the request gets its result.
+    /// Makes a file shorter, and returns the result of the `Truncate` command. If that takes long, fails with
+    /// [`Error::Busy`], but the truncation continues: the client repeats the request to get the result.
     pub(crate) async fn truncate_file(
         self: &Arc<Self>,
         reign: &Reign,
@@ -82,7 +82,7 @@ impl Truncations {
     async fn shorten_in_steps(&self, reign: &Reign, truncation: Truncation) -> Result<CommandOutcome> {
         let Truncation { request, file, length } = truncation;
         let uncut = Command::Truncate { file, length, cut: None };
-        // A late repeat of the request must not cut off newer data, so it gets the stored answer.
+        // If this request was executed before, only return its stored result: cutting again could remove newer data.
         if read::stored_reply(&*self.context.log.view(), request.id.client, request.id.sequence)?.is_some() {
             return self.context.log.propose_request(request, uncut).await;
         }
@@ -118,8 +118,8 @@ impl Truncations {
             } else {
                 self.context.log.propose(command).await.map(|applied| (Default::default(), applied))
             };
-            // If the outcome of the command is unknown, the copy may still enter the state. So its handle
-            // stays reserved.
+            // After `Unavailable` the command may still be committed and add the shortened chunk to the file. So keep
+            // that chunk's handle reserved, which protects its replicas from garbage collection.
             if let Some(cut) = cut.filter(|_| !matches!(decided, Err(Error::Unavailable { .. }))) {
                 self.copies.release_handle(cut.copy);
                 self.copies.start_detaching_copy(reign, cut.copy);

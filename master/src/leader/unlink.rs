@@ -16,8 +16,8 @@ use super::writers::{LEASE_GRACE, LeaseBlock, Writers};
 use crate::cluster::Reign;
 use crate::state::{Rejected, read};
 
-/// Maximum number of files in `Unlinks::waited`. If there are more, all are forgotten, and their deletions wait
-/// for the leases from the beginning again.
+/// Maximum number of files in `Unlinks::waited`. At this size the map is cleared, so these deletions restart
+/// their wait for the leases to expire.
 const WAITED_MAX: usize = 10_000;
 /// Number of chunks of a file that are read at once.
 const CHUNKS_PAGE: usize = 1000;
@@ -35,12 +35,12 @@ impl Unlinks {
         Self { context, grants, writers, waited: Mutex::default() }
     }
 
-    /// Makes deletions wait for leases from the beginning again: another leader may have given out leases meanwhile.
+    /// Restarts each deletion's wait for leases to expire: another leader may have given out new ones meanwhile.
     pub(super) fn begin_reign(&self) {
         self.waited.lock().clear();
     }
 
-    /// Ends every lease on a file and gives out no new one until the returned block is dropped. If the file
+    /// Ends every lease on a file and gives out no new one until the returned `LeaseBlock` is dropped. If the file
     /// was not written lately, the call only reads the state. Does nothing for a directory.
     ///
     /// # Errors
@@ -67,9 +67,8 @@ impl Unlinks {
         self.context.chunk(handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
     }
 
-    /// Whether every lease on these chunks has certainly ended. That takes the duration of a lease, counted from the
-    /// first attempt to delete the file or from the last lease that a client got, whichever is later. The lease is
-    /// later if that attempt was given up and a client wrote the file again.
+    /// Whether every lease on the chunks `in_use` has certainly expired: a lease's duration must have passed since the
+    /// first attempt to delete the file, and since a client last got a lease (it may have done so between attempts).
     fn start_or_check_lease_wait(&self, file: EntryId, in_use: &BTreeSet<ChunkHandle>) -> bool {
         let now = self.context.clock.moment();
         let leased_at = self.writers.last_lease_time(in_use);

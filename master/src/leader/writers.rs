@@ -83,7 +83,7 @@ impl Writers {
         Self { clock, grants, blocked: Mutex::default(), lease_times: Mutex::default() }
     }
 
-    /// Stops new leases on these files until the returned block is dropped.
+    /// Stops new leases on these files until the returned `LeaseBlock` is dropped.
     pub(super) fn block_leases(self: &Arc<Self>, files: BTreeSet<EntryId>) -> LeaseBlock {
         let mut blocked = self.blocked.lock();
         for file in &files {

@@ -52,7 +52,7 @@ impl ServerShare {
 
 impl Imbalance {
     /// Compares the loads of the servers with their shares; `None` if the servers are evenly filled.
-    /// `is_moving` tells whether replicas move already: then the tolerance is smaller.
+    /// `is_moving` is true if rebalancing is under way, which makes the tolerance smaller.
     pub(crate) fn measure(loads: Vec<ServerLoad>, chunk_bytes: u32, is_moving: bool) -> Option<Self> {
         let size = |load: &ServerLoad| u128::from(load.replica_bytes) + u128::from(load.free_bytes);
         let all: u128 = loads.iter().map(size).sum();
@@ -112,7 +112,7 @@ impl Imbalance {
         Some(fitting.max_by_key(|entry| (entry.missing_bytes(), entry.load.server))?.load.server)
     }
 
-    /// Counts a move as done when it begins.
+    /// Updates both servers' loads as if the move were finished. Called when the move is planned.
     pub(crate) fn record_move(&mut self, from: ServerId, to: ServerId, bytes: u64) {
         for entry in &mut self.servers {
             let held = &mut entry.load.replica_bytes;

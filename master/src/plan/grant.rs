@@ -13,8 +13,8 @@ pub(crate) enum WantedMembers {
     /// The members that have the content. New members join only if a write needs them, so that writes rarely
     /// wait for a copy. Repair adds the others later.
     Survivors,
-    /// One new member for each grant: every weak chunk gets its second replica before any gets its third.
-    /// Members that are being drained don't count as replicas.
+    /// Adds one new member, so that every chunk with too few replicas gets its second before any gets its third.
+    /// Members on servers that are being drained don't count as replicas.
     Next,
     /// As many members as the chunk's wanted number of replicas. New members copy the content during the grant.
     Goal,

@@ -24,7 +24,7 @@ pub(crate) const BACKOFFS_MAX: usize = 4096;
 /// The place of a chunk in the order of repairs. The lowest comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct RepairRank {
-    /// The urgency. All chunks of a stage are repaired before any chunk of a later stage.
+    /// The urgency. Chunks of deleted files come last; apart from that, those with fewer live replicas come first.
     pub(crate) stage: RepairStage,
     /// Number of missing replicas. The chunk with the most comes first.
     missing: Reverse<u32>,
@@ -49,8 +49,8 @@ impl RepairRank {
             .then(|| Self { stage: RepairStage { deleted, live }, missing: Reverse(goal - live) })
     }
 
-    /// Whether to repair a chunk that has been weak for `weak_for`. A chunk with a single replica is repaired
-    /// at once. Others wait until `lost_after`, because the silent server may come back.
+    /// Whether to repair a chunk that has lacked replicas for `weak_for`. With one replica left: at once. Otherwise
+    /// only after `lost_after` (the time until a silent server counts as lost), because the server may come back.
     pub(crate) fn is_due(&self, weak_for: Duration, lost_after: Duration) -> bool {
         self.stage.live == 1 || weak_for >= lost_after
     }
@@ -93,7 +93,7 @@ impl RepairBackoffs {
     }
 }
 
-/// Whether a replica may be moved now, if its chunk has been in too few racks for this long.
+/// Whether a replica may move to another rack now. `misplaced` is how long its chunk has been in too few racks.
 pub(crate) fn is_move_due(misplaced: Duration, is_leased: bool) -> bool {
     misplaced >= if is_leased { LEASED_GRACE } else { GRACE }
 }

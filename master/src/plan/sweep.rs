@@ -24,7 +24,7 @@ pub(crate) enum Membership {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum KeepReason {
     Member,
-    /// The state has not given out the handle yet.
+    /// The handle is higher than all that the masters have given out, so the chunk may be newer than their state.
     HandleTooNew,
     /// The chunk has a pending grant, or too few good replicas elsewhere.
     MayBeNeeded,
@@ -32,7 +32,7 @@ pub(crate) enum KeepReason {
     /// happens to the replica (docs/decisions/0026).
     Orphan,
     UnpublishedDraft,
-    /// While a chunk is being copied, the state doesn't have the copy yet.
+    /// The replica belongs to a running copy on write or truncation, whose new chunk is not in the state yet.
     UnfinishedCopy,
 }
 

@@ -15,8 +15,8 @@ const COPIES_PER_SERVER_MAX: usize = 16;
 /// Maximum total size of the copies that one server has under way; a single copy may be larger. With more, a slow
 /// disk could not finish before the orders time out.
 const BYTES_PER_SERVER_MAX: u64 = 128 << 20;
-/// A copy may begin this long before the bandwidth limit allows it. Otherwise the server would be idle
-/// between two steps of the repair.
+/// A copy may begin this long before the bandwidth limit allows it. Repairs are planned only periodically, so
+/// otherwise the server would be idle until the next planning run.
 const AHEAD: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -72,7 +72,7 @@ impl CopyTraffic {
         })
     }
 
-    /// Counts a copy that begins. Its bytes take up the bandwidth at `bytes_per_second`.
+    /// Records the start of a copy: its servers count as busy for as long as its bytes take at `bytes_per_second`.
     pub(crate) fn start_copy(&mut self, copy: &PlannedCopy, bytes_per_second: u64, now: Moment) {
         self.copies += 1;
         for (server, direction, bytes) in copy.bytes_by_server() {
@@ -85,7 +85,6 @@ impl CopyTraffic {
         }
     }
 
-    /// Counts the end of a copy, however it ended.
     pub(crate) fn finish_copy(&mut self, copy: &PlannedCopy, now: Moment) {
         self.copies = self.copies.saturating_sub(1);
         for (server, direction, bytes) in copy.bytes_by_server() {

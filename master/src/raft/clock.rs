@@ -25,7 +25,7 @@ const GROUP_AGE_MAX: Duration = Duration::from_secs(1);
 pub(super) const MASTERS_MAX: usize = 64;
 /// How long commands wait for the masters' common time after a start.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Our own clock is used if it is this close to the common time, because the common time lags by a message delay.
+/// If our own clock is this close to the common time, use our own: the common time lags by a network delay.
 const NEAR: Duration = Duration::from_secs(5);
 /// A clock further than this from the median is logged as wrong. Once within half of this, it is logged as right.
 const OFF: Duration = Duration::from_secs(30);
@@ -87,7 +87,7 @@ pub(super) fn voter_source(raft: Raft) -> VoterSource {
     })
 }
 
-/// Stores the latest report of a master in `known`. When `known` is full, only reports of voters are kept.
+/// Stores a master's latest report in `known`. A full map admits only a voter, and drops all non-voters for it.
 pub(super) fn store_bounded_report<T>(
     known: &mut BTreeMap<MasterId, T>,
     master: MasterId,
@@ -110,7 +110,7 @@ impl GroupClock {
         Self { own, id, voters, readings: Mutex::default(), known }
     }
 
-    /// On the leader: records a master's wall time and its idea of the common time, then recomputes the median.
+    /// On the leader: records a master's clock (`wall`) and its view of the common time (`group`); updates the median.
     pub(super) fn record_report(&self, master: MasterId, wall: UnixMs, group: Option<UnixMs>) {
         let Some(voters) = (self.voters)() else { return };
         let now = self.own.moment();
@@ -208,9 +208,9 @@ impl GroupClock {
         Some(if time_between(own, time) <= NEAR { own } else { time })
     }
 
-    /// The date for a new command. While the masters' common time is unknown, the date is 1970: it does not advance
-    /// the state's clock, so nothing expires. A leader that has just started first waits a moment for the common time.
-    /// Otherwise a session could be opened at the state's old time, and expire as soon as that clock advances.
+    /// The timestamp for a new command: the masters' common time, or 1970 while that is unknown (which expires
+    /// nothing). A newly started leader first waits briefly for the common time: a session opened with 1970 would get
+    /// the time of the last command before the restart, and expire as soon as a command has the real time.
     pub(super) async fn date(&self) -> UnixMs {
         if let Some(time) = self.common_time() {
             return time;

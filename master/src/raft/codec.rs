@@ -40,7 +40,6 @@ pub(crate) fn from_disk<M: Message + Default>(bytes: impl Into<Bytes>) -> io::Re
     }
 }
 
-/// Reads a row of a column family, if it exists.
 pub(crate) fn load_row<M: Message + Default>(db: &DB, family: &str, key: &[u8]) -> io::Result<Option<M>> {
     let bytes = db.get_cf(column_family(db, family)?, key).map_err(io::Error::other)?;
     bytes.map(from_disk).transpose()

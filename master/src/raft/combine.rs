@@ -1,8 +1,8 @@
 //! Combines messages to the other masters.
 //!
-//! After each commit, openraft sends each follower a message without entries, only to say what is committed. The
-//! next entries have to wait for its answer. But messages with entries also say what is committed. So the empty
-//! message is delayed for a moment, and dropped if another one follows.
+//! After each commit, openraft sends each follower a message without entries, only to report the commit index. The
+//! next entries must wait for the follower's answer to it. But messages with entries also carry the commit index.
+//! So the empty message is delayed for a moment, and dropped if another one follows.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ use crate::state::access::{self, AccessChange};
 use crate::state::command::ACCESS_LEVEL;
 use crate::state::{Command, Proposal, read};
 
-/// Upper limit for the average number of log entries per millisecond. Used to estimate how many may be lost.
+/// Upper limit for the average log entries per millisecond. Estimates how many the restored state may lack.
 const ENTRIES_PER_MS: u64 = 16;
 /// Number of log entries that are read at a time.
 const PIECE_ENTRIES: u64 = 1024;

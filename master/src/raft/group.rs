@@ -116,7 +116,7 @@ impl Members {
     }
 
     /// Refuses to remove a member if the group would lose its quorum. Returns false if the member was removed
-    /// already. `known` tells whether the member ever existed.
+    /// already. `known` is true if the replicated state has a record of `id`, which removed members keep.
     pub(super) async fn check_removal(&self, id: MasterId, known: bool) -> Result<bool> {
         let (group, _) = self.wait_for_member_answers().await;
         match group.member(id) {

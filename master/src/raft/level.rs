@@ -20,8 +20,8 @@ use super::clock::MASTERS_MAX;
 use super::store::sync_dir;
 use crate::state::command::LEVEL;
 
-/// Cluster version 1, the last one without attributes of files. The oldest masters (commit 5ff9131) know only
-/// version 0, and stop if they find a command of version 1 in the log.
+/// Cluster version 1, the last one before files got attributes. The oldest release (git commit 5ff9131) knows
+/// only version 0, and stops if it finds a command of version 1 in the log.
 pub(crate) const BEFORE_FILES: u32 = 1;
 
 /// Name of the file that stores an operator's limit for the cluster version. Without the file there is no limit.

@@ -48,10 +48,9 @@ const CURRENT: &str = "CURRENT";
 
 /// Size of one write buffer. RocksDB uses at most three.
 const WRITE_BUFFER_BYTES: usize = 32 << 20;
-/// Maximum total size of the write-ahead log files. Above it, RocksDB flushes the column families that still need
-/// the oldest file. Its default, 1.3 GiB, is more than the space that masters keep free (decision 0025). And the
-/// files would grow that far: each is kept until its votes are flushed, and votes take months to fill a write
-/// buffer.
+/// Maximum total size of the write-ahead log files. Above it, RocksDB flushes the data that the oldest file holds.
+/// Without it they would reach RocksDB's default limit of 1.3 GiB, more than masters keep free (decision 0025): a
+/// file is kept until the votes in it are flushed, and the rare votes take months to fill their write buffer.
 const WAL_BYTES_MAX: u64 = 96 << 20;
 /// Size of the cache for entries read from the disk. It is small, because only lagging members need old entries.
 const BLOCK_CACHE_BYTES: usize = 8 << 20;
@@ -323,9 +322,8 @@ fn load_vote_and_tail(db: &DB) -> io::Result<(Option<Vote>, Option<LogId>, LogTa
         let entry: Entry = codec::from_disk::<EntryRow>(bytes.into_vec())?.into_entry()?;
         last = last.max(Some(entry.log_id));
     }
-    // openraft refuses to start if the stored committed entry is beyond the end of the log. In that case, return the
-    // log's last entry. But if that entry has another term, it may never have been committed: return the last purged
-    // one.
+    // openraft refuses to start if the committed entry is beyond the end of the log, so use the log's last entry then.
+    // If that one is of another term than the committed entry, it may be uncommitted: use the last purged entry.
     let committed: Option<LogId> = id(KEY_COMMITTED)?;
     let committed = match (committed, last) {
         (Some(stored), Some(end)) if stored > end && stored.leader_id != end.leader_id => purged,

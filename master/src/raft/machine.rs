@@ -121,8 +121,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies a batch on this thread. If the disk was slow lately, first lets tokio move this thread's other tasks to
-    /// another thread. With a fast disk that isn't worth it: the move takes longer than applying an entry.
+    /// Applies a batch on this thread. If a recent batch was slow, first lets tokio move this thread's other tasks to
+    /// another thread, so that they aren't blocked. Not done always: the move takes longer than applying an entry.
     fn apply_on_this_thread(&mut self, items: Vec<EntryToApply>) -> io::Result<()> {
         let began = Instant::now();
         if self.careful > 0 {

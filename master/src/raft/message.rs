@@ -241,7 +241,7 @@ impl TransferReply {
     }
 }
 
-/// The first message of a transfer: announces a checkpoint.
+/// The first message when a checkpoint is sent: the sender's vote, and the checkpoint's last entry and membership.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotStart {
     #[prost(message, optional, tag = "1")]

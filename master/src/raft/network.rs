@@ -70,7 +70,6 @@ enum ConnectionPurpose {
     Peer,
 }
 
-/// The connections to the other masters.
 pub(crate) struct Network {
     pub(crate) environment: Environment,
     pub(crate) cluster: ClusterId,
@@ -250,9 +249,8 @@ impl Network {
         Ok(!self.ask_leader(address, None, None).await?.stranger)
     }
 
-    /// Whether an operator has founded a new group of masters, and this master was started again from the old group
-    /// (docs/decisions/0030). The sign: another master answers at a member's address, and says that this master is no
-    /// member.
+    /// Whether this master belongs to an old group that an operator has replaced with a new one (docs/decisions/0030).
+    /// True if a master with another id answers at a member's address, and says that this master is not a member.
     pub(super) async fn ask_if_group_superseded(&self) -> bool {
         let Some(address) = self.replaced.lock().take() else { return false };
         self.is_member(&address).await == Ok(false)
@@ -360,7 +358,6 @@ impl RaftNetworkFactory<TypeConfig> for ClientFactory {
     }
 }
 
-/// Sends messages to one other master.
 pub(crate) struct PeerConnection {
     network: Arc<Network>,
     target: u64,

@@ -40,7 +40,6 @@ impl Poison {
         result.map_err(|error| self.record_failure(error))
     }
 
-    /// Returns an error if a failure was recorded.
     pub(crate) fn check(&self) -> io::Result<()> {
         match self.first.get() {
             None => Ok(()),

@@ -23,7 +23,7 @@ use super::node::propose;
 use super::types::{Metrics, Raft};
 use crate::state::{Command, Proposal};
 
-/// How long to wait until the other members have reported which commands they know. Members that are down never report.
+/// How long a new leader waits for all members to report that they know `SkipIds`. A dead member never does.
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -31,8 +31,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct IdSkipState {
     ids_are_safe: watch::Sender<bool>,
-    /// The first id after the last range of skipped ids; 0 if none were skipped. It is also added to the Raft terms
-    /// that chunkservers get, so that these are higher than any term that they remember from before a restore.
+    /// The first id after the last range of skipped ids; 0 if none were skipped. Terms sent to chunkservers are the
+    /// Raft term plus this number, so that they exceed any term that chunkservers saw before a restore.
     first_id: AtomicU64,
 }
 

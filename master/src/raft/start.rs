@@ -42,9 +42,8 @@ pub(super) const BOOTSTRAP_PATIENCE: Duration = Duration::from_secs(30);
 const JOIN_PATIENCE: Duration = Duration::from_secs(120);
 /// How often a new member logs a warning that says why it can't join yet.
 const JOIN_REMINDER: Duration = Duration::from_secs(5);
-/// A leader without answers from a quorum for this long sends heartbeats less often. Otherwise, if only some links
-/// between five voters are cut, its heartbeats could keep the voters that it still reaches from electing another
-/// one.
+/// A leader that no quorum has answered for this long sends heartbeats less often. Otherwise, in a partial network
+/// partition, the voters that still get its heartbeats would refuse to elect a new leader.
 const QUORUM_LOSS_PROBE: Duration = Duration::from_millis(2400);
 
 fn millis(duration: Duration) -> u64 {

@@ -51,11 +51,11 @@ const WRITE_BUFFER_BYTES: usize = 32 << 20;
 /// unflushed entries again. Small changes would take some hundred thousand entries to fill a buffer.
 const FLUSH_ENTRIES: u64 = 50_000;
 
-/// Size of the trash table's write buffer. Small, because rows are read and removed at the front of the table, so each
-/// read steps over all tombstones in the buffer.
+/// Size of the trash table's write buffer. Small, because the table is a queue: rows are deleted at its front,
+/// so each read of the first row must skip all tombstones (deletion markers) in the buffer.
 const TRASH_BUFFER_BYTES: usize = 8 << 20;
-/// Tables in which reads may step over many tombstones. They contain deleted files and sessions by date, and
-/// the names in each directory.
+/// Tables in which reads may have to skip many tombstones: `Trash` (deleted files by date), `System` (sessions by
+/// date) and `Name` (the names in each directory).
 const STEPPED_OVER: [Table; 3] = [Table::Trash, Table::System, Table::Name];
 /// The files of tables in [`STEPPED_OVER`] are compacted when `REMOVALS_MAX` of `WINDOW_ROWS` consecutive
 /// rows are tombstones.
@@ -114,7 +114,7 @@ pub(crate) struct LiveDatabase {
 }
 
 impl LiveDatabase {
-    /// Lets RocksDB's threads write all tables together, so that the rows on disk are those of one log index.
+    /// Starts a background flush of all tables at once, so that the data on disk is the state at a single log index.
     fn begin_flush(&self) -> io::Result<()> {
         let names = Table::ALL.iter().map(|table| table.name()).chain([RAFT]);
         let tables = names.map(|name| column_family(&self.db, name)).collect::<io::Result<Vec<_>>>()?;
@@ -213,7 +213,6 @@ fn family_options(name: &str, cache: &Cache, compaction: Compaction) -> Options 
     options
 }
 
-/// Opens the database of a live directory.
 fn open_db(path: &Path, cache: &Cache, workers: &Workers) -> io::Result<DB> {
     let compaction = Compaction::for_workers(workers);
     let family = |name| ColumnFamilyDescriptor::new(name, family_options(name, cache, compaction));
@@ -296,7 +295,6 @@ impl StateStore {
         })
     }
 
-    /// The threads that run this store's blocking work.
     pub(crate) fn workers(&self) -> &Workers {
         &self.workers
     }

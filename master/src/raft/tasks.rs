@@ -59,8 +59,8 @@ pub(super) async fn publish_leadership(
         // Clone at once: openraft blocks while the reference is held.
         let change = changes.borrow_watched().clone();
         let seen = metrics.borrow_watched().clone();
-        // A `SkipIds` command may be in the log but not applied yet. So read the first id after the skip from the state
-        // in every round, until an entry of this term is applied.
+        // A `SkipIds` command may be in the log but not applied yet. It changes the first id after the skipped
+        // range, so read that id again in each iteration, until an entry of this term is applied.
         if applied_term != Some(seen.current_term)
             && let Some(state) = state.upgrade()
             && let Ok(first_id) = read::first_id_after_skip(&state.view())

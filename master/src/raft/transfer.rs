@@ -38,8 +38,8 @@ pub(crate) async fn send_checkpoint(
     checkpoint: &CheckpointHandle,
 ) -> Result<pb::RaftMessage> {
     let (frames, queue) = mpsc::channel(FRAMES_MAX);
-    // The end of this block ends the stream. If the last frame (`Done`) is missing, the receiver deletes the
-    // received files.
+    // When this future finishes, it drops `frames` and so ends the stream. If the last frame (`Done`) was not
+    // sent, the receiver deletes the received files.
     let produce = async move {
         fault::try_reach("raft::transfer::before_send").await?;
         send_frame(&frames, Part::Start(start)).await?;
@@ -196,7 +196,6 @@ impl CheckpointReceiver {
     }
 }
 
-/// Waits for the next frame, with a timeout.
 pub(crate) async fn next_frame(
     stream: &mut tonic::Streaming<pb::SnapshotFrame>,
 ) -> Result<Option<pb::SnapshotFrame>> {

@@ -120,7 +120,6 @@ pub(super) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attri
     })
 }
 
-/// Checks how many extended attributes a lookup asks for.
 pub(super) fn check_extended_names(names: &[String]) -> Result<&[String]> {
     if names.len() > EXTENDED_NAMES_MAX {
         return Err(Error::bad_argument(format!(

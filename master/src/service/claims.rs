@@ -18,8 +18,8 @@ use crate::state::{Applied, Command, Rejected, claim, read};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
-/// A client has certainly stopped using its claims after this time without an answer to `Watch`. It is `VALIDITY`,
-/// plus a tenth for slow clocks.
+/// A client has certainly stopped using its claims after this time without an answer to `Watch`: it trusts an
+/// answer for 3 s (`VALIDITY`), and a tenth is added for slow clocks.
 const SILENCE: Duration = Duration::from_millis(3300);
 /// How long a call waits for a live client to give a directory back. After that, the caller has to try again.
 const PATIENCE: Duration = Duration::from_millis(1500);
@@ -65,7 +65,7 @@ impl ClaimHolders {
         let renewed = self.state.lock().renewed.get(&client).copied();
         now.since(renewed.map_or(reign_started, |renewed| renewed.max(reign_started))) < SILENCE
     }
-    /// Waits until another caller wants a directory that this client has claimed, other than those in `returning`.
+    /// Waits until a caller wants one of `client`'s directories. Ignores those that it is already `returning`.
     async fn wait_for_recall(&self, client: ClientId, returning: &[EntryId]) {
         let mut recall_started = self.recall_started.subscribe();
         let is_new = |directory: EntryId| !returning.contains(&directory);
@@ -117,7 +117,7 @@ impl pb::claims_server::Claims for Service {
         let directory = EntryId::from_raw(request.directory);
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let command = Command::Claim { directory, client: id.client, ids: request.ids };
-        // Don't ask another client for its claim: the two would keep taking the directory from each other.
+        // If another client has the claim, don't end it: the two would keep taking the directory from each other.
         match self.propose_once(Some(id), first_unacked, command).await? {
             (rev, Ok(Applied::Claimed { first, is_empty })) => {
                 self.claim_holders.renew_claims(id.client, self.environment.clock.moment());

@@ -67,7 +67,6 @@ pub(super) fn entry_reply(CommittedCommand { rev, applied }: CommittedCommand) -
     }
 }
 
-/// The error for an answer that doesn't belong to this kind of command.
 pub(super) fn unexpected_answer_error(applied: &Applied) -> Error {
     Error::internal(format!("a command got an unexpected answer: {applied}"))
 }
@@ -122,7 +121,6 @@ pub(super) fn check_join_request(request: &pb::JoinRequest) -> Result<Uuid> {
     Ok(uuid)
 }
 
-/// Checks the length of a master's address.
 pub(super) fn check_address(address: &str) -> Result<()> {
     if address.len() > TEXT_BYTES_MAX {
         return Err(Error::bad_argument("the master's address is too long"));
@@ -181,7 +179,6 @@ pub(super) fn parse_paces(request: &pb::HeartbeatRequest) -> Vec<(ServerId, Pace
     request.paces.iter().take(PACES_MAX).map(pace).collect()
 }
 
-/// At most [`TEXT_BYTES_MAX`] bytes of a text.
 pub(super) fn truncate_text(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

@@ -330,7 +330,6 @@ impl Service {
         self.file_reply(moved)
     }
 
-    /// Proposes a command that needs cluster version 2.
     async fn propose_file_change(
         &self,
         request: Option<pb::RequestId>,

@@ -79,7 +79,7 @@ type Answer<T> = Result<Response<T>, Status>;
 
 /// The answer to a command that was carried out.
 struct CommittedCommand {
-    /// The log index of the outcome.
+    /// Index of the log entry that decided the command.
     rev: u64,
     applied: Applied,
 }
@@ -319,8 +319,8 @@ fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Whether `age` is within `bound`, even if this master's clock runs a tenth slower than the client's. `FENCE` has
-/// the same margin for slow clocks.
+/// Whether a state of this `age` is within the client's staleness `bound`, even if this master's clock runs a
+/// tenth slower than the client's. `FENCE` allows for slow clocks with the same margin.
 fn is_fresh_enough(age: Duration, bound: Duration) -> bool {
     age.saturating_add(age / 10) <= bound
 }

@@ -62,8 +62,8 @@ impl Service {
         Ok(CommittedCommand { rev, applied })
     }
 
-    /// The file whose latest writes must be recorded before `condition` is checked. `None` if they don't matter: the
-    /// condition ignores changes, the file has already changed, or this request was answered before.
+    /// The file whose latest writes must be recorded before `condition` is checked. `None` if they don't matter:
+    /// the condition has no change counter, the file's counter differs already, or this request was answered.
     pub(super) async fn file_with_undecided_condition(
         &self,
         request: Option<pb::RequestId>,
@@ -140,7 +140,7 @@ impl Service {
     /// its answer.
     async fn build_large_snapshot(&self, request: RequestId, begin: Command) -> Result<()> {
         let proposal = Proposal::internal(self.node.date().await, begin);
-        // Ignore other refusals: the caller repeats the client's request, and gets the same refusal.
+        // Report only `Frozen`. Any other refusal comes up again when the caller repeats the client's request.
         if let Err(rejected @ Rejected::Frozen { .. }) = self.node.propose(proposal).await?.1 {
             return Err(explain_if_frozen(&self.caller_view(), rejected));
         }

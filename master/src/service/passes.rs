@@ -16,7 +16,7 @@ use crate::state::rights::{self, DataUse};
 /// A handle that no draft can have: ranges of draft handles exclude their end, so none contains `u64::MAX`.
 const NO_DRAFT: ChunkHandle = ChunkHandle::from_raw(u64::MAX);
 
-/// Caches the `PassIssuer` of the last used root secret of passes. Locked only briefly.
+/// Caches the `PassIssuer` until the root secret that passes derive from changes. Locked only briefly.
 pub(super) type LastIssuer = Mutex<Option<Arc<PassIssuer>>>;
 
 /// Makes the passes of one call.

@@ -15,7 +15,6 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// A refusal that follows from the state at this log index.
     pub(super) fn at_rev(error: impl Into<Error>, rev: LogIndex) -> Self {
         Self { error: error.into(), rev: Some(rev) }
     }

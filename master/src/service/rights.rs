@@ -18,12 +18,12 @@ use crate::state::reach::SearchCache;
 use crate::state::rights::{self, DataUse};
 use crate::state::{Command, Proposal, Rejected, apply, read};
 
-/// Maximum number of pairs of a token and a directory to remember: about 3 MiB.
+/// Maximum number of entries in `SearchedDirectories`: about 3 MiB.
 const SEARCHED_MAX: usize = 100_000;
 
-/// Caches that a token may search a directory (the `x` bit). A cached result is valid only while its value equals
-/// the state's directory epoch, a counter that rises when the mode, owner, group or place of any directory
-/// changes.
+/// Caches that a token may search a directory (the `x` bit). Each entry stores the state's directory epoch, a
+/// counter that rises when the mode, owner, group or place of any directory changes. An entry with another epoch
+/// than the current one is ignored.
 #[derive(Debug, Default)]
 pub(super) struct SearchedDirectories(RwLock<HashMap<(u64, EntryId), u64>>);
 

@@ -15,13 +15,13 @@ use crate::plan::room::FreeSpace;
 use crate::state::command::ATTRIBUTES_LEVEL;
 use crate::state::{Chunk, Command, Rejected, Server, View, read};
 
-/// Number of chunks that are checked in one step. Heartbeats wait until the step ends.
+/// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 2048;
 /// Longest maintenance. If the server never returns, its chunks lack a replica until the maintenance ends.
 const MAINTENANCE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Shortest time after which a silent chunkserver may count as lost: a restart takes some seconds.
 const LOST_AFTER_MIN: Duration = Duration::from_secs(5);
-/// Lowest repair rate, in bytes per second. At a lower rate, the grant would time out before a large chunk is copied.
+/// Lowest repair rate, in bytes per second. Below it, the grant that adds a clone of a large chunk would time out.
 const REPAIR_RATE_MIN: u64 = 1_000_000;
 /// Maximum number of files that the answer to `gfs ok-to-stop` names.
 const FILES_MAX: usize = 1000;
@@ -153,7 +153,7 @@ pub(super) struct PlanStatus {
     /// leader is still counting the chunks.
     pub(super) chunks_left: Option<u64>,
     pub(super) maintenance_ms: Option<u64>,
-    /// What the drain waits for; empty if it goes on.
+    /// What blocks the drain, as text for the operator; empty if nothing does.
     pub(super) waits_for: String,
 }
 

@@ -170,7 +170,6 @@ impl Service {
         self.node.membership().into_iter().map(status).collect()
     }
 
-    /// The status of every chunkserver, as this master knows it.
     pub(super) fn server_statuses(&self) -> Result<Vec<pb::ServerStatus>> {
         self.soft.with(|cluster, view, now| {
             let status = |row: crate::state::Server| {

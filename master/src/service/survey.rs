@@ -12,7 +12,7 @@ use super::check::is_healthy_and_undamaged;
 use crate::cluster::Cluster;
 use crate::state::{Chunk, Rejected, View, read};
 
-/// Number of chunks that are checked in one step. Heartbeats wait until the step ends.
+/// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
 const STEP_CHUNKS: usize = 1024;
 /// Maximum number of steps in one call. Together they take less than a second.
 const STEPS_MAX: usize = 64;
@@ -115,7 +115,7 @@ impl Survey {
 }
 
 impl Service {
-    /// Checks the next chunks, and returns those that need a report.
+    /// Checks the chunks from the request's cursor on, and returns the unhealthy or misplaced ones.
     pub(super) async fn survey_chunks(&self, request: pb::SurveyRequest) -> Result<pb::SurveyReply> {
         self.leader.require_leadership()?;
         let ((), rev) = self.read_state(None, |_| Ok(())).await?;
@@ -143,7 +143,7 @@ impl Service {
         })
     }
 
-    /// Describes a chunk; `None` if it needs no report after all.
+    /// Describes a chunk; `None` if a closer check finds it healthy, undamaged and not misplaced.
     fn describe_finding(&self, found: Finding) -> Option<pb::SurveyedChunk> {
         let Finding { path, index, chunk, is_misplaced } = found;
         let (health, replicas) = self.health_and_replicas(&chunk);

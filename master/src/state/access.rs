@@ -315,7 +315,7 @@ pub fn users(view: &dyn View, after: &str, limit: usize) -> Result<Vec<User>, Re
 pub fn invitation(view: &dyn View, secret: Fingerprint) -> Result<Option<InvitationRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::INVITATIONS, &secret.0))
 }
-/// The keys of a chunkserver that are not revoked. With an empty list, it needs no invitation for a certificate.
+/// A chunkserver's unrevoked keys. `Some` but empty: until the cluster is closed, it may enroll uninvited.
 pub fn server_keys(view: &dyn View, uuid: Uuid) -> Result<Option<Vec<Fingerprint>>, Rejected> {
     read::row(view, Table::System, &key_of(system::SERVER_KEYS, &uuid.bytes()))
 }
@@ -394,8 +394,8 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
             }
         }
     }
-    // Servers write their access policy to disk whenever `serial` changes. So leave `serial` unchanged for these two
-    // changes, which masters also make automatically.
+    // Servers write their access policy to disk whenever `serial` changes. The policy contains neither the pass
+    // epoch nor invitations, so these two changes leave `serial` as it is.
     if !matches!(wanted, AccessChange::RaisePassEpoch { .. } | AccessChange::Invite { .. }) {
         settings.serial = change.index();
     }
@@ -439,7 +439,6 @@ fn remove_user(change: &mut Change<'_>, row: &UserRow) -> Result<(), Rejected> {
     Ok(())
 }
 
-/// All invitations with the keys of their rows.
 fn invitations(view: &dyn View) -> Result<Vec<(Vec<u8>, InvitationRow)>, Rejected> {
     let rows = view.scan(Table::System, &[system::INVITATIONS], &[system::INVITATIONS + 1], usize::MAX);
     rows.into_iter().map(|(key, row)| Ok((key, decode(&row).map_err(|_| Rejected::Damaged {})?))).collect()

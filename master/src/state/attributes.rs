@@ -98,7 +98,6 @@ impl Sums {
             bytes: self.bytes.saturating_sub(other.bytes),
         }
     }
-    /// Number of files and directories together.
     pub fn entries(self) -> u64 {
         self.files.saturating_add(self.directories)
     }

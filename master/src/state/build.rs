@@ -101,7 +101,7 @@ pub(crate) fn begin_snapshot(
     rights::check_add(change.view(), slot.directory()?, target)?;
     let now = change.date();
     let root = change.allocate_entry_id(&original.kind)?;
-    // The far date keeps the copy from expiring during the build. The empty path hides it in trash listings.
+    // The copy is built in the trash. With this date it never expires, and the empty path hides it in listings.
     let date = UnixMs::from_raw(u64::MAX);
     let trashed = TrashRecord { entry: root, path: String::new(), deleted_at: now, collect_at: date };
     let mut copy = empty_copy_of(change, root, now, &original);

@@ -430,7 +430,7 @@ impl<'a> Change<'a> {
         self.overlay.put(Table::System, system::skipped_handles_key(until), encode(&from));
         Ok(())
     }
-    /// Records that a chunk has skipped the versions between these two (docs/decisions/0026).
+    /// Records that a chunk's version jumped from `last` to `next` because ids were skipped (decision 0026).
     pub(crate) fn put_skipped_versions(
         &mut self,
         handle: ChunkHandle,

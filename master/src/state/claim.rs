@@ -35,7 +35,7 @@ pub(crate) fn check_not_claimed(change: &Change<'_>, directory: EntryId) -> Resu
 }
 
 /// Refuses to change the mode or owner of a directory that another user's session has claimed. That client may
-/// have made files there that the masters don't know yet, and would refuse under the new mode or owner.
+/// have made files there that the masters don't know yet. Under the new mode or owner they could be refused.
 pub(crate) fn check_not_claimed_by_actor(change: &Change<'_>, directory: EntryId) -> Result<(), Rejected> {
     match check_not_claimed(change, directory) {
         Err(Rejected::Claimed { client, .. })

@@ -103,7 +103,6 @@ tagged! {
         }
         /// Removes expired sessions, at most `limit` in one command.
         4 ExpireSessions {
-            /// Maximum number of sessions to remove.
             limit: u32,
         }
         5 Mkdir {
@@ -251,7 +250,6 @@ tagged! {
         22 BuildSnapshot {
             /// Id of the copy, which identifies the build.
             root: EntryId,
-            /// Maximum number of names and chunks to copy.
             limit: u32,
         }
         /// Cancels the snapshot that is being built.
@@ -288,13 +286,13 @@ tagged! {
             version: ChunkVersion,
             /// End of the lease, if the grant allows mutations.
             lease_expires_at: UnixMs,
-            /// The points (version and mutation count) that have the content which this grant's members have
-            /// adopted. A former member's replica at one of these points is still up to date.
+            /// The points (version and mutation count) at which a replica has the same content that this grant's
+            /// members have adopted. A former member's replica at one of these points is still up to date.
             sources: Vec<Point>,
         }
         /// First commit of a grant whose base may include former members, if their replicas are still up to
-        /// date (protocol.md, Older replicas). The grant allows no mutations, because readers with an old
-        /// location must be refused before the next write (traps T15).
+        /// date (protocol.md, Older replicas). The grant allows no mutations: first, readers that have cached
+        /// the chunk's old location must be refused, or they could miss the next write (traps T15).
         28 PrepareOlder {
             handle: ChunkHandle,
             /// Compare-and-set: the command is refused unless the chunk still has this version.
@@ -375,7 +373,6 @@ tagged! {
             /// Changes to the attributes of the moved entry.
             changes: Changes,
         }
-        /// Changes attributes.
         54 Change {
             at: Address,
             condition: Condition,
@@ -466,7 +463,6 @@ tagged! {
         /// Starts or ends a drain or maintenance of a chunkserver. `None` leaves that setting unchanged.
         65 PlanServer {
             server: ServerId,
-            /// Whether to drain the server.
             drains: Option<bool>,
             /// Until when the server is in maintenance; 0 ends the maintenance.
             maintenance_until: Option<UnixMs>,

@@ -20,7 +20,6 @@ pub const VISITED_MAX: usize = 10_000;
 /// Number of names read from a directory at one time. Unvisited ones are kept while a subdirectory is searched.
 const BATCH: usize = 256;
 
-/// The start and the conditions of a search.
 pub struct Search<'a> {
     /// The entry where the search starts. The search also visits this entry.
     pub at: Address,

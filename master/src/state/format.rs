@@ -580,7 +580,7 @@ pub(crate) fn parse_link_key(key: &[u8]) -> Option<(EntryId, &str)> {
     let directory = key.get(9..17)?.try_into().ok()?;
     Some((EntryId::from_raw(u64::from_be_bytes(directory)), std::str::from_utf8(key.get(17..)?).ok()?))
 }
-/// Key of a session that holds a file.
+/// Key of the row that records that a session keeps a file open, even after the file's deletion.
 pub(crate) fn holder_key(file: EntryId, client: ClientId) -> Vec<u8> {
     [&file.raw().to_be_bytes(), &[0x04][..], &client.raw().to_be_bytes()].concat()
 }

@@ -272,7 +272,6 @@ fn check_operator_decisions(view: &dyn View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the version, members, pending grant and lease of a chunk.
 fn check_grant(view: &dyn View, chunk: &Chunk) -> Result<(), String> {
     let is_set = |servers: &[ServerId]| {
         let distinct: BTreeSet<_> = servers.iter().collect();

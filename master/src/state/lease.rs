@@ -1,8 +1,8 @@
 //! Grants and leases: which server may order the mutations of a chunk (GFS §3.1, §4.5).
 //!
 //! Differs from GFS: a grant takes two commits, prepare and confirm, with reconciliation and fencing between
-//! them (docs/protocol.md, Grant; docs/decisions/0008). `Guard NAME` marks the line that keeps a rule of that
-//! protocol. The leader keeps the rules that need soft state (no_fence_wait, fence_before_prepare).
+//! them (docs/protocol.md, Grant; docs/decisions/0008). `Guard NAME` marks a line that enforces a rule of that
+//! protocol. Rules that need soft state (no_fence_wait, fence_before_prepare) are enforced by the leader instead.
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::size::REPLICATION_MAX;
@@ -69,7 +69,7 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
 
     chunk.version = version;
     chunk.lease = None;
-    // Guard single_commit: the confirmed members don't change before the confirm.
+    // Guard single_commit: `chunk.members` changes only at the confirm, or a crash could leave no current replica.
     chunk.pending = Some(PendingGrant {
         version,
         members: grant.members.to_vec(),
@@ -175,9 +175,9 @@ pub(crate) fn confirm_grant(
     Ok(Applied::Confirmed { version })
 }
 
-/// Updates `older`, the points at which a former member's replica is up to date, after a confirm. Adds the grant's
-/// `sources` and the start of its `version`. Keeps the earlier points only if one of them is among the sources:
-/// otherwise the content may have changed since they were recorded.
+/// Updates `older`, the points at which a former member's replica is up to date, after a confirm. Adds `sources`,
+/// the points with the content that the grant adopted, and the grant's `version` with no mutations. Keeps the
+/// earlier points only if one of them is in `sources`: otherwise the content may have changed since.
 // Guard older_by_version: a point also has the number of mutations, because a replica that has adopted the
 // right version may lack the last ones.
 fn merge_older_points(mut older: Vec<Point>, sources: &[Point], version: ChunkVersion) -> Vec<Point> {
@@ -191,7 +191,7 @@ fn merge_older_points(mut older: Vec<Point>, sources: &[Point], version: ChunkVe
     older.split_off(surplus)
 }
 
-/// Removes a chunk's `AcceptedReplica` record, if any, and raises the chunk's count of operator decisions. It
+/// Removes a chunk's `AcceptedReplica` record, if any, and counts it as an operator's decision. The decision
 /// counts even if its grant was never confirmed, because the member may have adopted the content already.
 fn end_and_count_decision(change: &mut Change<'_>, handle: ChunkHandle) -> Result<(), Rejected> {
     if read::accepted_replica(change.view(), handle)?.is_some() {

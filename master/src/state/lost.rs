@@ -26,7 +26,8 @@ pub(crate) struct Replacement<'a> {
     pub(crate) is_last: bool,
 }
 
-/// Replaces a lost chunk by its later copy. If the file now ends there, its length is unknown until a replica reports.
+/// Replaces a chunk that has no replicas after a restore by its copy-on-write copy. With `is_last`, the file
+/// ends at this chunk, and its length is unknown until a replica reports it.
 pub(crate) fn replace_lost_chunk(
     change: &mut Change<'_>,
     replacement: &Replacement<'_>,

@@ -20,7 +20,6 @@ const RACK_BYTES_MAX: usize = 255;
 /// Maximum number of chunkservers ever registered, so that a list of all of them stays short.
 const SERVERS_MAX: u64 = 100_000;
 
-/// Initialises an empty state for a new cluster.
 pub(crate) fn bootstrap(
     change: &mut Change<'_>,
     settings: &Settings,
@@ -108,8 +107,8 @@ pub(crate) fn store_directories(
     Ok(Applied::Done {})
 }
 
-/// Takes back a chunkserver that is missing in a restored state, because the server registered after the
-/// state was copied. The server keeps its id, unless another server has got the same id in the meantime.
+/// Registers a chunkserver that first joined after the backup from which this state was restored. The server
+/// keeps its id, unless another server has got the same id in the meantime.
 pub(crate) fn readmit_server(
     change: &mut Change<'_>,
     server: ServerId,

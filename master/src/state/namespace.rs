@@ -36,7 +36,6 @@ pub(crate) struct NameSlot {
     pub(crate) ancestors: Vec<Entry>,
     /// The directory that contains the name, or could contain it.
     pub(crate) parent: EntryId,
-    /// The last name of the path.
     pub(crate) name: String,
     /// The stored entry with this name, if there is one.
     pub(crate) entry: Option<Entry>,
@@ -87,7 +86,6 @@ impl NameSlot {
         }
     }
 
-    /// The directory that contains the name.
     pub(crate) fn directory(&self) -> Result<&Entry, Rejected> {
         self.ancestors.last().ok_or(Rejected::Damaged {})
     }
@@ -200,7 +198,7 @@ fn make_directories(change: &mut Change<'_>, at: &Address, changes: &Changes) ->
     let mut missing = at.path.names().skip(reached).peekable();
     while let Some(name) = missing.next() {
         let directory = ancestors.last().ok_or(Rejected::Damaged {})?.id;
-        // The path was not found, so a name that exists here can only be a link whose target is missing.
+        // Resolving the path stopped here, so if this name exists, it is a symbolic link to a missing target.
         if read::child_id(change.view(), directory, name)?.is_some() {
             return Err(Rejected::AlreadyExists { path: at.path.clone() });
         }

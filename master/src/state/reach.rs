@@ -19,8 +19,8 @@ const NAMES_TRIED: usize = 8;
 /// The mode bits of a directory like `/tmp`: sticky, and writable by others.
 const SHARED_DIRECTORY: u32 = STICKY | 0o002;
 
-/// Caches, for each token, directories that it may search, as well as every directory above them. Only lookups use
-/// the cache, not commands.
+/// Caches, for each login token, the directories that it can reach: it has the right `x` on them and on all
+/// their ancestors. Only lookups use the cache, not commands.
 pub trait SearchCache {
     /// Whether the token could search the directory when [`directory_epoch`] had this value.
     fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
@@ -98,7 +98,7 @@ pub(crate) fn check_main_name(view: &dyn View, entry: &Entry) -> Result<(), Reje
 
 /// Whether the actor may list, read, restore and expire a deleted entry.
 pub(crate) fn may_use_deleted(actor: &Actor, trashed: &TrashRecord, entry: &Entry) -> bool {
-    // Without a path, the entry is a part of a tree that is being collected, or of an unfinished snapshot.
+    // An empty `path` marks a part of a tree being collected, or of an unfinished snapshot: always refuse it.
     let top = trashed.path.split('/').nth(1);
     actor.owns(entry) && top.is_some_and(|top| !is_reserved(EntryId::ROOT, top))
 }

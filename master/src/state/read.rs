@@ -28,7 +28,7 @@ const MIN_REPLICAS_DEFAULT: u32 = 2;
 const LOST_AFTER_DEFAULT_MS: u64 = 10_000;
 /// Default number of bytes per second that each chunkserver copies for repairs: about what a hard disk writes.
 const REPAIR_RATE_DEFAULT: u64 = 100_000_000;
-/// Maximum number of additional hard links of a file. Finding one outside of the trash may have to check them all.
+/// Maximum number of additional hard links of a file. Limited because finding a file's path may try every link.
 pub const NAMES_PER_FILE_MAX: usize = 1000;
 /// Maximum number of steps from an entry up to the root. Moves can make a tree deeper than the longest path; an
 /// entry that is deeper than this counts as unreachable.
@@ -81,13 +81,13 @@ pub fn running_snapshot(view: &dyn View) -> Result<Option<SnapshotBuild>, Reject
     row(view, Table::System, &system::BUILD)
 }
 
-/// The handle of the next new chunk. A replica with a lower handle that is not in the state is garbage, an
-/// orphan or a draft.
+/// The handle that the next new chunk gets. If a replica has a lower handle but the state has no such chunk, the
+/// replica is garbage, an orphan or a draft.
 pub fn next_chunk_handle(view: &dyn View) -> Result<ChunkHandle, Rejected> {
     Ok(counters(view)?.next_chunk)
 }
 
-/// The first id after the last skipped range of ids (docs/decisions/0026); 0 if ids were never skipped.
+/// The id at which numbering resumed after the last restart of all masters (docs/decisions/0026); 0 if none.
 pub(crate) fn first_id_after_skip(view: &dyn View) -> Result<u64, Rejected> {
     Ok(row(view, Table::System, &system::FIRST_ID)?.unwrap_or_default())
 }
@@ -101,7 +101,8 @@ pub fn is_in_draft_ranges(open: &[DraftRange], handle: ChunkHandle) -> bool {
     open.iter().any(|range| (range.from..range.until).contains(&handle))
 }
 
-/// The ranges of skipped handles that end after `handle`. The value of each row is the first handle of the range.
+/// The ranges of handles that were skipped at restarts of all masters (docs/decisions/0026) and end after
+/// `handle`. The value of each row is the first handle of its range.
 pub(crate) fn skipped_ranges_after(view: &dyn View, handle: ChunkHandle) -> Result<Vec<Row>, Rejected> {
     let after = ChunkHandle::from_raw(handle.raw().saturating_add(1));
     Ok(view.scan(Table::System, &system::skipped_handles_key(after), &[system::SKIPPED + 1], PAGE_ROWS_MAX))
@@ -270,7 +271,7 @@ pub fn list_entries(
     read_page(rows, limit, |row| entry_of_name_row(view, directory.id, row))
 }
 
-/// Whether listings and searches leave out a row of the table of names.
+/// Whether this row is the name `/.gfs` and the view has an actor. Listings and searches then leave it out.
 pub(crate) fn is_hidden_name(view: &dyn View, directory: EntryId, (key, _): &Row) -> bool {
     view.actor().is_some()
         && format::parse_name_key(key).is_some_and(|name| reach::is_reserved(directory, name))
@@ -336,7 +337,7 @@ pub fn directory_sums(view: &dyn View, directory: EntryId) -> Result<Sums, Rejec
     Ok(row(view, Table::Entry, &format::sums_key(directory))?.unwrap_or_default())
 }
 
-/// Entries from before level 2 that directories don't count yet; `None` if all are counted.
+/// Entries made before cluster version 2 that are not yet in their directories' totals; `None` if none are left.
 pub fn uncounted_entries(view: &dyn View) -> Result<Option<UncountedEntries>, Rejected> {
     row(view, Table::System, &system::UNCOUNTED)
 }
@@ -385,7 +386,8 @@ pub fn chunks_of_files(
     rows.iter().map(place).collect()
 }
 
-/// The chunk that a copy-on-write copy was made from; `None` once the masters have noted its new version.
+/// The chunk that a copy-on-write copy was made from. `None` once the masters have recorded that this original
+/// has a newer version.
 pub fn copy_origin(view: &dyn View, copy: ChunkHandle) -> Result<Option<CopyOrigin>, Rejected> {
     row(view, Table::System, &system::copy_origin_key(copy))
 }
@@ -405,8 +407,8 @@ pub fn accepted_replica(view: &dyn View, handle: ChunkHandle) -> Result<Option<A
     row(view, Table::System, &system::accepted_replica_key(handle))
 }
 
-/// The points (version and mutation count) at which a replica of a former member is still up to date. Empty once a
-/// client may write the chunk.
+/// The content states (version and mutation count) in which a replica that a grant left out still has all data.
+/// The list is cleared before a client gets a lease.
 pub fn older_points(view: &dyn View, handle: ChunkHandle) -> Result<Vec<Point>, Rejected> {
     Ok(row(view, Table::System, &system::older_points_key(handle))?.unwrap_or_default())
 }
@@ -431,8 +433,8 @@ pub fn cluster_level(view: &dyn View) -> Result<u32, Rejected> {
     Ok(row(view, Table::System, &system::LEVEL)?.unwrap_or_default())
 }
 
-/// How often an operator has accepted a partial replica of this chunk, or of the chunk that it was copied from.
-/// Data acknowledged before the last of these decisions may be lost.
+/// How often an operator has accepted a partial replica as this chunk's content. A copy-on-write copy inherits
+/// the count. Data acknowledged before the last such decision may be lost.
 pub fn decision_count(view: &dyn View, handle: ChunkHandle) -> Result<u64, Rejected> {
     Ok(row(view, Table::System, &system::decision_count_key(handle))?.unwrap_or_default())
 }

@@ -104,13 +104,12 @@ tagged! {
         12 MasterRegistered {
             master: MasterId,
         }
-        /// Trash was collected.
         13 Collected {
             steps: u32,
             /// Whether there is more expired trash.
             more: bool,
         }
-        /// A handle was assigned.
+        /// A chunk handle was reserved, but no chunk was made yet.
         14 Reserved {
             handle: ChunkHandle,
         }
@@ -139,8 +138,8 @@ tagged! {
         }
         /// The file is shorter.
         18 Truncated {
-            /// The hidden file with the removed chunks, if there are any. Readers that have cached the location of
-            /// a removed chunk can still read it, until the leader raises its version.
+            /// The hidden file that now holds the cut-off chunks, if any. Readers with a cached location can
+            /// still read such a chunk until the leader raises the chunk's version.
             tail: Option<EntryId>,
             /// The file, as it was right after the command.
             entry: Entry,
@@ -152,7 +151,7 @@ tagged! {
         }
         /// The session has claimed the directory.
         20 Claimed {
-            /// The first reserved id.
+            /// The first of the entry ids that are reserved for the session's new files.
             first: EntryId,
             /// Whether the directory has no entries.
             is_empty: bool,
@@ -192,7 +191,6 @@ tagged! {
             /// The new path, which lies inside the directory.
             target: FilePath,
         }
-        /// The entry with this id is not a file.
         9 NotAFile {
             entry: EntryId,
         }
@@ -267,12 +265,12 @@ tagged! {
         25 Shared {
             handle: ChunkHandle,
         }
-        /// The chunk may still be written, or it is a copy-on-write copy whose old chunk has no new version yet.
-        /// Not stored as an answer: the leader ends the lease or raises the version, and repeats the command.
+        /// The chunk may still be written, or is a copy-on-write copy whose original has no new version yet.
+        /// Temporary: the leader ends the lease or raises the version, and runs the command again.
         26 StillWritable {
             handle: ChunkHandle,
         }
-        /// A snapshot of this tree is being built, so its names can't change. Not stored as an answer.
+        /// A snapshot of this tree is being built, so its names can't change. Temporary: a retry may succeed.
         27 Frozen {
             /// The source of the snapshot.
             entry: EntryId,
@@ -319,12 +317,11 @@ tagged! {
             /// The greatest length allowed.
             limit: u64,
         }
-        /// A new replica would be on a draining chunkserver. Not stored as an answer: the leader can choose
-        /// another server.
+        /// A new replica would be on a draining chunkserver. Temporary: the leader can retry with another.
         38 Draining {
             server: ServerId,
         }
-        /// Another session has claimed the directory. Not stored as an answer: the leader recalls the claim.
+        /// Another session has claimed the directory. Temporary: the leader asks it to release the claim.
         39 Claimed {
             directory: EntryId,
             client: ClientId,
@@ -446,7 +443,7 @@ tagged! {
         4 Primary {}
         /// The members of a grant start empty (`fresh`) if and only if the chunk was never confirmed.
         5 Fresh {}
-        /// A copy's handle was reserved for it, and only a chunk that is shared or being truncated is copied.
+        /// A copy-on-write copy needs a reserved, unused handle, and an original that is shared or truncated.
         6 Copy {}
     }
 }

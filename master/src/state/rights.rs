@@ -66,7 +66,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Add { .. }
                 | Command::Claim { .. }
                 | Command::Unclaim { .. }
-                // The leader builds this report itself, after checking that the caller may write the file.
+                // Clients can't send this command: the leader builds it after checking their right to write.
                 | Command::NoteWrites { .. }
         )
     })
@@ -79,7 +79,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
 pub enum DataUse {
     Read,
     Write,
-    /// To keep the file open, for which either right is enough.
+    /// To keep the file usable after its deletion. Needs read or write permission.
     Hold,
 }
 

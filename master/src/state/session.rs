@@ -23,7 +23,7 @@ const FEW_REPLIES: u64 = 4;
 pub const SESSIONS_MAX: u64 = 100_000;
 /// Maximum number of sessions that one command removes.
 const EXPIRE_MAX: u32 = 64;
-/// A command removes no further session once it has removed this many stored answers.
+/// One `ExpireSessions` command stops removing sessions once it has deleted this many of their stored replies.
 const EXPIRE_REPLIES: usize = 4096;
 
 #[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
@@ -149,8 +149,8 @@ pub(crate) fn renew(
     Ok(Applied::SessionRenewed { expires_at })
 }
 
-/// Ends a session; its later requests are refused. Chunkservers still remember the session's request ids, as long
-/// as they would if it had expired (decision 0012).
+/// Ends a session; its later requests are refused. Chunkservers keep its request ids, to detect repeated writes,
+/// for as long as after an expiry (decision 0012).
 pub(crate) fn close(change: &mut Change<'_>, client: ClientId) -> Result<Applied, Rejected> {
     let session = read::session(change.view(), client)?;
     remove(change, &session)?;

@@ -27,8 +27,8 @@ pub(crate) fn skip_ids(change: &mut Change<'_>) -> Result<Applied, Rejected> {
     let used = [counters.next_entry.raw(), counters.next_chunk.raw(), id_from_log_index(change)?];
     let least = used.into_iter().max().and_then(|used| used.checked_add(SKIPPED_MIN));
     let first = dated.saturating_mul(IDS_PER_MS).max(least.ok_or(Rejected::Exhausted {})?);
-    // If this state comes from a backup, these drafts may have become files after it. So their handles count as
-    // skipped, and their replicas are kept.
+    // After a restore from a backup, handles reserved for drafts may belong to files made after the backup.
+    // Record them as skipped, so that their replicas are not deleted as garbage.
     for range in read::draft_ranges(change.view())? {
         change.put_skipped_handles(range.from, range.until)?;
     }
@@ -63,7 +63,7 @@ pub(crate) fn next_version(
     Ok(next)
 }
 
-/// Forgets all skipped handles. Chunks with such a handle are garbage from then on.
+/// Forgets which handles `skip_ids` has skipped. Replicas with these handles are then deleted as garbage.
 pub(crate) fn forget_skipped_handles(change: &mut Change<'_>) -> Result<Applied, Rejected> {
     for (key, _) in read::skipped_ranges_after(change.view(), ChunkHandle::default())? {
         change.remove_skipped_handles(key);

@@ -171,9 +171,9 @@ pub(crate) struct ChunkCopy<'a> {
     pub(crate) members: &'a [ServerId],
 }
 
-/// Replaces a shared chunk of a file by the file's own copy. Guard *bump_before_map*: the old chunk gets its new
-/// version only after this command. Otherwise a reader of the file could still look up the old chunk, get the new
-/// version, and never notice writes to the copy.
+/// Replaces a shared chunk of a file by the file's own copy. Guard *bump_before_map*: the leader raises the old
+/// chunk's version only after this command. Otherwise a reader could look up the old chunk at its new version,
+/// and would never be refused there, so it would miss writes to the copy.
 pub(crate) fn copy_on_write(
     change: &mut Change<'_>,
     chunk_copy: &ChunkCopy<'_>,
@@ -238,7 +238,7 @@ pub(crate) fn replace_chunk_by_copy(
         lease: None,
     };
     change.put_chunk(&own);
-    // The copy inherits the count of accepted partial replicas, which tells earlier writers that data may be lost.
+    // Copy the count of operators' `fsck --accept` decisions: from it, writers learn that data may be lost.
     let decisions = read::decision_count(change.view(), old)?;
     if decisions > 0 {
         change.put_decision_count(copy, decisions);

@@ -137,7 +137,6 @@ pub(crate) fn collect_expired(change: &mut Change<'_>, limit: u32) -> Result<App
     Ok(Applied::Collected { steps: limit - left, more: !due.is_empty() })
 }
 
-/// The first expired entries, at most `limit`.
 fn read_expired_entries(change: &Change<'_>, limit: usize) -> Result<ExpiredEntries, Rejected> {
     let rows = change.view().scan(Table::Trash, &[], &format::trash_key_after(change.now()), limit);
     let entry = |(key, row): Row| decode(&row).map(|trashed| (key, trashed));

@@ -101,7 +101,8 @@ pub(crate) fn update_ancestors_after_move(
     update_parent_times_and_count(change, to, subdirectory)
 }
 
-/// 1 if the entry is a directory that the totals already include (the upgrade to level 2 may lag), else 0.
+/// 1 for a directory that is counted in its ancestors' totals, else 0. Just after the upgrade to cluster
+/// version 2, older directories are not counted yet.
 pub(crate) fn one_if_counted_directory(change: &Change<'_>, entry: &Entry) -> i32 {
     i32::from(entry.is_directory() && change.is_in_sums(entry.id))
 }
@@ -125,7 +126,7 @@ fn update_parent_times_and_count(
     Ok(())
 }
 
-/// Checks the quotas of the directories in `ancestors` before something is added below them.
+/// Fails if adding `added` would exceed the quota of a directory in `ancestors`.
 pub(crate) fn check_quotas(view: &dyn View, ancestors: &[Entry], added: Sums) -> Result<(), Rejected> {
     check_quotas_from(view, ancestors, 0, added)
 }
@@ -230,8 +231,8 @@ pub(crate) fn directories_down_to(view: &dyn View, directory: EntryId) -> Result
     walk::directories_down_to(view, directory).map_err(|_| Rejected::Damaged {})
 }
 
-/// Computes the directory totals of a copied tree, checks the quotas of `ancestors`, and adds the totals to them.
-/// In `made`, each entry comes after its directory.
+/// Computes the totals of the directories in a new snapshot, and adds them to `ancestors` if their quotas allow.
+/// `made` has the snapshot's entries, each with its original's id, and parents before their children.
 pub(crate) fn check_quotas_and_sum_copied_tree(
     change: &mut Change<'_>,
     ancestors: &[Entry],

@@ -87,7 +87,6 @@ impl From<Rejected> for WalkError {
     }
 }
 
-/// Cuts off a path after its first `count` names.
 fn path_prefix(path: &FilePath, count: usize) -> FilePath {
     let mut first = path.clone();
     for _ in count..path.names().count() {
@@ -159,7 +158,6 @@ impl<'a> PathWalk<'a> {
         Ok(())
     }
 
-    /// Follows a symbolic link from its directory to its target.
     fn follow_link(&mut self, target: &str) -> Result<(), WalkError> {
         self.links += 1;
         if self.links > LINKS_MAX {

@@ -27,8 +27,8 @@ pub const WRITES_MAX: usize = 4096;
 /// Maximum number of files that one report about a chunk updates: the written file, and its snapshots that share
 /// the chunk. The remaining files get their lengths from later reports.
 const FILES_MAX: usize = 64;
-/// Maximum number of chunks that [`set_length_and_unwatch`] removes from the list of watched chunks. These are the last
-/// chunks of the file: the leader has already removed the earlier ones, because they were written long ago.
+/// When a file's final length is set, at most this many of its last chunks are taken off the list of watched
+/// chunks. Earlier chunks were written long ago, so the leader has already taken them off.
 const UNWATCHED_MAX: u32 = 1024;
 /// Marks a chunk that is watched only because the length of its file is unknown.
 const UNKNOWN: Point = Point { version: ChunkVersion::NONE, serial: 0 };
@@ -135,7 +135,7 @@ pub(crate) fn expect_writes(
     }
     match read::row::<WatchedChunk>(change.view(), Table::System, &system::watched_chunk_key(handle, file))? {
         Some(watched) if watched.point != UNKNOWN => return Ok(Applied::Done {}),
-        // The chunk was watched only for its length, so its first report won't count as a change. Record one now.
+        // Reports about a chunk at point `UNKNOWN` don't update the modification time, so update it now.
         Some(_) => {
             entry.mark_content_changed(change.date(), change.change_counter());
             change.put_entry(&entry);
@@ -145,8 +145,8 @@ pub(crate) fn expect_writes(
     Ok(Applied::Done {})
 }
 
-/// Called after a grant that kept the chunk's content. If the [`WatchedChunk`] point is in `sources`, replaces it
-/// by mutation 0 of the new version, so that the new version isn't mistaken for a write.
+/// Keeps a grant's new version from being mistaken for a write. `sources` are the points with the same content as
+/// the new version. If the chunk's last known point is one of them, it becomes (new version, 0 mutations).
 pub(crate) fn update_point_after_grant(
     change: &mut Change<'_>,
     chunk: &Chunk,
@@ -263,8 +263,8 @@ pub(crate) fn watch_if_length_unknown(change: &mut Change<'_>, file: &Entry) -> 
     }
 }
 
-/// Sets the length of a copy, which shares all chunks of the original. The caller stores the copy. If the
-/// original's length is not final, the copy's length is unknown until a replica reports it.
+/// Sets the length of a file's snapshot, `copy`; the caller stores it. If the original's last chunk is watched,
+/// its length may be outdated, so the snapshot's length is unknown until a replica reports it.
 pub(crate) fn set_length_of_copy(
     change: &mut Change<'_>,
     original: &Entry,

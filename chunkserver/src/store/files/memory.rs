@@ -64,7 +64,6 @@ struct Machine {
 }
 
 impl MemoryFiles {
-    /// An empty machine with a disk of this size.
     pub fn new(capacity_bytes: u64) -> Self {
         let machine = Machine {
             nodes: BTreeMap::new(),
@@ -191,7 +190,6 @@ impl MemoryFiles {
             }
         }
     }
-    /// The content of a file; `None` if it does not exist.
     pub fn file_content(&self, path: &Path) -> Option<Vec<u8>> {
         let machine = self.machine.lock();
         machine.names.get(path).and_then(|node| machine.nodes.get(node)).map(|node| node.now.clone())

@@ -36,7 +36,7 @@ pub(crate) fn put_part(out: &mut Vec<u8>, head: PartHead, payload: [&[u8]; 2]) {
 /// Parses the part of a log record at the start of `bytes`. `None` if its checksum is wrong, or if it has another
 /// `life` (the random id of one opening of the log) and so is left from an earlier opening.
 pub(crate) fn parse_part_with_life(life: u64, bytes: &[u8]) -> Option<PartHead> {
-    // Compare the life first, which is cheap: the checksum may cover the whole rest of a segment.
+    // Compare `life` first, which is cheap. In leftover bytes, a wrong length could make the checksum very slow.
     if bytes.get(8..16) == Some(&life.to_le_bytes()) { parse_part(bytes) } else { None }
 }
 

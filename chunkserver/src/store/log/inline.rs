@@ -8,15 +8,15 @@ use crate::store::error::{Error, Result};
 pub(crate) struct InlineHooks {
     /// Makes room in the log at once. Returns whether the log may have room now.
     pub(crate) make_room: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Tells the disk's task that there are records to write or callbacks to call.
+    /// Wakes the task that replaces the disk's threads in the simulation, to write records or run callbacks.
     pub(crate) wake: Box<dyn Fn() + Send + Sync>,
 }
 
 pub(super) struct InlineWriter {
     /// No lock outside the log is taken while this lock is held.
     pub(super) writer: Mutex<Writer>,
-    /// Callbacks for the disk's task. The caller that wrote the batch can't run them, because it may hold a
-    /// lock that they need.
+    /// Callbacks of written records, kept for `run_callbacks`. The caller that wrote the batch can't run them,
+    /// because it may hold a lock that they need.
     pub(super) written: Mutex<Vec<(RecordCallback, Result<()>)>>,
     pub(super) inline: InlineHooks,
 }

@@ -62,8 +62,8 @@ impl Log {
         Ok(Some(LogPermit { shared: &self.shared, left: cost }))
     }
 
-    /// Reserves space if there is enough. Otherwise asks the keeper thread for more. Fails if the keeper has
-    /// failed to make room since `refusals` was read.
+    /// Reserves `cost` bytes and returns true if they fit. If the log is full, asks the checkpoint thread for room.
+    /// Fails if making room has failed since the caller read `refusals`, the count of such failures.
     fn reserve_or_request_room(&self, queue: &mut Queue, cost: u64, refusals: u64) -> Result<bool> {
         self.shared.check_running(queue)?;
         if queue.reserved_bytes > 0 && queue.reserved_bytes + cost > QUEUE_BYTES_MAX {
@@ -85,7 +85,7 @@ impl Log {
         Ok(false)
     }
 
-    /// Refuses waiting reservations of more than `spare_bytes`, because no more space can be made for now.
+    /// Call when no room can be added to the log. Fails the waiting reservations that need more than `spare_bytes`.
     pub(crate) fn fail_waiting_reservations(&self, error: Error, spare_bytes: u64) {
         let mut queue = self.shared.queue.lock();
         queue.refusals += 1;

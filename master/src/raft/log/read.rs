@@ -28,7 +28,7 @@ impl LogReader {
         Self { shared }
     }
 
-    /// The entries with `from <= index < until`: at least one, and no more than about `bytes_max`.
+    /// The entries with `from <= index < until`, up to about `bytes_max` bytes. The first may exceed that limit.
     fn read(&self, from: u64, until: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         self.shared.poison.check()?;
         let mut entries = Vec::new();

@@ -134,8 +134,8 @@ impl LogTail {
         Some(from)
     }
 
-    /// Records that RocksDB has the entries below `next`, so that they may leave memory. Ignored if the log
-    /// was truncated since `generation`.
+    /// Records that RocksDB has the entries below `next`, so that they may leave memory. The record is skipped if the
+    /// log was truncated after these entries were appended; `generation` is the value that `append` returned for them.
     pub(crate) fn mark_written_and_evict(&mut self, generation: u64, next: u64) {
         assert!(generation <= self.generation, "a write is from after the last truncation");
         if generation == self.generation {

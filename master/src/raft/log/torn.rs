@@ -157,7 +157,7 @@ fn has_later_records([.., l0, l1, kind]: [u8; HEADER_BYTES], position: u64, leng
     is_in_one_sector && matches!(kind, WHOLE | LAST) && end < length
 }
 
-/// Whether a sector after `intact` is all zeros, and so was never written. Flipped bits don't look like that.
+/// Whether a sector after byte offset `intact` is all zeros. That shows a torn write, not flipped bits.
 fn has_unwritten_sector(mut file: &File, intact: u64) -> io::Result<bool> {
     let block_bytes = BLOCK_BYTES as u64;
     let unused = block_bytes - intact % block_bytes;

@@ -85,8 +85,8 @@ fn write_next_batch(
     committed: &mut Option<LogId>,
 ) {
     let mut batch = Batch::default();
-    // Read the committed index before the queued commands. Entries up to this index were queued earlier, so
-    // they are in this batch or an earlier one.
+    // Read the committed index before taking commands from the queue. Entries up to it were queued earlier, so they
+    // are in this batch or an earlier one, and the index on disk is never ahead of the entries on disk.
     let now = *shared.committed.lock();
     let mut result = batch.add(shared, first);
     while result.is_ok()

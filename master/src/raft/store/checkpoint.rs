@@ -56,7 +56,7 @@ struct Checkpoint {
     dir: DeletableDir,
     meta: SnapshotMeta,
     files: Vec<CheckpointFile>,
-    /// The database that was prepared from this checkpoint. It is kept here until it is installed.
+    /// A copy of this checkpoint that `prepare_install` has opened as a database, kept until it becomes the live one.
     prepared: Mutex<Option<PreparedState>>,
 }
 

@@ -37,7 +37,7 @@ impl Gate {
     pub(super) fn new(step: FileOperation, part: &str) -> Self {
         Self { step, part: part.to_owned(), state: Mutex::default(), changed: Condvar::new() }
     }
-    /// The part of a path that selects the files, if this gate blocks the operation `step`.
+    /// If the operation `step` is blocked, returns the text that the paths of the affected files contain.
     pub(super) fn blocked_path_part(&self, step: FileOperation) -> Option<&str> {
         (self.step == step).then_some(&self.part)
     }
