@@ -130,7 +130,10 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
     let to_chunkserver =
         |net| net::channel_to(access::Role::Chunkserver, net, &chunkserver, PATIENCE).unwrap();
     let revoked = to_chunkserver(net_of_server(&cluster.data_of("chunkserver-3")));
-    let has_learnt = async || Ok(anyhow::ensure!(!is_let_through(&revoked, Method::ChunkserverAdopt).await));
+    let has_learnt = async || {
+        anyhow::ensure!(!is_let_through(&revoked, Method::ChunkserverAdopt).await);
+        Ok(())
+    };
     eventually("chunkservers learn of the revocation", PATIENCE, has_learnt).await.unwrap();
 
     let channels = callers.into_iter().map(|(name, net)| {
