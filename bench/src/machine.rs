@@ -15,6 +15,10 @@ impl Processors {
         Self { processes }
     }
 
+    pub(crate) fn only(processes: impl IntoIterator<Item = u32>) -> Self {
+        Self { processes: processes.into_iter().collect() }
+    }
+
     /// Processor time of all these processes since they started.
     pub(crate) fn used(&self) -> Duration {
         self.processes.iter().filter_map(|process| used(*process, OWN_FIELD)).sum()

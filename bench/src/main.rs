@@ -9,6 +9,7 @@
 mod append;
 mod bare;
 mod closed;
+mod delay;
 mod limit;
 mod machine;
 mod measure;
@@ -16,8 +17,11 @@ mod metadata;
 mod mount;
 mod names;
 mod objects;
+mod rivals;
+mod s3;
 mod sdk;
 mod small;
+mod small_objects;
 mod stream;
 mod table;
 
@@ -64,9 +68,12 @@ struct Arguments {
     /// Prints JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// Compares the mount with MooseFS, if it is installed. Needs root.
+    /// Compares the mount with MooseFS (needs root), and small objects with SeaweedFS and MinIO, if they are installed.
     #[arg(long)]
     rivals: bool,
+    /// Makes each round trip on the network this many milliseconds longer. Needs root.
+    #[arg(long, conflicts_with = "masters")]
+    delay_ms: Option<u64>,
     /// Master addresses of a running cluster. By default the benchmark starts a cluster.
     #[arg(long, value_delimiter = ',')]
     masters: Vec<String>,
@@ -97,6 +104,8 @@ enum Workload {
     Mount,
     /// Stores and reads objects of 64 MiB through the S3 gateway.
     Objects,
+    /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with SeaweedFS and MinIO.
+    SmallObjects,
     /// Compares the calls of the SDK with those of older releases: streams, small files, records.
     Sdk,
     /// Compares an open cluster with closed ones, with TLS and with plain data.
@@ -147,6 +156,9 @@ fn processes(cluster: &Cluster) -> Vec<u32> {
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    if let Some(delay_ms) = arguments.delay_ms {
+        delay::delay_loopback(Duration::from_millis(delay_ms))?;
+    }
     let cluster = if arguments.masters.is_empty() {
         let chunk_bytes = arguments.chunk_mib << 20;
         let shape = Shape { masters: 3, chunk_bytes, trash: TRASH, ..Shape::default() };
@@ -193,6 +205,9 @@ async fn main() -> Result<()> {
         {
             mount::run(&bench, cluster, arguments.rivals, &mut table).await?;
         }
+    }
+    if let Some(cluster) = cluster.as_ref().filter(|_| wanted(Workload::SmallObjects)) {
+        small_objects::run(&bench, cluster, arguments.rivals, arguments.rounds.max(1), &mut table).await?;
     }
     // These workloads start clusters of their own, after the first cluster has ended.
     let machine = machine::describe(&bench.directory);

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use gfs_tests::{Cluster, OldProgram, Role, Shape, gfs_binary, write_noise};
 
-use crate::machine::Processors;
+use crate::machine::{Processors, used_by_ended_children};
 use crate::table::{Round, Table};
 
 const FILES: u64 = 5000;
@@ -30,7 +30,7 @@ pub(crate) async fn run(table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// Returns files per second, and the processor time of the servers for each file in microseconds.
+/// Returns files per second, and the processor time of the servers and the command for each file in microseconds.
 async fn put(program: &Path, source: &Path) -> Result<(f64, f64)> {
     let mut cluster = Cluster::prepare(Shape { masters: 3, chunk_bytes: 64 << 20, ..Shape::default() })?;
     cluster.use_program(program);
@@ -42,11 +42,11 @@ async fn put(program: &Path, source: &Path) -> Result<(f64, f64)> {
     command.env("GFS_MASTERS", cluster.masters().join(",")).env_remove("RUST_LOG");
     command.args(["put", "-q", "-r"]).arg(source).arg("/files");
 
-    let used = processors.used();
+    let used = processors.used() + used_by_ended_children();
     let started = Instant::now();
     let output = command.output()?;
     let elapsed = started.elapsed();
-    let used = processors.used().saturating_sub(used);
+    let used = (processors.used() + used_by_ended_children()).saturating_sub(used);
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     #[expect(clippy::cast_precision_loss, reason = "a small number")]
     let files = FILES as f64;

@@ -1,0 +1,113 @@
+//! Starts SeaweedFS and MinIO, if `weed` and `minio` are installed. conda-forge has them as `seaweedfs` and
+//! `minio-server`.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use gfs_tests::{Hosts, Loopback, eventually};
+use rusty_s3::Credentials;
+use tempfile::TempDir;
+
+use crate::s3::{Endpoint, Process, START_PATIENCE};
+
+const KEY: &str = "bench";
+const SECRET: &str = "only-for-the-bench";
+
+/// The running servers of another system. They end when this value is dropped.
+pub(crate) struct Rival {
+    pub(crate) name: &'static str,
+    /// What the system has done when it answers a PUT.
+    pub(crate) promise: &'static str,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) processes: Vec<Process>,
+    _directory: TempDir,
+}
+
+pub(crate) async fn start_all() -> Result<Vec<Rival>> {
+    let mut rivals = Vec::new();
+    if is_installed("weed", "version") {
+        rivals.push(start_seaweedfs().await?);
+    }
+    if is_installed("minio", "--version") {
+        rivals.push(start_minio().await?);
+    }
+    Ok(rivals)
+}
+
+fn is_installed(program: &str, argument: &str) -> bool {
+    let is_installed = Command::new(program).arg(argument).output().is_ok();
+    if !is_installed {
+        eprintln!("skipped: the comparison with `{program}`, which is not installed");
+    }
+    is_installed
+}
+
+/// A command that runs in `directory`. `line` has its words, none of which contains a space.
+fn command(directory: &TempDir, line: &str) -> Command {
+    let mut words = line.split_whitespace();
+    let mut command = Command::new(words.next().unwrap_or_default());
+    command.args(words).current_dir(directory).env("HOME", directory.path());
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    command
+}
+
+fn free_port() -> Result<String> {
+    Ok(Loopback.address("rival")?.rsplit_once(':').context("an address has no port")?.1.to_owned())
+}
+
+/// One master, three volume servers, a filer and an S3 gateway.
+async fn start_seaweedfs() -> Result<Rival> {
+    let directory = tempfile::tempdir()?;
+    let ports = || anyhow::Ok(format!("-ip 127.0.0.1 -port {} -port.grpc {}", free_port()?, free_port()?));
+    let (port, grpc, s3, s3_grpc) = (free_port()?, free_port()?, free_port()?, free_port()?);
+    let master = format!("-master 127.0.0.1:{port}.{grpc}");
+    let mut lines = vec![format!(
+        "weed master -ip 127.0.0.1 -port {port} -port.grpc {grpc} -mdir . -peers none -defaultReplication 002"
+    )];
+    for volume in ["v1", "v2", "v3"] {
+        std::fs::create_dir(directory.path().join(volume))?;
+        lines.push(format!("weed volume {} {master} -dir {volume} -max 16", ports()?));
+    }
+    let (filer, filer_grpc) = (free_port()?, free_port()?);
+    lines.push(format!(
+        "weed filer -ip 127.0.0.1 -port {filer} -port.grpc {filer_grpc} {master} -defaultStoreDir ."
+    ));
+    lines.push(format!(
+        "weed s3 -ip.bind 127.0.0.1 -port {s3} -port.grpc {s3_grpc} -port.iceberg 0 -filer 127.0.0.1:{filer}.{filer_grpc}"
+    ));
+    let key = [("AWS_ACCESS_KEY_ID", KEY), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+    let processes = lines.iter().map(|line| Ok(Process(command(&directory, line).envs(key).spawn()?)));
+    let processes = processes.collect::<Result<_>>()?;
+    let endpoint = make_bucket(&format!("127.0.0.1:{s3}")).await?;
+    let mut shell = command(&directory, &format!("weed shell {master}")).stdin(Stdio::piped()).spawn()?;
+    let input = shell.stdin.take().context("`weed shell` has no input");
+    input?.write_all(b"fs.configure -locationPrefix=/buckets/ -fsync -apply\n")?;
+    ensure!(shell.wait()?.success(), "`weed shell` failed");
+    let promise =
+        "three copies, and the name in one filer. `fs.configure -fsync` is set, but 4.18 syncs no PUT";
+    Ok(Rival { name: "SeaweedFS", promise, endpoint, processes, _directory: directory })
+}
+
+/// One server with four drives.
+async fn start_minio() -> Result<Rival> {
+    let directory = tempfile::tempdir()?;
+    let address = Loopback.address("minio")?;
+    let mut server = command(&directory, &format!("minio server --address {address} ./d{{1...4}}"));
+    server.envs([("MINIO_ROOT_USER", KEY), ("MINIO_ROOT_PASSWORD", SECRET)]);
+    // The first setting allows drives on the system's disk.
+    server.envs([("MINIO_CI_CD", "on"), ("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+    let processes = vec![Process(server.spawn()?)];
+    let endpoint = make_bucket(&address).await?;
+    let promise = "two data and two parity shards, synced; all in one process";
+    Ok(Rival { name: "MinIO", promise, endpoint, processes, _directory: directory })
+}
+
+async fn make_bucket(address: &str) -> Result<Endpoint> {
+    let endpoint = Endpoint::new(address, Credentials::new(KEY, SECRET))?;
+    eventually("a bucket is made", START_PATIENCE, async || endpoint.connect().await?.create_bucket().await)
+        .await?;
+    let put = async || endpoint.connect().await?.put("first", b"first", 1).await;
+    eventually("an object is stored", START_PATIENCE, put).await?;
+    Ok(endpoint)
+}

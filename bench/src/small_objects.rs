@@ -1,0 +1,142 @@
+//! Measures PUT and GET of small objects through S3, with the processor time of each role. With `--rivals`, SeaweedFS and
+//! MinIO take turns with gfs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_tests::{Cluster, Role};
+use tokio::sync::Mutex;
+
+use crate::machine::Processors;
+use crate::measure::{Rate, closed_loop, median};
+use crate::s3::{Endpoint, start_gateway};
+use crate::table::{Round, Table};
+use crate::{Bench, limit, rivals};
+
+const SIZES_KIB: [usize; 2] = [4, 64];
+const CLIENTS: [usize; 2] = [1, 32];
+/// Work that servers do after their answers, such as reports, still counts if it ends within this time.
+const AFTERMATH: Duration = Duration::from_millis(600);
+
+/// One of the compared systems.
+struct Contender {
+    name: &'static str,
+    endpoint: Endpoint,
+    roles: Vec<(&'static str, Processors)>,
+}
+
+/// What one contender has done in one measurement.
+struct Measured {
+    rate: Rate,
+    /// Microseconds of each role for each operation.
+    costs: Vec<f64>,
+}
+
+pub(crate) async fn run(
+    bench: &Bench,
+    cluster: &Cluster,
+    with_rivals: bool,
+    rounds: usize,
+    table: &mut Table,
+) -> Result<()> {
+    let (gateway, endpoint) = start_gateway(&bench.masters).await?;
+    endpoint.connect().await?.create_bucket().await?;
+    let role =
+        |role| Processors::only(cluster.names(role).iter().filter_map(|name| cluster.process_id(name)));
+    let roles = vec![
+        ("gateway", Processors::only([gateway.0.id()])),
+        ("masters", role(Role::Master)),
+        ("chunkservers", role(Role::Chunkserver)),
+    ];
+    let mut all = vec![Contender { name: "gfs", endpoint, roles }];
+    table.note("A PUT to gfs: three copies and the name on two of three masters, all synced.".to_owned());
+    let rivals = if with_rivals { rivals::start_all().await? } else { Vec::new() };
+    for rival in &rivals {
+        let roles =
+            vec![(rival.name, Processors::only(rival.processes.iter().map(|process| process.0.id())))];
+        all.push(Contender { name: rival.name, endpoint: rival.endpoint.clone(), roles });
+        table.note(format!("A PUT to {}: {}.", rival.name, rival.promise));
+    }
+    for (kib, clients) in SIZES_KIB.into_iter().flat_map(|kib| CLIENTS.map(|clients| (kib, clients))) {
+        // For each contender, its rounds of PUT and GET.
+        let mut results: Vec<Vec<[Measured; 2]>> = all.iter().map(|_| Vec::new()).collect();
+        for round in 0..rounds {
+            // Each round begins with another contender, so that none always follows the same one.
+            for at in (round..round + all.len()).map(|at| at % all.len()) {
+                let prefix = format!("{kib}-{clients}-{round}");
+                results[at].push(all[at].put_and_get(&prefix, kib << 10, clients, bench.duration).await?);
+            }
+        }
+        for (verb, name) in ["PUT", "GET"].into_iter().enumerate() {
+            let of_verb: Vec<Vec<_>> =
+                results.iter().map(|rounds| rounds.iter().map(|both| &both[verb]).collect()).collect();
+            add_rows(table, &format!("S3: {name} {kib} KiB, {clients} at a time"), &all, &of_verb);
+        }
+    }
+    Ok(())
+}
+
+/// Adds a row for gfs beside each rival, or beside itself if there is none, and a note with the processor times.
+fn add_rows(table: &mut Table, name: &str, all: &[Contender], results: &[Vec<&Measured>]) {
+    for (other, theirs) in all.iter().zip(results).skip(usize::from(all.len() > 1)) {
+        for (Measured { rate, costs }, theirs) in results[0].iter().zip(theirs) {
+            let times_ms = Some((rate.p50_ms, rate.p99_ms));
+            let round = Round {
+                ours: rate.per_second,
+                limit: theirs.rate.per_second,
+                times_ms,
+                cost: costs.iter().sum(),
+            };
+            table.add(format!("{name}, beside {}", other.name), "ops/s", other.name, round);
+        }
+    }
+    let costs = all.iter().zip(results).flat_map(|(contender, rounds)| {
+        contender.roles.iter().enumerate().map(|(at, (role, _))| {
+            format!("{role} {:.0}", median(&rounds.iter().map(|round| round.costs[at]).collect::<Vec<_>>()))
+        })
+    });
+    table.note(format!("{name}, processor time in us: {}.", costs.collect::<Vec<_>>().join(", ")));
+}
+
+impl Contender {
+    /// Stores new objects for `duration`, then reads random ones of them for as long.
+    async fn put_and_get(
+        &self,
+        prefix: &str,
+        bytes: usize,
+        clients: usize,
+        duration: Duration,
+    ) -> Result<[Measured; 2]> {
+        let mut connections = Vec::new();
+        for _ in 0..clients {
+            connections.push(Arc::new(Mutex::new(self.endpoint.connect().await?)));
+        }
+        let content: Arc<[u8]> = limit::noise(bytes).into();
+        let stored = AtomicU64::new(0);
+        let puts = closed_loop(clients, duration, |client, _| {
+            let name = format!("{prefix}-{}", stored.fetch_add(1, Ordering::Relaxed));
+            let (connection, content) = (connections[client].clone(), content.clone());
+            async move { connection.lock().await.put(&name, &content, 1).await }
+        });
+        let puts = self.measure(puts).await?;
+        let gets = closed_loop(clients, duration, |client, _| {
+            let name = format!("{prefix}-{}", rand::random_range(0..puts.rate.count));
+            let connection = connections[client].clone();
+            async move { connection.lock().await.get(&name, bytes as u64).await }
+        });
+        let gets = self.measure(gets).await?;
+        Ok([puts, gets])
+    }
+
+    async fn measure(&self, work: impl Future<Output = Result<Rate>>) -> Result<Measured> {
+        let before: Vec<Duration> = self.roles.iter().map(|(_, role)| role.used()).collect();
+        let rate = work.await?;
+        tokio::time::sleep(AFTERMATH).await;
+        let cost = |((_, role), before): (&(_, Processors), Duration)| {
+            role.used().saturating_sub(before).as_secs_f64() * 1e6 / rate.count.max(1) as f64
+        };
+        Ok(Measured { rate, costs: self.roles.iter().zip(before).map(cost).collect() })
+    }
+}
