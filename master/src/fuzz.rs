@@ -224,8 +224,7 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
     assert!(picked.iter().all(|server| candidates.iter().any(|candidate| candidate.server == *server)));
     let lost_after = Duration::from_secs(dice.below(60));
     let ranks = cluster.chunks_due_for_repair(lost_after, now).map(|(rank, handle)| {
-        let weakness = cluster.weak_chunks()[&handle];
-        assert_eq!(rank.stage.live, weakness.live);
+        assert_eq!(Some(rank.stage.live), cluster.weak_chunks().get(handle).map(|weakness| weakness.live));
         rank
     });
     assert!(ranks.is_sorted_by_key(|rank| rank));
@@ -233,7 +232,7 @@ fn check_decisions(dice: &mut Dice<'_>, cluster: &Cluster, now: Moment) {
         let _standing = cluster.membership_of(*server, None, now);
     }
     assert!(cluster.count_alive_servers(now) <= cluster.servers().len());
-    assert!(cluster.weak_chunks().values().all(|weak| weak.live < weak.goal));
+    assert!(cluster.weak_chunks().iter().all(|(_, weak)| weak.live < weak.goal));
 }
 
 #[cfg(test)]

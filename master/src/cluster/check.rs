@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::time::Moment;
 
-use super::{Cluster, ReportedReplica, Server};
+use super::{Cluster, Server};
 use crate::plan::health::{Health, ReplicaState, judge_health};
 use crate::state::{Chunk, View, read};
 
@@ -31,11 +31,11 @@ impl Cluster {
     ) -> Vec<(ServerId, String)> {
         let newest = self.version_newer_than_state(chunk);
         let is_whole = |(id, server): &(&ServerId, &Server)| {
-            let replica = server.replicas.get(&chunk.handle).filter(|replica| replica.version >= newest);
+            let replica = server.replicas.get(chunk.handle).filter(|replica| replica.version >= newest);
             server.is_usable(now)
                 && !avoid.contains(id)
                 && !chunk.members.contains(id)
-                && replica.is_some_and(ReportedReplica::is_intact)
+                && replica.is_some_and(|replica| replica.is_intact())
         };
         self.servers.iter().filter(is_whole).map(|(id, server)| (*id, server.rack.clone())).collect()
     }
@@ -44,13 +44,13 @@ impl Cluster {
     /// an operator has removed is listed without a replica, because its replicas won't come back.
     pub(crate) fn known_replicas(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> Vec<KnownReplica> {
         let is_forgotten = |id| read::server(view, id).ok().flatten().is_some_and(|row| row.is_forgotten());
-        let holds = |server: &Server| server.replicas.contains_key(&chunk.handle);
+        let holds = |server: &Server| server.replicas.contains(chunk.handle);
         let others = self.servers.iter().filter(|(_, server)| holds(server)).map(|(id, _)| *id);
         let all: BTreeSet<ServerId> = chunk.members.iter().copied().chain(others).collect();
         let known = |id: ServerId| {
             let server = self.servers.get(&id);
             let version =
-                server.and_then(|server| server.replicas.get(&chunk.handle)).map(|replica| replica.version);
+                server.and_then(|server| server.replicas.get(chunk.handle)).map(|replica| replica.version);
             let mut state = replica_state(chunk, id, server.filter(|server| server.is_alive(now)));
             if state == ReplicaState::Away && is_forgotten(id) {
                 state = ReplicaState::Missing;
@@ -79,7 +79,7 @@ fn replica_state(chunk: &Chunk, id: ServerId, server: Option<&Server>) -> Replic
     if !server.has_full_report() {
         return ReplicaState::Unreported;
     }
-    match server.replicas.get(&chunk.handle) {
+    match server.replicas.get(chunk.handle) {
         None => ReplicaState::Missing,
         Some(replica) if replica.is_current(chunk, id) => ReplicaState::Whole,
         Some(replica) if replica.corrupt => ReplicaState::Corrupt,

@@ -60,8 +60,7 @@ impl Cluster {
         if maintained != self.plans.maintained {
             // Replicas on servers in maintenance are not replaced, so check again which weak chunks need repair.
             self.plans.maintained = maintained;
-            let weak: Vec<ChunkHandle> = self.weak_chunks().keys().copied().collect();
-            self.recheck.extend(weak);
+            self.recheck_weak_from = Some(ChunkHandle::default());
         }
         let drains = &mut self.plans.drains;
         drains.retain(|server, _| drained.contains(server));
@@ -98,7 +97,7 @@ impl Cluster {
             // assume that the replica is current.
             chunk.members.contains(id)
                 && self.servers.get(id).is_none_or(|server| {
-                    let replica = server.replicas.get(&chunk.handle);
+                    let replica = server.replicas.get(chunk.handle);
                     !server.is_alive(now) && replica.is_some_and(|replica| replica.is_current(chunk, **id))
                 })
         };
@@ -121,14 +120,14 @@ impl Cluster {
         }
         let is_alive = self.is_alive(server, now);
         let members =
-            drain.chunks.iter().filter(|handle| is_alive || self.weak_chunks().contains_key(handle)).count();
+            drain.chunks.iter().filter(|handle| is_alive || self.weak_chunks().contains(**handle)).count();
         // Also count chunks without a current replica: this server is no member, but may have their last copy.
-        let is_needed = |handle: &&ChunkHandle| {
-            !drain.chunks.contains(*handle)
-                && self.weak_chunks().get(handle).is_some_and(|weakness| weakness.live == 0)
-        };
-        let replica =
-            self.servers.get(&server).map(|server| server.replicas.keys().filter(is_needed).count());
+        let unreadable =
+            || self.unreadable_chunks().handles().filter(|handle| !drain.chunks.contains(handle));
+        let replica = self
+            .servers
+            .get(&server)
+            .map(|server| unreadable().filter(|handle| server.replicas.contains(*handle)).count());
         Some(DrainProgress::Left((members + replica.unwrap_or_default()) as u64))
     }
 
@@ -158,7 +157,7 @@ impl Cluster {
     pub(crate) fn count_unplaceable_chunks(&self, chunk_bytes: u32, now: Moment) -> u64 {
         let takers = self.servers_that_take_replicas(chunk_bytes, now);
         let weak = self.weak_chunks().iter().filter(|(_, weak)| weak.needs_repair()).take(COUNTED_MAX);
-        weak.filter(|(handle, weak)| !self.any_can_take_replica(**handle, weak.live, &takers)).count() as u64
+        weak.filter(|(handle, weak)| !self.any_can_take_replica(*handle, weak.live, &takers)).count() as u64
     }
 
     pub(crate) fn count_full_servers(&self, chunk_bytes: u32, now: Moment) -> u64 {

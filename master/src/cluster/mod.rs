@@ -7,6 +7,7 @@ mod drain;
 mod fence;
 mod orphans;
 mod pace;
+mod packed;
 mod reach;
 mod server;
 mod watch;
@@ -63,8 +64,8 @@ pub(crate) struct Cluster {
     plans: drain::PlannedServers,
     /// Racks with a live server that is neither slow nor being drained.
     racks: BTreeSet<String>,
-    /// Chunks to examine again, for example because a server came up or fell silent.
-    recheck: BTreeSet<ChunkHandle>,
+    /// After a maintenance has begun or ended: the first weak chunk that was not examined again yet.
+    recheck_weak_from: Option<ChunkHandle>,
     /// Position of the slow scan over all chunks, and whether it has completed a round.
     scan_position: ChunkHandle,
     has_scanned_all: bool,
@@ -221,7 +222,7 @@ impl Cluster {
         let mut is_restored = newest != ChunkVersion::NONE;
         let mut racks: Vec<&str> = Vec::new();
         for (id, server) in &mut self.servers {
-            let Some(replica) = server.replicas.get(&handle) else { continue };
+            let Some(replica) = server.replicas.get(handle) else { continue };
             let is_newest = replica.version >= newest;
             if is_newest && chunk.is_some_and(|chunk| fence::may_serve(chunk, *id, replica.version)) {
                 server.denied.remove(&handle);
@@ -282,8 +283,8 @@ impl Cluster {
             let server =
                 self.servers.get(id).filter(|server| server.is_usable(now) && !avoid.contains(id))?;
             let is_current =
-                |replica: &ReportedReplica| replica.version >= newest && replica.is_current(chunk, *id);
-            server.replicas.get(&chunk.handle).is_none_or(is_current).then(|| (*id, server.rack.clone()))
+                |replica: ReportedReplica| replica.version >= newest && replica.is_current(chunk, *id);
+            server.replicas.get(chunk.handle).is_none_or(is_current).then(|| (*id, server.rack.clone()))
         };
         chunk.members.iter().filter_map(usable).collect()
     }
@@ -303,7 +304,7 @@ impl Cluster {
         let restored = chunk.members.iter().filter_map(|id| {
             let server =
                 self.servers.get(id).filter(|server| server.is_usable(now) && !avoid.contains(id))?;
-            server.replicas.get(&chunk.handle)?.is_restored(chunk, *id).then(|| (*id, server.rack.clone()))
+            server.replicas.get(chunk.handle)?.is_restored(chunk, *id).then(|| (*id, server.rack.clone()))
         });
         base.extend(restored);
         base
@@ -318,7 +319,7 @@ impl Cluster {
             let Some(server) = self.servers.get(id).filter(|server| server.is_alive(now)) else {
                 return false;
             };
-            let replica = server.replicas.get(&chunk.handle);
+            let replica = server.replicas.get(chunk.handle);
             if !server.has_full_report() || replica.is_some_and(|replica| replica.is_current(chunk, *id)) {
                 return false;
             }
@@ -337,7 +338,7 @@ impl Cluster {
     /// Whether a server may hold a replica of the chunk: it has reported one, or has not sent its full report yet.
     pub(crate) fn may_have_replica(&self, id: ServerId, handle: ChunkHandle) -> bool {
         let server = self.servers.get(&id);
-        server.is_some_and(|server| server.replicas.contains_key(&handle) || !server.has_full_report())
+        server.is_some_and(|server| server.replicas.contains(handle) || !server.has_full_report())
     }
 
     /// Live servers that may get a replica and have room for it, other than those in `avoid`.
@@ -389,7 +390,7 @@ impl Cluster {
         members: &[ServerId],
         since: Moment,
     ) {
-        let known = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(&handle)?.length);
+        let known = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(handle)?.length);
         // All members have the same content, so they all have the greatest length that one of them reported.
         let length = members.iter().filter_map(known).max().unwrap_or_default();
         for id in members {
@@ -397,7 +398,7 @@ impl Cluster {
             if server.lost.get(&handle).is_some_and(|lost| *lost >= since) {
                 continue;
             }
-            let mut replica = server.replicas.get(&handle).copied().unwrap_or_default();
+            let mut replica = server.replicas.get(handle).unwrap_or_default();
             if replica.version < version {
                 replica = ReportedReplica { version, length, ..ReportedReplica::default() };
             } else if replica.version == version && server.registered <= since {
@@ -416,7 +417,7 @@ impl Cluster {
         version: ChunkVersion,
     ) {
         if let Some(server) = self.servers.get_mut(&id)
-            && server.replicas.get(&handle).is_none_or(|replica| replica.version <= version)
+            && server.replicas.get(handle).is_none_or(|replica| replica.version <= version)
         {
             server.drop_replica(handle);
         }
@@ -431,7 +432,7 @@ impl Cluster {
         }
         let is_good = |(other, server): &(&ServerId, &Server)| {
             // Trap T22: a server counts only after its full report.
-            let replica = server.replicas.get(&chunk.handle).filter(|_| server.has_full_report());
+            let replica = server.replicas.get(chunk.handle).filter(|_| server.has_full_report());
             server.is_alive(now) && replica.is_some_and(|replica| replica.is_current(chunk, **other))
         };
         let good = self.servers.iter().filter(is_good).count();

@@ -13,7 +13,7 @@ impl Cluster {
     /// otherwise [`ChunkVersion::NONE`]. Replicas are newer than the state if the masters lost their latest
     /// state. Older replicas may then lack acknowledged data.
     pub(super) fn version_newer_than_state(&self, chunk: &Chunk) -> ChunkVersion {
-        let replica = self.servers.values().filter_map(|server| server.replicas.get(&chunk.handle));
+        let replica = self.servers.values().filter_map(|server| server.replicas.get(chunk.handle));
         let whole = replica.filter(|replica| replica.version > chunk.version && replica.is_intact());
         whole.map(|replica| replica.version).max().unwrap_or_default()
     }
@@ -38,7 +38,7 @@ impl Cluster {
                 if count == limit {
                     break;
                 }
-                let replica = server.replicas.get(handle).map(|replica| replica.version);
+                let replica = server.replicas.get(*handle).map(|replica| replica.version);
                 if read::is_orphaned(view, *handle, replica.unwrap_or_default())? {
                     found.insert(*handle);
                     count += 1;
@@ -48,7 +48,7 @@ impl Cluster {
         let holders = |handle: ChunkHandle| {
             let mut holders = Vec::new();
             for (id, server) in &self.servers {
-                if let Some(replica) = server.replicas.get(&handle)
+                if let Some(replica) = server.replicas.get(handle)
                     && read::is_orphaned(view, handle, replica.version)?
                 {
                     holders.push(*id);

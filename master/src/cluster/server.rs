@@ -7,12 +7,15 @@ use gfs_proto::pb;
 use gfs_proto::time::Moment;
 
 use super::SILENCE;
+use super::packed::{Packable, PackedMap, PackedSet};
 use super::reach::Reachability;
 use crate::plan::placement::Candidate;
 use crate::state::Chunk;
 
 /// Maximum number of lost replicas remembered for one server. Only grants that are under way need to know them.
 const LOST_MAX: usize = 10_000;
+/// With this many bits, a length is right to within half a percent.
+const LENGTH_BITS: u32 = 9;
 
 /// What a server reported of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -26,8 +29,23 @@ pub(crate) struct ReportedReplica {
     /// The replica is partial only because its data directory was restored from an older copy. The next grant compares
     /// its content with that of the other replicas.
     pub(crate) restored: bool,
-    /// Length in bytes, as reported. While clients write, the replica may be longer.
+    /// Length in bytes, as reported. While clients write, the replica may be longer. It serves only for estimates, so
+    /// the masters keep just its first [`LENGTH_BITS`] bits.
     pub(crate) length: u32,
+}
+
+/// The length is packed as a floating-point number, so that small and large chunks take equally few bits.
+impl Packable for ReportedReplica {
+    type Kind = Self;
+
+    fn split(self) -> (Self, u64) {
+        let shift = (u32::BITS - self.length.leading_zeros()).saturating_sub(LENGTH_BITS);
+        (Self { length: 0, ..self }, u64::from(shift << LENGTH_BITS | self.length >> shift))
+    }
+    fn join(kind: Self, number: u64) -> Self {
+        let length = (number % (1 << LENGTH_BITS)) << (number >> LENGTH_BITS);
+        Self { length: u32::try_from(length).unwrap_or(u32::MAX), ..kind }
+    }
 }
 
 impl ReportedReplica {
@@ -136,13 +154,15 @@ pub(crate) struct Server {
     pub(super) deletions_failing_since: Option<Moment>,
     /// Whether the server was alive at the last check.
     pub(super) was_alive: bool,
+    /// After the server has come up or fallen silent: the first of its chunks that was not examined again yet.
+    pub(super) recheck_from: Option<ChunkHandle>,
     pub(crate) space: DiskSpace,
     /// Software release and commit; empty if the server is too old to report them (commit 5ff9131 or earlier).
     pub(crate) release: String,
     /// Number of replicas placed on the server recently.
     pub(crate) recent: u64,
     /// The replicas that the server holds, as far as this master knows.
-    pub(crate) replicas: BTreeMap<ChunkHandle, ReportedReplica>,
+    pub(crate) replicas: PackedMap<ReportedReplica>,
     replica_bytes: u64,
     /// Chunks whose replicas the server reported as lost, and when. A grant that began earlier must not
     /// record these replicas as present when it is confirmed.
@@ -165,7 +185,7 @@ enum FullReport {
     #[default]
     None,
     /// Some batches of the full report have arrived, with these chunks. Replicas that no batch contains are gone.
-    Running(BTreeSet<ChunkHandle>),
+    Running(PackedSet),
     Done,
 }
 
@@ -219,12 +239,14 @@ impl Server {
     }
 
     pub(super) fn record_replica(&mut self, handle: ChunkHandle, replica: ReportedReplica) {
+        let (kind, number) = replica.split();
+        let replica = ReportedReplica::join(kind, number);
         let before = self.replicas.insert(handle, replica).map_or(0, |before| before.length);
         self.replica_bytes =
             self.replica_bytes.saturating_add(replica.length.into()).saturating_sub(before.into());
     }
     pub(super) fn drop_replica(&mut self, handle: ChunkHandle) {
-        let before = self.replicas.remove(&handle).map_or(0, |before| before.length);
+        let before = self.replicas.remove(handle).map_or(0, |before| before.length);
         self.replica_bytes = self.replica_bytes.saturating_sub(before.into());
         self.denied.remove(&handle);
     }
@@ -247,7 +269,7 @@ impl Server {
         }
         let mut gone = report.removed.clone();
         match (&report.full, &mut self.reports.full) {
-            (Some(ReportPart { first: true, .. }), full) => *full = FullReport::Running(BTreeSet::new()),
+            (Some(ReportPart { first: true, .. }), full) => *full = FullReport::Running(PackedSet::default()),
             // A report of changes is useless before the full report. So is a part of a full report before the
             // first part.
             (None, FullReport::None) | (Some(_), FullReport::None | FullReport::Done) => return None,
@@ -257,12 +279,14 @@ impl Server {
             self.record_replica(*handle, *replica);
         }
         if let FullReport::Running(seen) = &mut self.reports.full {
-            seen.extend(report.replicas.iter().map(|(handle, _)| *handle));
+            for (handle, _) in &report.replicas {
+                seen.insert(*handle, ());
+            }
             for handle in &report.removed {
-                seen.remove(handle);
+                seen.remove(*handle);
             }
             if report.full.is_some_and(|part| part.last) {
-                gone.extend(self.replicas.keys().filter(|handle| !seen.contains(handle)));
+                gone.extend(self.replicas.handles().filter(|handle| !seen.contains(*handle)));
                 self.reports.full = FullReport::Done;
             }
         }

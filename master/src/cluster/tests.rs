@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, Epoch, ServerId, Term};
+use gfs_proto::random::{Random, SeededRandom};
 use gfs_proto::time::Moment;
 
 use super::{
     Cluster, DELETION_BACKLOG_MAX, DENIED_MAX, DiskSpace, HeartbeatRefusal, Registration, Report, ReportPart,
-    ReportedReplica, SILENCE,
+    ReportedReplica, SILENCE, Server,
 };
 use crate::state::{Chunk, MemoryState, PendingGrant};
 
@@ -250,7 +251,7 @@ fn missing_report_batch_requires_a_full_report() {
     let view = MemoryState::default();
     assert!(!cluster.add_report(server, &report(3, None, &[], &[]), &view, at(0)));
     assert!(cluster.add_report(server, &report(1, Some((false, true)), &[], &[]), &view, at(0)), "a repeat");
-    assert!(cluster.server(server).unwrap().replicas.contains_key(&handle(7)));
+    assert!(cluster.server(server).unwrap().replicas.contains(handle(7)));
     // A new full report may begin with any higher batch number.
     assert!(cluster.add_report(server, &report(5, Some((true, false)), &[(8, held(1))], &[]), &view, at(0)));
     assert!(!cluster.server(server).unwrap().has_full_report());
@@ -258,7 +259,7 @@ fn missing_report_batch_requires_a_full_report() {
     let server = cluster.server(server).unwrap();
     assert!(server.has_full_report());
     assert_eq!(
-        server.replicas.keys().copied().collect::<Vec<_>>(),
+        server.replicas.handles().collect::<Vec<_>>(),
         [handle(8)],
         "replicas that the full report does not name are gone"
     );
@@ -271,7 +272,7 @@ fn full_report_counts_after_registering_twice_in_an_epoch() {
     register(&mut cluster, 1, EPOCH);
     let full = report(1, Some((true, true)), &[(7, held(5)), (8, held(1))], &[]);
     assert!(cluster.add_report(server, &full, &MemoryState::default(), at(0)));
-    assert!(cluster.server(server).unwrap().replicas.contains_key(&handle(8)));
+    assert!(cluster.server(server).unwrap().replicas.contains(handle(8)));
 }
 
 #[test]
@@ -280,7 +281,7 @@ fn old_reports_count_until_the_full_report_of_a_new_epoch() {
     register(&mut cluster, 1, 2);
     let server = ServerId::from_raw(1);
     assert!(!cluster.server(server).unwrap().has_full_report());
-    assert!(cluster.server(server).unwrap().replicas.contains_key(&handle(7)));
+    assert!(cluster.server(server).unwrap().replicas.contains(handle(7)));
     // A report of changes is refused before the full report of its epoch.
     let delta = Report { epoch: Epoch::from_raw(2), ..report(1, None, &[(9, held(1))], &[]) };
     assert!(!cluster.add_report(server, &delta, &MemoryState::default(), at(0)));
@@ -299,11 +300,11 @@ fn replica_on_a_silent_server_counts_as_missing() {
         cluster.record_heartbeat(server, Epoch::from_raw(EPOCH), DiskSpace::default(), at(2500));
     }
     cluster.update_chunk(handle(7), Some(&chunk()), at(3500));
-    let weakness = cluster.weak_chunks()[&handle(7)];
+    let weakness = cluster.weak_chunks().get(handle(7)).unwrap();
     assert_eq!((weakness.live, weakness.goal, weakness.since), (2, 3, at(3500)));
     cluster.update_chunk(handle(7), Some(&chunk()), at(4500));
     assert_eq!(
-        cluster.weak_chunks()[&handle(7)].since,
+        cluster.weak_chunks().get(handle(7)).unwrap().since,
         at(3500),
         "the date must not change while the chunk is weak"
     );
@@ -377,7 +378,7 @@ fn confirm_does_not_record_a_lost_replica_as_present() {
     cluster.record_adoption(handle(7), version, &ids(&[1, 2, 3]), begun);
     let confirmed = Chunk { version, confirmed: version, ..chunk() };
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    assert_eq!(cluster.weak_chunks().get(&handle(7)).map(|weakness| weakness.live), Some(2));
+    assert_eq!(cluster.weak_chunks().get(handle(7)).map(|weakness| weakness.live), Some(2));
     // A grant that began after the loss gave server 3 a new replica, which is not reported yet.
     cluster.record_adoption(handle(7), version, &ids(&[3]), at(160));
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
@@ -399,7 +400,7 @@ fn live_after(held: ReportedReplica, anew: bool) -> u32 {
     cluster.record_adoption(handle(7), version, &ids(&[1, 2, 3]), at(100));
     let confirmed = Chunk { version, confirmed: version, ..chunk() };
     cluster.update_chunk(handle(7), Some(&confirmed), at(200));
-    cluster.weak_chunks().get(&handle(7)).map_or(3, |weakness| weakness.live)
+    cluster.weak_chunks().get(handle(7)).map_or(3, |weakness| weakness.live)
 }
 
 #[test]
@@ -479,4 +480,80 @@ fn chunk_is_misplaced_if_another_rack_could_have_a_replica() {
     assert!(!racks(&mut cluster, ["a", "a", "b", "b"]));
     assert!(racks(&mut cluster, ["a", "a", "b", "c"]));
     assert!(!racks(&mut cluster, ["a", "b", "c", "d"]));
+}
+
+#[test]
+fn repair_waits_for_a_server_that_has_just_ended() {
+    let mut cluster = cluster();
+    let only_two = Chunk { goal: 2, members: ids(&[1, 2]), ..chunk() };
+    assert!(cluster.mark_left(ServerId::from_raw(2), Epoch::from_raw(EPOCH)));
+    cluster.update_chunk(handle(7), Some(&only_two), at(100));
+    let due = |now| cluster.chunks_due_for_repair(Duration::ZERO, at(now)).count();
+    assert_eq!([due(200), due(3000)], [0, 1]);
+}
+
+/// Six servers that have reported this many chunks with random lengths up to 1 MiB, each on three of them.
+fn cluster_with_many_chunks(chunks: u64) -> Cluster {
+    let (mut cluster, random) = (Cluster::default(), SeededRandom::new(1));
+    (1..=6).for_each(|server| register(&mut cluster, server, EPOCH));
+    let batches = chunks / 4000;
+    for batch in 0..batches {
+        let mut held_by = vec![Vec::new(); 6];
+        for raw in batch * 4000..(batch + 1) * 4000 {
+            let replica =
+                ReportedReplica { length: u32::try_from(random.bits64() >> 44).unwrap(), ..held(1) };
+            let first = usize::try_from(random.bits64() % 6).unwrap();
+            (first..first + 3).for_each(|server| held_by[server % 6].push((raw, replica)));
+        }
+        for (server, replicas) in cluster.servers.values_mut().zip(held_by) {
+            let part = Some((batch == 0, batch + 1 == batches));
+            assert_eq!(server.apply_report(&report(batch + 1, part, &replicas, &[])), Some(Vec::new()));
+        }
+    }
+    cluster
+}
+
+#[test]
+fn chunks_take_few_bytes_also_if_a_server_is_silent() {
+    let mut cluster = cluster_with_many_chunks(20_000);
+    let at_rest: usize = cluster.servers.values().map(|server| server.replicas.packed_bytes()).sum();
+    assert!(at_rest < 10 * 20_000, "{at_rest}");
+    for raw in 0..20_000 {
+        // Each step of the examination has its own time.
+        cluster.update_chunk(
+            handle(raw),
+            Some(&Chunk { handle: handle(raw), ..chunk() }),
+            at(10_000 + raw / 2000),
+        );
+    }
+    assert_eq!(cluster.weak_chunks().len(), 20_000);
+    assert!(cluster.weak_chunks().packed_bytes() < 2 * 20_000, "{}", cluster.weak_chunks().packed_bytes());
+}
+
+#[test]
+#[ignore = "a measurement for docs/benchmarks.md, which needs a process of its own"]
+fn ten_million_chunks_take_less_than_100_mb() {
+    let resident_kib = || {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim_end_matches("kB").trim().parse::<u64>().unwrap()
+    };
+    let before = resident_kib();
+    let _cluster = cluster_with_many_chunks(10_000_000);
+    let added = (resident_kib() - before) * 1024;
+    eprintln!("10 million chunks add {} MB", added / 1_000_000);
+    assert!(added < 100_000_000);
+}
+
+#[test]
+fn lengths_are_kept_to_within_half_a_percent() {
+    let mut server = Server::default();
+    for length in [0, 1, 511, 513, 12_345, 64 << 20, (64 << 20) - 1, u32::MAX] {
+        server.record_replica(handle(1), ReportedReplica { length, ..held(1) });
+        let kept = server.replicas.get(handle(1)).unwrap().length;
+        assert!(
+            length - kept <= length / 256 && server.replica_bytes() == u64::from(kept),
+            "{length}: {kept}"
+        );
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::time::Moment;
 
+use super::packed::{Packable, PackedMap, PackedSet};
 use super::{Cluster, OWN_PAUSE, RECENT_HALVING};
 use crate::state::{View, read};
 
@@ -23,8 +24,7 @@ impl Cluster {
         self.update_slow_servers(now);
         self.load_server_plans(view, now);
         self.update_racks(now);
-        for _ in 0..RECHECK_BATCH {
-            let Some(handle) = self.recheck.pop_first() else { break };
+        for handle in self.next_chunks_to_recheck() {
             self.refresh_chunk(handle, view, now);
         }
         self.scan_next_chunks(view, now);
@@ -34,13 +34,24 @@ impl Cluster {
         }
     }
 
+    fn next_chunks_to_recheck(&mut self) -> Vec<ChunkHandle> {
+        let mut next = Vec::new();
+        for server in self.servers.values_mut() {
+            take_next_handles(&server.replicas, &mut server.recheck_from, &mut next);
+        }
+        take_next_handles(&self.counted.weak, &mut self.recheck_weak_from, &mut next);
+        next
+    }
+
     /// Restarts the scan of all chunks after the state was replaced. Recomputes at once which replicas each server
     /// must not serve, because heartbeat answers list them.
     pub(crate) fn refresh_all_chunks(&mut self, view: &dyn View, now: Moment) {
-        let held = self.servers.values().flat_map(|server| server.replicas.keys().copied());
-        let derived = self.weak_chunks().keys().chain(self.misplaced.keys()).copied();
-        let all: BTreeSet<ChunkHandle> = held.chain(derived).collect();
-        for handle in all {
+        let held = self.servers.values().flat_map(|server| server.replicas.handles());
+        let mut all = PackedSet::default();
+        for handle in held.chain(self.weak_chunks().handles()).chain(self.misplaced.keys().copied()) {
+            all.insert(handle, ());
+        }
+        for handle in all.handles() {
             self.refresh_chunk(handle, view, now);
         }
         self.scan_position = ChunkHandle::default();
@@ -89,7 +100,7 @@ impl Cluster {
                     (false, true) => tracing::info!(server = %id, %address, "chunkserver was stopped"),
                     (false, false) => tracing::info!(server = %id, %address, "chunkserver fell silent"),
                 }
-                self.recheck.extend(server.replicas.keys().copied());
+                server.recheck_from = Some(ChunkHandle::default());
             }
         }
     }
@@ -100,7 +111,8 @@ impl Cluster {
         if !self.has_scanned_all {
             self.scan_next_chunks(view, now);
         }
-        self.has_scanned_all && self.recheck.is_empty()
+        let is_rechecking = self.servers.values().any(|server| server.recheck_from.is_some());
+        self.has_scanned_all && !is_rechecking && self.recheck_weak_from.is_none()
     }
 
     fn scan_next_chunks(&mut self, view: &dyn View, now: Moment) {
@@ -120,4 +132,17 @@ impl Cluster {
             }
         }
     }
+}
+
+/// Fills `batch` with the handles of `chunks` from the position `from` on, and moves that position. It becomes `None`
+/// after the last handle.
+fn take_next_handles<V: Packable>(
+    chunks: &PackedMap<V>,
+    from: &mut Option<ChunkHandle>,
+    batch: &mut Vec<ChunkHandle>,
+) {
+    let Some(first) = *from else { return };
+    let mut handles = chunks.iter_from(first).map(|(handle, _)| handle);
+    batch.extend(handles.by_ref().take(RECHECK_BATCH - batch.len()));
+    *from = handles.next();
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
-use super::{Cluster, ReportedReplica, Server};
+use super::packed::{Packable, PackedMap, PackedSet};
+use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
 use crate::state::{Chunk, View, read};
 
@@ -26,6 +27,18 @@ pub(crate) struct Weakness {
     pub(crate) deleted: bool,
 }
 
+impl Packable for Weakness {
+    type Kind = Self;
+
+    fn split(self) -> (Self, u64) {
+        let has_lease = self.leased_until.map(|_| UnixMs::default());
+        (Self { leased_until: has_lease, ..self }, self.leased_until.map_or(0, UnixMs::raw))
+    }
+    fn join(kind: Self, number: u64) -> Self {
+        Self { leased_until: kind.leased_until.map(|_| UnixMs::from_raw(number)), ..kind }
+    }
+}
+
 impl Weakness {
     /// Whether repair adds a replica, as soon as a server can take it.
     pub(crate) fn needs_repair(&self) -> bool {
@@ -43,12 +56,12 @@ impl Weakness {
 /// The chunks with the wrong number of replicas.
 #[derive(Debug, Default)]
 pub(super) struct MiscountedChunks {
-    weak: BTreeMap<ChunkHandle, Weakness>,
+    pub(super) weak: PackedMap<Weakness>,
     /// The weak chunks that can be repaired, by rank. Within a rank, the chunk that has been weak for the
     /// longest time comes first. A step of the repair looks only at the first ones.
-    queue: BTreeMap<RepairRank, BTreeSet<(Moment, ChunkHandle)>>,
+    queue: BTreeMap<RepairRank, BTreeMap<Moment, PackedSet>>,
     /// Chunks without a live current replica.
-    unreadable: BTreeSet<ChunkHandle>,
+    unreadable: PackedSet,
     /// Chunks with more live current replicas than wanted.
     surplus: BTreeSet<ChunkHandle>,
 }
@@ -61,36 +74,33 @@ pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
 
 impl MiscountedChunks {
     fn set_weakness(&mut self, handle: ChunkHandle, weakness: Option<Weakness>) {
-        let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, (weakness.since, handle)));
-        let before = match weakness {
-            Some(weakness) => self.weak.insert(handle, weakness),
-            None => self.weak.remove(&handle),
-        };
-        match weakness {
-            Some(Weakness { live: 0, .. }) => self.unreadable.insert(handle),
-            Some(_) | None => self.unreadable.remove(&handle),
-        };
-        let before = before.and_then(place);
+        let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, weakness.since));
+        let before = self.weak.set(handle, weakness).and_then(place);
+        self.unreadable.set(handle, weakness.is_some_and(|weakness| weakness.live == 0).then_some(()));
         let after = weakness.and_then(place);
         if before == after {
             return;
         }
-        if let Some((rank, at)) = before
+        if let Some((rank, since)) = before
             && let Some(queue) = self.queue.get_mut(&rank)
+            && let Some(chunks) = queue.get_mut(&since)
         {
-            queue.remove(&at);
+            chunks.remove(handle);
+            if chunks.is_empty() {
+                queue.remove(&since);
+            }
             if queue.is_empty() {
                 self.queue.remove(&rank);
             }
         }
-        if let Some((rank, at)) = after {
-            self.queue.entry(rank).or_default().insert(at);
+        if let Some((rank, since)) = after {
+            self.queue.entry(rank).or_default().entry(since).or_default().insert(handle, ());
         }
     }
 }
 
 impl Cluster {
-    pub(crate) fn weak_chunks(&self) -> &BTreeMap<ChunkHandle, Weakness> {
+    pub(crate) fn weak_chunks(&self) -> &PackedMap<Weakness> {
         &self.counted.weak
     }
 
@@ -111,28 +121,32 @@ impl Cluster {
     ) -> impl Iterator<Item = (RepairRank, ChunkHandle)> {
         let lost_after =
             if self.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
+        // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.
+        let has_just_left = |server: &Server| server.has_left && now.since(server.last_heard) < SILENCE;
+        let weak_for_min = if self.servers.values().any(has_just_left) { SILENCE } else { Duration::ZERO };
         self.counted.queue.iter().flat_map(move |(rank, chunks)| {
-            let due = chunks.iter().take_while(move |(since, _)| rank.is_due(now.since(*since), lost_after));
-            due.map(move |(_, handle)| (*rank, *handle))
+            let is_due = move |weak_for| weak_for >= weak_for_min && rank.is_due(weak_for, lost_after);
+            let due = chunks.iter().take_while(move |(since, _)| is_due(now.since(**since)));
+            due.flat_map(|(_, chunks)| chunks.handles()).map(move |handle| (*rank, handle))
         })
     }
 
     /// Notes whether a weak chunk belongs only to deleted files.
     pub(crate) fn set_only_in_trash(&mut self, handle: ChunkHandle, deleted: bool) {
-        if let Some(weakness) = self.counted.weak.get(&handle).copied() {
+        if let Some(weakness) = self.counted.weak.get(handle) {
             self.counted.set_weakness(handle, Some(Weakness { deleted, ..weakness }));
         }
     }
 
     /// Corrects the rank of a weak chunk if its deleted file has been undeleted.
     pub(super) fn rerank_if_undeleted(&mut self, handle: ChunkHandle, view: &dyn View) {
-        let is_marked = self.counted.weak.get(&handle).is_some_and(|weakness| weakness.deleted);
+        let is_marked = self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted);
         if is_marked && !is_only_in_trash(view, handle) {
             self.set_only_in_trash(handle, false);
         }
     }
 
-    pub(crate) fn unreadable_chunks(&self) -> &BTreeSet<ChunkHandle> {
+    pub(crate) fn unreadable_chunks(&self) -> &PackedSet {
         &self.counted.unreadable
     }
 
@@ -143,7 +157,7 @@ impl Cluster {
     /// Whether a replica is certainly whole: its server is alive, and has listed the replica in a full report.
     pub(crate) fn has_whole_replica(&self, chunk: &Chunk, id: ServerId, now: Moment) -> bool {
         let server = self.servers.get(&id).filter(|server| server.is_alive(now) && server.has_full_report());
-        let replica = server.and_then(|server| server.replicas.get(&chunk.handle));
+        let replica = server.and_then(|server| server.replicas.get(chunk.handle));
         replica.is_some_and(|replica| {
             replica.version >= self.version_newer_than_state(chunk) && replica.is_current(chunk, id)
         })
@@ -156,9 +170,9 @@ impl Cluster {
             || (has_all && chunk.members.iter().all(|server| self.has_whole_replica(chunk, *server, now)))
     }
 
-    /// Length of a chunk in bytes: the greatest that a member has reported.
+    /// Length of a chunk in bytes, to within half a percent: the greatest that a member has reported.
     pub(crate) fn chunk_length(&self, chunk: &Chunk) -> u32 {
-        let length = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(&chunk.handle)?.length);
+        let length = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(chunk.handle)?.length);
         chunk.members.iter().filter_map(length).max().unwrap_or_default()
     }
 
@@ -167,8 +181,8 @@ impl Cluster {
     pub(crate) fn any_can_take_replica(&self, handle: ChunkHandle, live: u32, servers: &[ServerId]) -> bool {
         let holds = |id: &ServerId| {
             self.servers.get(id).is_some_and(|server: &Server| {
-                let replica = server.replicas.get(&handle);
-                replica.is_some_and(ReportedReplica::is_intact) && !server.denied.contains(&handle)
+                let replica = server.replicas.get(handle);
+                replica.is_some_and(|replica| replica.is_intact()) && !server.denied.contains(&handle)
             })
         };
         // With more servers than replicas, at least one server has none. Then the replicas need not be checked.
@@ -189,9 +203,9 @@ impl Cluster {
             live,
             goal: chunk.goal,
             in_maintenance: self.count_replicas_in_maintenance(chunk, now),
-            since: self.counted.weak.get(&handle).map_or(now, |weakness| weakness.since),
+            since: self.counted.weak.get(handle).map_or(now, |weakness| weakness.since),
             leased_until: chunk.lease.as_ref().map(|lease| lease.expires_at),
-            deleted: self.counted.weak.get(&handle).is_some_and(|weakness| weakness.deleted),
+            deleted: self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted),
         });
         self.counted.set_weakness(handle, weakness);
         if confirmed.is_some_and(|chunk| live > chunk.goal) {

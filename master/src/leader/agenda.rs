@@ -161,7 +161,7 @@ fn next_weak_chunks_marking_trash(
 /// The next chunks without a current replica, starting at the handle `searched`. Moves `searched` past them for
 /// the next call, or back to the start after the last chunk.
 fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
-    let unreadable = cluster.unreadable_chunks().range(*searched..).copied();
+    let unreadable = cluster.unreadable_chunks().iter_from(*searched).map(|(handle, ())| handle);
     let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
     let last = unreadable.last().filter(|_| unreadable.len() == repair::LOOKED_AT_MAX);
     *searched = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
@@ -184,7 +184,7 @@ fn next_chunks_to_drain(
     };
     let chunks = cluster.drains().values().flat_map(|drain| drain.chunks.iter().map(move |at| (*at, drain)));
     let is_movable = |handle: &ChunkHandle| {
-        cluster.weak_chunks().get(handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
+        cluster.weak_chunks().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
     };
     let open = chunks.take(SEARCHED_MAX).filter(|(handle, _)| is_movable(handle) && is_eligible(*handle));
     let movable = open.filter(|(handle, drain)| may_move(*handle, drain));
@@ -279,7 +279,7 @@ impl Repairer {
         }
         let jobs = self.context.soft.with(|cluster, view, now| {
             repairs.backoffs.retain(|handle| {
-                cluster.weak_chunks().contains_key(&handle)
+                cluster.weak_chunks().contains(handle)
                     || cluster.misplaced_chunks().contains_key(&handle)
                     || cluster.over_replicated_chunks().contains(&handle)
                     || cluster.drains().values().any(|drain| drain.chunks.contains(&handle))

@@ -2,7 +2,6 @@
 //! of bytes to those with less.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::time::Duration;
 
 use gfs_proto::Result;
@@ -125,7 +124,8 @@ impl Rebalancing {
 
 /// What a server holds, without the replicas that it is about to delete.
 fn server_load(id: ServerId, server: &Server) -> ServerLoad {
-    let length = |handle| server.replicas.get(handle).map_or(0, |replica| u64::from(replica.length));
+    let length =
+        |handle: &ChunkHandle| server.replicas.get(*handle).map_or(0, |replica| u64::from(replica.length));
     let garbage: u64 = server.denied.iter().map(length).sum();
     ServerLoad {
         server: id,
@@ -138,7 +138,7 @@ fn server_load(id: ServerId, server: &Server) -> ServerLoad {
 /// Whether a replica may move now: its chunk needs no repair, and no client can be writing the chunk.
 fn may_move(cluster: &Cluster, chunk: &Chunk, from: ServerId, wall: UnixMs) -> bool {
     let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
-    let has_other_work = cluster.weak_chunks().contains_key(&chunk.handle)
+    let has_other_work = cluster.weak_chunks().contains(chunk.handle)
         || cluster.misplaced_chunks().contains_key(&chunk.handle)
         || cluster.over_replicated_chunks().contains(&chunk.handle);
     chunk.members.contains(&from) && chunk.pending.is_none() && !is_leased && !has_other_work
@@ -160,17 +160,17 @@ impl RepairPlanner<'_> {
         for from in imbalance.overfull_servers() {
             let Some(server) = cluster.server(from) else { continue };
             let mut search = balance.searched.remove(&from).unwrap_or_default();
-            let begin = search.last.map_or(Bound::Unbounded, Bound::Excluded);
-            for (handle, replica) in server.replicas.range((begin, Bound::Unbounded)) {
+            let begin = ChunkHandle::from_raw(search.last.map_or(0, |last| last.raw().saturating_add(1)));
+            for (handle, replica) in server.replicas.iter_from(begin) {
                 if free_slots == 0 || searches == 0 {
                     break;
                 }
                 searches -= 1;
-                search.last = Some(*handle);
-                if replica.length == 0 || replica.length > chunk_bytes_max || !is_open(*handle) {
+                search.last = Some(handle);
+                if replica.length == 0 || replica.length > chunk_bytes_max || !is_open(handle) {
                     continue;
                 }
-                let chunk = read::chunk(view, *handle);
+                let chunk = read::chunk(view, handle);
                 let Some(chunk) = chunk.ok().filter(|chunk| may_move(cluster, chunk, from, self.wall)) else {
                     continue;
                 };
@@ -184,7 +184,7 @@ impl RepairPlanner<'_> {
                     leaves: BTreeSet::from([from]),
                     joins: Some(to),
                 };
-                if self.plan_repair(*handle, wanted)? == PlanOutcome::Planned {
+                if self.plan_repair(handle, wanted)? == PlanOutcome::Planned {
                     imbalance.record_move(from, to, replica.length.into());
                     free_slots -= 1;
                 } else {

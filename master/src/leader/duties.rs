@@ -281,9 +281,9 @@ impl Duties {
         self.soft.with(|cluster, view, now| {
             let in_use = cluster
                 .weak_chunks()
-                .range(positions.weak..)
+                .iter_from(positions.weak)
                 .filter(|(_, weak)| weak.live > 0 && weak.leased_until.is_some_and(|end| end > wall));
-            let looked_at: Vec<ChunkHandle> = in_use.map(|(handle, _)| *handle).take(SWEEP_BATCH).collect();
+            let looked_at: Vec<ChunkHandle> = in_use.map(|(handle, _)| handle).take(SWEEP_BATCH).collect();
             let last = looked_at.last().filter(|_| looked_at.len() == SWEEP_BATCH);
             let mut next = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
             let is_silent = |handle: &ChunkHandle| {

@@ -110,7 +110,7 @@ impl Sweeper {
                         swept.insert(*id, *handle);
                         break;
                     }
-                    let Some(replica) = server.replicas.get(handle) else { continue };
+                    let Some(replica) = server.replicas.get(*handle) else { continue };
                     if self.reason_to_keep(&inputs, *id, *handle, replica.version)?.is_none() {
                         garbage.push((*id, *handle, replica.version));
                     }

@@ -243,7 +243,7 @@ impl Service {
         }
         let last = self.soft.with(|cluster, view, _| {
             let has_it = |handle| read::chunk(view, handle).is_ok_and(|chunk| chunk.members.contains(&id));
-            cluster.unreadable_chunks().iter().take(SEARCHED_MAX).filter(|handle| has_it(**handle)).count()
+            cluster.unreadable_chunks().handles().take(SEARCHED_MAX).filter(|handle| has_it(*handle)).count()
         });
         if last == 0 {
             return Ok(());
