@@ -1,5 +1,6 @@
 //! Settings of a chunkserver: plain values, checked once at the start.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use gfs_proto::access::InvitationSource;
@@ -26,6 +27,8 @@ pub struct ChunkserverConfig {
     pub release: String,
     /// Where the server finds its invitation: the secret with which it gets its certificate from the masters.
     pub invitation: InvitationSource,
+    /// The program that calls [`crate::report_end_of_chunkserver`], with its arguments; empty for none.
+    pub watcher: Vec<OsString>,
 }
 
 impl ChunkserverConfig {
@@ -39,6 +42,7 @@ impl ChunkserverConfig {
             add_disks: false,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             invitation: InvitationSource::None,
+            watcher: Vec::new(),
         }
     }
 

@@ -27,6 +27,7 @@ use crate::masters::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
 use crate::replica::{ChangeNumber, HeartbeatAnswer};
 use crate::report::Change;
 use crate::server::Chunkserver;
+use crate::watcher::{Farewell, Watcher};
 use crate::welcome::RegistrationStatus;
 
 /// How often each master gets a heartbeat.
@@ -62,6 +63,7 @@ pub(crate) struct ServerInfo {
     pub(crate) masters: MasterChannel,
     /// Cached id of the cluster that `masters` belong to. A new server sends it in its first registration.
     pub(crate) cluster: Arc<OnceCell<String>>,
+    pub(crate) watcher: Option<Arc<Watcher>>,
 }
 
 impl ServerInfo {
@@ -336,6 +338,12 @@ impl MasterConnection {
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
         let reply = reply?;
         fault::try_reach("heartbeat::answered").await?;
+        if let Some(watcher) = self.info.watcher.as_ref().filter(|_| reply.leader) {
+            let (cluster, id) = server.identity()?;
+            let request =
+                pb::LeaveRequest { cluster: cluster.to_string(), server: id.raw(), epoch: epoch.raw() };
+            watcher.set_farewell(Farewell { leader: self.address.clone(), request });
+        }
         self.handle_heartbeat_reply(sent, reply);
         Ok(())
     }

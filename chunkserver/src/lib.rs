@@ -35,12 +35,14 @@ mod stuck;
 mod throttle;
 mod trace;
 mod upkeep;
+mod watcher;
 mod welcome;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
+use std::ffi::OsString;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,9 +69,11 @@ use crate::server::Chunkserver;
 use crate::service::ControlService;
 use crate::store::files::RealFiles;
 use crate::store::{Options, Store};
+use crate::watcher::Watcher;
 use crate::welcome::RegistrationStatus;
 
 pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig};
+pub use watcher::report_end_of_chunkserver;
 
 /// Maximum number of connections, data plane and gRPC together.
 const CONNECTIONS_MAX: usize = 4096;
@@ -150,6 +154,7 @@ async fn serve(
     let asked = stop.child_token();
     let stop = CancellationToken::new();
     let registration = Arc::new(RegistrationStatus::new(asked.clone(), config.masters.len(), server.now()));
+    let watcher = start_watcher(&config.watcher);
     let info = ServerInfo {
         address: config.advertise.unwrap_or_else(|| address.to_string()),
         rack: config.rack,
@@ -158,6 +163,7 @@ async fn serve(
         registration: registration.clone(),
         masters: MasterChannel::new(&server.environment, &config.masters)?,
         cluster: Arc::default(),
+        watcher: watcher.clone(),
     };
     tracing::info!(address = info.address, "chunkserver started");
 
@@ -192,11 +198,22 @@ async fn serve(
         tracing::warn!("a disk does not answer: stopping without waiting for it");
     }
 
+    watcher.iter().for_each(|watcher| watcher.dismiss());
     drop(server.mark_commits_and_list_unknown());
     let store = server.store.clone();
     let closed = environment.workers.run(move || store.close()).await?;
     closed.map_err(|error| server.to_wire_error(&error))?;
     registration.outcome()
+}
+
+fn start_watcher(command: &[OsString]) -> Option<Arc<Watcher>> {
+    if command.is_empty() {
+        return None;
+    }
+    let started = Watcher::start(command).inspect_err(|error| {
+        tracing::warn!(%error, "can't start the watcher: if this server crashes, writes wait three seconds");
+    });
+    started.ok().map(Arc::new)
 }
 
 /// Accepts connections until `stop`, then waits up to [`STOP_TIMEOUT`] for requests in flight.

@@ -243,6 +243,9 @@ pub(crate) enum Command {
     /// Write manual pages, one for each command
     #[command(hide = true)]
     Man(Man),
+    /// Tell the leader when the chunkserver that started this process has ended
+    #[command(hide = true)]
+    WatchChunkserver(WatchChunkserver),
 }
 
 impl Command {
@@ -278,6 +281,12 @@ pub(crate) struct Completions {
 pub(crate) struct Man {
     /// Directory for the pages
     pub(crate) dir: PathBuf,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct WatchChunkserver {
+    /// Data directories of the chunkserver
+    pub(crate) data: Vec<PathBuf>,
 }
 
 /// When a write is acknowledged.

@@ -66,7 +66,9 @@ fn run(cli: Cli, verbosity: Verbosity) -> Result<()> {
         limits::raise_open_file_limit();
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
+    if matches!(cli.command, Command::WatchChunkserver(_)) {
+        runtime.worker_threads(1);
+    } else if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
         // Even with one processor, use two worker threads: one keeps answering while the other waits for the disk.
         runtime.worker_threads(2);
     }

@@ -200,6 +200,8 @@ enum How {
     Pause,
     /// Cut the server off the network.
     Cut,
+    /// The server's machine is lost: nothing answers, and the server starts anew later.
+    Vanish,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -362,6 +364,7 @@ async fn run_measure(
         How::Kill => Loss::Kill,
         How::Pause => Loss::Pause,
         How::Cut => Loss::Cut,
+        How::Vanish => Loss::Vanish,
     };
     let measured = measure(subject, loss, rounds, site, print_line).await?;
     print_line(&measured.to_string())?;

@@ -28,6 +28,11 @@ const APPENDED_BYTES: u64 = 16 << 20;
 /// Number of other clients that append to a large chunk, and their pause after an error.
 const OTHERS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(50);
+/// How long a vanished machine stays away after the measurement. One that is back sooner counts as a slow one. It is
+/// then back for as long before the next loss: until then its peers may still wait on their old connections.
+const VANISHED_FOR: Duration = Duration::from_secs(2);
+/// In the first seconds of its term, a leader waits for the fence of a lost chunkserver in any case.
+const YOUNG_LEADER: Duration = Duration::from_millis(3500);
 /// How long the masters may take to notice a missing server.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(30);
 /// How long repair may take.
@@ -71,6 +76,8 @@ pub enum Loss {
     Pause,
     /// Cut off the network: packets are dropped silently.
     Cut,
+    /// Cut off the network, and killed before it comes back.
+    Vanish,
 }
 
 /// The measured waits.
@@ -175,6 +182,7 @@ pub async fn measure(
         }
         Subject::Leader | Subject::Primary { .. } => {}
     }
+    tokio::time::sleep(YOUNG_LEADER).await;
     let mut measured = Measured { subject, loss, waits: Vec::new() };
     for round in 0..rounds {
         match one_round(&mut cluster, subject, loss, round, &mut user, site).await {
@@ -221,19 +229,27 @@ async fn one_round(
         }
         Subject::Chunkserver { .. } => fullest(cluster, &user.chunks(site).await?)?,
     };
-    take_away(cluster, &victim, loss, site)?;
+    // The time that the kernel takes to end a killed process counts, too.
     let lost = Instant::now();
+    take_away(cluster, &victim, loss, site)?;
     match subject {
         Subject::Leader => user.mkdir(round, site).await?,
         Subject::Primary { .. } => user.append(site).await?,
         Subject::Chunkserver { .. } => wait_until_replaced(cluster).await?,
     }
     let wait = lost.elapsed();
+    if loss == Loss::Vanish {
+        cluster.kill(&victim)?;
+        tokio::time::sleep(VANISHED_FOR).await;
+    }
     bring_back(cluster, &victim, loss, site)?;
     match subject {
         Subject::Leader | Subject::Primary { holds: 0 } => cluster.wait_until_up().await?,
         // The next round uses the same chunks, so their replicas must be restored first.
         Subject::Primary { .. } | Subject::Chunkserver { .. } => wait_until_whole(cluster).await?,
+    }
+    if loss == Loss::Vanish {
+        tokio::time::sleep(VANISHED_FOR).await;
     }
     Ok(wait)
 }
@@ -324,7 +340,7 @@ fn take_away(cluster: &mut Cluster, victim: &str, loss: Loss, site: &Site) -> Re
     match loss {
         Loss::Kill => cluster.kill(victim),
         Loss::Pause => cluster.pause(victim),
-        Loss::Cut => site
+        Loss::Cut | Loss::Vanish => site
             .network()
             .context("a cut needs servers on hosts of their own (--hosts namespaces)")?
             .isolate(victim),
@@ -335,6 +351,10 @@ fn bring_back(cluster: &mut Cluster, victim: &str, loss: Loss, site: &Site) -> R
     match loss {
         Loss::Kill => cluster.restart(victim),
         Loss::Pause => cluster.resume(victim),
+        Loss::Vanish => {
+            bring_back(cluster, victim, Loss::Cut, site)?;
+            cluster.restart(victim)
+        }
         Loss::Cut => {
             site.network().context("a cut needs servers on hosts of their own (--hosts namespaces)")?.clear();
             Ok(())

@@ -2,6 +2,7 @@
 
 mod first_contact;
 mod master;
+mod successor;
 
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::error::{Error, Result, Retry};
 use crate::fault;
@@ -27,6 +29,8 @@ pub use master::{
 
 /// How long a master may take to answer a call before the next master is asked.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this long without an answer, other masters are asked whether the leader has changed.
+const DOUBT_AFTER: Duration = Duration::from_millis(250);
 /// How long one master may take to answer a lookup that any master can answer.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long an unresponsive master is avoided, even if other masters name it as the leader. They keep naming it
@@ -50,6 +54,8 @@ pub struct MasterChannel {
     environment: Environment,
     expected_cluster: ExpectedCluster,
     shared: Arc<Mutex<KnownMasters>>,
+    /// The leader that the last search has found (`successor.rs`).
+    successor: watch::Sender<Option<String>>,
 }
 
 /// Behind a lock, because every call may update these fields. The lock is never held across an await.
@@ -67,8 +73,10 @@ struct KnownMasters {
     /// How often the remembered leader has answered "busy" in a row.
     busy: u32,
     next: usize,
-    /// Round-robin position of [`MasterChannel::ask_any_then_leader`].
+    /// Round-robin position of the calls that any master can answer.
     turn: usize,
+    /// Whether a master is being asked for the next leader.
+    is_searching: bool,
 }
 
 impl std::fmt::Debug for MasterChannel {
@@ -94,12 +102,19 @@ impl MasterChannel {
             busy: 0,
             next: 0,
             turn: 0,
+            is_searching: false,
         };
         for address in masters {
             shared.add(&environment.net, address)?;
             shared.initial_count = shared.masters.len();
         }
-        Ok(Self { environment: environment.clone(), expected_cluster, shared: Arc::new(Mutex::new(shared)) })
+        let shared = Arc::new(Mutex::new(shared));
+        Ok(Self {
+            environment: environment.clone(),
+            expected_cluster,
+            shared,
+            successor: watch::Sender::new(None),
+        })
     }
 
     /// Sets the cluster to which the masters must belong, because another cluster may reuse one of their addresses.
@@ -160,7 +175,14 @@ impl MasterChannel {
                 let value = asked.await?;
                 fault::try_reach("client::reply_received").await.map(|()| value)
             };
-            let answered = tokio::time::timeout(budget, asked).await;
+            let answered = tokio::select! {
+                biased;
+                answered = tokio::time::timeout(budget, asked) => answered,
+                () = self.until_overtaken(&address) => {
+                    last = Some(Error::unavailable(format!("{address} did not answer")));
+                    continue;
+                }
+            };
             // Don't report a master as unresponsive if it had less time than usual.
             let was_cut_short = answered.is_err() && budget < REQUEST_TIMEOUT;
             let outcome = answered.unwrap_or_else(|_| {
@@ -216,9 +238,27 @@ impl MasterChannel {
             if hinted && tries_without_pause < self.shared.lock().masters.len() {
                 tries_without_pause += 1;
             } else {
-                backoff.pause(&error).await?;
+                Box::pin(self.pause_unless_leader_changes(&mut backoff, &error)).await?;
                 tries_without_pause = 0;
             }
+        }
+    }
+
+    /// Waits until a call to `address` has taken unusually long, and another master leads.
+    async fn until_overtaken(&self, address: &str) {
+        tokio::time::sleep(DOUBT_AFTER).await;
+        Box::pin(self.until_another_leads(address)).await;
+    }
+
+    /// Pauses after `error`. If a master has just been lost, the pause ends as soon as another one leads.
+    async fn pause_unless_leader_changes(&self, backoff: &mut Backoff, error: &Error) -> Result<()> {
+        let lost = self.shared.lock().avoided(self.environment.clock.moment()).map(str::to_owned);
+        let lacks_leader = matches!(error, Error::Unavailable { .. } | Error::NotLeader { .. });
+        let Some(lost) = lost.filter(|_| lacks_leader) else { return backoff.pause(error).await };
+        tokio::select! {
+            biased;
+            paused = backoff.pause(error) => paused,
+            () = self.until_another_leads(&lost) => Ok(()),
         }
     }
 
@@ -433,8 +473,12 @@ impl KnownMasters {
     }
 
     fn is_avoided(&self, address: &str, now: Moment) -> bool {
-        let mut silent = self.silent.iter();
-        silent.any(|(silent, since)| silent == address && now.since(*since) < SILENT_PAUSE)
+        self.avoided(now) == Some(address)
+    }
+
+    fn avoided(&self, now: Moment) -> Option<&str> {
+        let recent = self.silent.as_ref().filter(|(_, since)| now.since(*since) < SILENT_PAUSE);
+        recent.map(|(address, _)| address.as_str())
     }
 
     /// The next master in turn, so that lookups are spread over all masters.

@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::access::{Credential, Role};
@@ -155,6 +155,8 @@ pub struct Origin {
     pub address: Option<SocketAddr>,
     pub credential: Credential,
     pub is_encrypted: bool,
+    /// Cancelled when the connection is dropped or split.
+    pub closed: CancellationToken,
 }
 
 /// A signal after which reads from a connection fail.
@@ -192,17 +194,20 @@ pub struct Connection {
     /// Bytes read by [`Connection::sniff`], still to be delivered.
     sniffed: Vec<u8>,
     held: KeptUntilClose,
+    _signals_close: DropGuard,
 }
 
 impl Connection {
     pub fn new(stream: Box<dyn Stream>, peer: Option<SocketAddr>) -> Self {
         let origin = Origin { address: peer, ..Origin::default() };
-        Self { stream, origin, end: EndSignal::default(), sniffed: Vec::new(), held: None }
+        let _signals_close = origin.closed.clone().drop_guard();
+        Self { stream, origin, end: EndSignal::default(), sniffed: Vec::new(), held: None, _signals_close }
     }
 
     /// A connection inside of TLS, whose other side has shown this credential.
     pub fn encrypted(stream: Box<dyn Stream>, peer: Option<SocketAddr>, credential: Credential) -> Self {
-        Self { origin: Origin { address: peer, credential, is_encrypted: true }, ..Self::new(stream, peer) }
+        let plain = Self::new(stream, peer);
+        Self { origin: Origin { credential, is_encrypted: true, ..plain.origin }, ..plain }
     }
 
     /// Makes reads fail when `group` is cancelled.

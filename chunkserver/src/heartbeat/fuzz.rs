@@ -28,7 +28,7 @@ impl FakeMasterConnection {
         let (rack, release) = (String::new(), String::new());
         let masters = MasterChannel::new(&server.environment, &["m:1".to_owned()])?;
         let (address, boot, cluster) = ("s:1".into(), [0; 16], Arc::default());
-        let info = ServerInfo { address, rack, release, boot, registration, masters, cluster };
+        let info = ServerInfo { address, rack, release, boot, registration, masters, cluster, watcher: None };
         let silence_monitor = Arc::new(Mutex::new(SilenceMonitor::new(server.now())));
         Ok(Self {
             master: MasterConnection::new(server, &info, &silence_monitor, "m:1", master_lists)?,

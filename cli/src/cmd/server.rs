@@ -32,13 +32,23 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
 pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunkserver) -> Result<()> {
     // Don't create the data directories here: the chunkserver does, and starts without a directory whose disk is
     // broken.
-    let (config, listen) = config::chunkserver_settings(top, flags)?;
+    let (mut config, listen) = config::chunkserver_settings(top, flags)?;
+    let program = std::env::current_exe().unwrap_or_else(|_| "/proc/self/exe".into());
+    config.watcher = vec![program.into(), "watch-chunkserver".into(), "--".into()];
+    config.watcher.extend(config.data.iter().map(Into::into));
     let environment = Environment::real();
     let listener = bind_listener(&environment, &listen).await?;
     publish_metrics()?;
     gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
     Ok(())
+}
+
+pub(crate) async fn watch_chunkserver(flags: &args::WatchChunkserver) -> Result<()> {
+    // When a server has crashed, systemd sends SIGTERM to its other processes. This one has to report first.
+    let _ignored = StopSignal::listen()?;
+    let input = tokio::io::BufReader::new(tokio::io::stdin());
+    Ok(gfs_chunkserver::report_end_of_chunkserver(input, &flags.data, &Environment::real()).await?)
 }
 
 pub(crate) fn create_data_directory(dir: &Path) -> Result<()> {

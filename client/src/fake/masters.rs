@@ -13,6 +13,9 @@ type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Masters for FakeMaster {
+    async fn next_leader(&self, _: Request<pb::NextLeaderRequest>) -> Answer<pb::NextLeaderReply> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
     async fn promote(&self, _: Request<pb::PromoteMasterRequest>) -> Answer<pb::MastersReply> {
         Err(Status::unimplemented("not used in these tests"))
     }

@@ -116,7 +116,11 @@ mod tests {
         server.register(registration(2), at(20_050));
         assert_eq!(end(&server), at(23_300), "left_in_earlier_epoch: the server serves reads again");
         server.has_left = true;
-        assert_eq!(end(&server), at(23_300), "left_ends_all_answers: answers to epoch 1 still count");
+        assert_eq!(end(&server), at(13_300), "both epochs have ended");
+        server.register(registration(3), at(20_060));
+        server.register(registration(4), at(20_070));
+        server.has_left = true;
+        assert_eq!(end(&server), at(23_300), "left_ends_all_answers: answers to epoch 3 still count");
     }
 
     #[test]

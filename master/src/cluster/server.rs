@@ -142,9 +142,9 @@ pub(crate) struct Server {
     pub(crate) last_heard: Moment,
     /// When this master, as leader, last answered the server, and in which term.
     pub(crate) answered: Option<(Term, Moment)>,
-    /// The value of `answered` when the server first registered in its present epoch.
+    /// The last answer to an earlier epoch whose end was not reported.
     pub(super) answered_before: Option<(Term, Moment)>,
-    /// Whether the server has announced that it is stopping: in its present epoch it serves no reads any more.
+    /// Whether the server or its watcher has reported that it serves no more reads in its present epoch.
     pub(crate) has_left: bool,
     /// Whether the server has failed to answer an order since its last heartbeat.
     pub(crate) suspect: bool,
@@ -207,7 +207,10 @@ impl Server {
         self.suspect = false;
         if self.epoch != registration.epoch {
             self.epoch = registration.epoch;
-            self.answered_before = self.answered;
+            // Guard left_once_ends_later_answers: only the answers to an epoch that has ended are left out.
+            if !self.has_left {
+                self.answered_before = self.answered;
+            }
             // Guard left_in_earlier_epoch: the server has restarted, so it may serve reads again.
             self.has_left = false;
             self.registered = now;

@@ -13,8 +13,10 @@ use super::seams::SoftState;
 use crate::cluster::{Reign, fence_end};
 use crate::state::{Chunk, PendingGrant};
 
-/// Pause before repeating an exclusion that was not acknowledged.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Pause before repeating an exclusion that was not acknowledged; it doubles each time. The first pauses are short,
+/// because the watcher of a killed server reports its end within milliseconds.
+const PAUSE_MIN: Duration = Duration::from_millis(4);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Waits until every confirmed member that the pending grant leaves out has stopped serving the chunk.
 /// `denied_since` is when this leader's heartbeat answers began to deny the chunk to these members.
@@ -29,9 +31,9 @@ pub(super) async fn wait_for_exclusions(
     let Context { servers, soft, clock, .. } = context;
     let handle = chunk.handle;
     let exclude = |server: ServerId| async move {
+        let mut pause = PAUSE_MIN;
         loop {
-            // Compute the end of the fence in each round: it can move earlier if the server announces that it is
-            // stopping.
+            // Compute the end of the fence in each round: it can move earlier if the server's end is reported.
             let end = soft.with(|cluster, _, _| fence_end(cluster.server(server), reign, denied_since));
             let left = end.since(clock.moment());
             if left.is_zero() {
@@ -48,7 +50,8 @@ pub(super) async fn wait_for_exclusions(
                 tracing::debug!(%handle, %server, "exclusion acknowledged");
                 return;
             }
-            tokio::time::sleep(PAUSE.min(end.since(clock.moment()))).await;
+            tokio::time::sleep(pause.min(end.since(clock.moment()))).await;
+            pause = (2 * pause).min(PAUSE_MAX);
         }
     };
     let left_out = chunk.members.iter().filter(|server| !pending.members.contains(server));

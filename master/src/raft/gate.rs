@@ -61,9 +61,24 @@ pub(crate) fn make_round_asking_leader<T: Send + 'static, F>(
 where
     F: Future<Output = Result<T>> + Send + 'static,
 {
-    move || match leadership.borrow().leader.clone() {
-        Some((_, address)) => ask(address).boxed(),
-        None => Box::pin(std::future::ready(Err(Error::NotLeader { leader: None }))),
+    move || {
+        let mut leadership = leadership.clone();
+        let leader = leadership.borrow().leader.clone();
+        let Some((_, address)) = leader.clone() else {
+            return Box::pin(std::future::ready(Err(Error::NotLeader { leader: None })));
+        };
+        let answer = ask(address);
+        let round = async move {
+            tokio::select! {
+                biased;
+                answer = answer => answer,
+                // A lost leader never answers, and the next round would have to wait for the timeout.
+                Ok(now) = leadership.wait_for(|now| now.leader != leader) => {
+                    Err(Error::NotLeader { leader: now.leader.clone().map(|(_, address)| address) })
+                }
+            }
+        };
+        round.boxed()
     }
 }
 
@@ -144,7 +159,7 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(1)).await;
         leadership.send_replace(leads("new"));
         let second = pass();
-        assert_eq!(first.await.unwrap(), Err(Error::unavailable("no answer")));
+        assert_eq!(first.await.unwrap(), Err(Error::NotLeader { leader: Some("new".into()) }));
         assert_eq!(second.await.unwrap(), Ok("new".to_owned()));
         leadership.send_replace(Leadership::default());
         assert_eq!(pass().await.unwrap(), Err(Error::NotLeader { leader: None }));

@@ -161,6 +161,37 @@ impl VoteReply {
     }
 }
 
+/// Asks whether the leader with this vote is gone.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GoneBody {
+    #[prost(message, optional, tag = "1")]
+    leader: Option<VoteRow>,
+}
+impl GoneBody {
+    pub(crate) fn new(leader: Vote) -> Self {
+        Self { leader: Some((&leader).into()) }
+    }
+    pub(crate) fn into_vote(self) -> io::Result<Vote> {
+        Ok(required(self.leader)?.into())
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct GoneReply {
+    #[prost(bool, tag = "1")]
+    pub(crate) is_gone: bool,
+    #[prost(message, optional, tag = "2")]
+    last: Option<LogIdRow>,
+}
+impl GoneReply {
+    pub(crate) fn new(is_gone: bool, last_log_id: Option<LogId>) -> Self {
+        Self { is_gone, last: last_log_id.as_ref().map(Into::into) }
+    }
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
+        self.last.map(Into::into)
+    }
+}
+
 /// Asks a voter to take over leadership.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TransferBody {

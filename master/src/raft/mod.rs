@@ -31,6 +31,7 @@ mod room;
 mod service;
 mod start;
 mod store;
+mod succession;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -112,8 +113,8 @@ pub struct NodeConfig {
     pub audit: Option<crate::AuditConfig>,
 }
 
-/// Intervals of heartbeats and elections. A dead leader is replaced after `election_max` plus a random time
-/// from `election_min` to `election_max`: within 2 s by default.
+/// Intervals of heartbeats and elections. Unless most voters agree earlier that it is gone (`succession.rs`), a dead
+/// leader is replaced after `election_max` plus a random time from `election_min` to `election_max`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timers {
     /// Time between two heartbeats of a leader.

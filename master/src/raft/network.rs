@@ -37,7 +37,8 @@ use super::clock::GroupClock;
 use super::combine::drop_redundant_empty_messages;
 use super::level::{OwnReleaseAndVersionLimit, VersionReport};
 use super::message::{
-    AppendBody, AppendReply, SnapshotReply, TransferBody, TransferReply, VoteBody, VoteReply,
+    AppendBody, AppendReply, GoneBody, GoneReply, SnapshotReply, TransferBody, TransferReply, VoteBody,
+    VoteReply,
 };
 use super::restart::IdSkipState;
 use super::room::FreeSpace;
@@ -68,6 +69,8 @@ enum ConnectionPurpose {
     Checkpoint,
     /// Calls of the `Peer` service.
     Peer,
+    /// Finding out whether a process runs.
+    Probe,
 }
 
 pub(crate) struct Network {
@@ -342,6 +345,18 @@ impl ClientFactory {
     fn client(&self, target: u64, node: &MasterNode, purpose: ConnectionPurpose) -> PeerConnection {
         PeerConnection { network: self.0.clone(), target, address: node.address.clone(), purpose }
     }
+
+    /// The connection that votes use, too.
+    pub(super) fn shared_connection(&self, target: u64, node: &MasterNode) -> PeerConnection {
+        self.client(target, node, ConnectionPurpose::Entries)
+    }
+
+    /// A connection that is not open yet. A failure of an old one would not show whether the target runs.
+    pub(super) fn new_connection(&self, target: u64, node: &MasterNode) -> PeerConnection {
+        let connection = self.client(target, node, ConnectionPurpose::Probe);
+        self.0.drop_connection(&connection.address(), ConnectionPurpose::Probe);
+        connection
+    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for ClientFactory {
@@ -395,6 +410,12 @@ impl PeerConnection {
             format: u32::from(codec::FORMAT),
             body: body.encode_to_vec().into(),
         }
+    }
+
+    /// Asks whether the leader with this vote is gone. The caller limits the time.
+    pub(super) async fn ask_if_gone(&self, leader: Vote) -> gfs_proto::Result<GoneReply> {
+        let answer = self.client()?.is_leader_gone(self.wrap_in_envelope(&GoneBody::new(leader))).await?;
+        message::decode_body(answer.get_ref()).map_err(Error::internal)
     }
 
     /// Sends a request. Fails if `limit` ends before the answer arrives.

@@ -28,6 +28,7 @@ use super::room::FreeSpace;
 use super::service::RaftService;
 use super::start;
 use super::store::{ReadView, StateStore};
+use super::succession::Succession;
 use super::types::{EncodedProposal, Metrics, Raft, TypeConfig};
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
 use crate::identity::DataDir;
@@ -64,6 +65,7 @@ pub(super) struct NodeInner {
     pub(super) room: Arc<FreeSpace>,
     pub(super) levels: Arc<VersionReports>,
     pub(super) members: Arc<Members>,
+    pub(super) succession: Arc<Succession>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) stop: CancellationToken,
     pub(super) read_here: RequestCoalescer<ReadIndex>,

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gfs_proto::id::ClusterId;
+use gfs_proto::net::Origin;
 use gfs_proto::{Error, fault, pb};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::Semaphore;
@@ -13,11 +14,12 @@ use super::codec::FORMAT;
 use super::log;
 use super::members::Members;
 use super::message::{
-    self, AppendBody, AppendReply, SnapshotReply, SnapshotStart, TransferBody, TransferReply, VoteBody,
-    VoteReply,
+    self, AppendBody, AppendReply, GoneBody, SnapshotReply, SnapshotStart, TransferBody, TransferReply,
+    VoteBody, VoteReply,
 };
 use super::node::NodeInner;
 use super::store::{CheckpointHandle, StateStore};
+use super::succession::Succession;
 use super::transfer::{self, CheckpointReceiver};
 use super::types::{Raft, TypeConfig};
 
@@ -33,6 +35,7 @@ pub struct RaftService {
     store: Weak<StateStore>,
     log: Weak<log::SharedLog>,
     members: Arc<Members>,
+    succession: Arc<Succession>,
     cluster: ClusterId,
     id: u64,
     receiving: Semaphore,
@@ -59,6 +62,7 @@ impl RaftService {
             store: Arc::downgrade(&node.store),
             log: node.log.clone(),
             members: node.members.clone(),
+            succession: node.succession.clone(),
             cluster: node.cluster,
             id: node.id.raw(),
             receiving: Semaphore::new(RECEIVE_MAX),
@@ -141,12 +145,14 @@ impl RaftService {
 #[tonic::async_trait]
 impl pb::raft_server::Raft for RaftService {
     async fn append(&self, request: Request<pb::RaftMessage>) -> Result<Response<pb::RaftMessage>, Status> {
+        let closed = request.extensions().get::<Origin>().map(|origin| origin.closed.clone());
         let message = request.into_inner();
         fault::try_reach("raft::rpc::append_received").await?;
         let append = self.decode_checked::<AppendBody>(&message)?;
         let ids_safe_from = append.ids_safe_from();
         let append = append.into_request().map_err(malformed_status)?;
         self.members.record_leader_message();
+        self.succession.record_message(append.vote, closed.unwrap_or_default());
         let response = self.append_entries(append).await?;
         if let (AppendEntriesResponse::Success, Some(next)) = (&response, ids_safe_from) {
             self.members.mark_ids_safe_if_caught_up(next);
@@ -180,6 +186,15 @@ impl pb::raft_server::Raft for RaftService {
             self.decode_checked::<TransferBody>(&message)?.into_request().map_err(malformed_status)?;
         let response = self.raft.handle_transfer_leader(transfer).await.map_err(stopped_status)?;
         Ok(self.encode_reply(message.source, &TransferReply::from(response)))
+    }
+
+    async fn is_leader_gone(
+        &self,
+        request: Request<pb::RaftMessage>,
+    ) -> Result<Response<pb::RaftMessage>, Status> {
+        let message = request.into_inner();
+        let leader = self.decode_checked::<GoneBody>(&message)?.into_vote().map_err(malformed_status)?;
+        Ok(self.encode_reply(message.source, &self.succession.answer(leader).await))
     }
 
     async fn install_snapshot(

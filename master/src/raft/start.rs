@@ -28,6 +28,7 @@ use super::node::{self, NodeInner, propose};
 use super::restart::{self, IdSkipState};
 use super::room::{FreeSpace, OwnDisk};
 use super::store::{self, StateStore};
+use super::succession::Succession;
 use super::types::{LogId, MasterNode, Raft};
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, room, tasks};
 use crate::identity::{DataDir, MemberIdentity};
@@ -269,6 +270,9 @@ async fn start_raft(
         stop.clone(),
     ));
     tokio::spawn(room::watch_own_disk(Arc::new(disk), stop.clone()));
+    let clients = ClientFactory(network.clone());
+    let succession = Succession::new(raft.clone(), clients, log_shared.clone(), config.timers);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));
     Ok(NodeInner {
         raft,
         cluster,
@@ -282,6 +286,7 @@ async fn start_raft(
         room,
         levels,
         members,
+        succession,
         leadership,
         stop,
         read_here: RequestCoalescer::new(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use gfs_proto::id::MasterId;
-use gfs_proto::pb;
+use gfs_proto::{Error, pb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -13,14 +13,32 @@ use tonic::{Request, Response, Status};
 use super::audit::note_change;
 use super::{Answer, Service};
 use crate::leader::busy_error;
+use crate::raft::Leadership;
 
 /// Maximum number of backup parts, of 1 MiB each, that wait to be sent.
 const PARTS_MAX: usize = 4;
 /// How long the master waits for a slow client to receive the error of a failed backup.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a master holds the question for the next leader. Clients wait twice as long.
+const NEXT_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 
 #[tonic::async_trait]
 impl pb::masters_server::Masters for Service {
+    async fn next_leader(&self, request: Request<pb::NextLeaderRequest>) -> Answer<pb::NextLeaderReply> {
+        let _permit = self.acquire_call_permit()?;
+        let lost = request.into_inner().instead_of;
+        let other_leader = |now: &Leadership| now.leader.clone().map(|(_, at)| at).filter(|at| *at != lost);
+        let confirmed = async {
+            let mut leadership = self.node.leadership();
+            leadership.wait_for(|now| other_leader(now).is_some()).await.map_err(Error::unavailable)?;
+            // A master that is cut off may name a former leader, and would draw clients away from the present one.
+            self.node.read_index().await?;
+            Ok::<_, Error>(other_leader(&leadership.borrow()))
+        };
+        let leader = tokio::time::timeout(NEXT_LEADER_PATIENCE, confirmed).await.unwrap_or(Ok(None))?;
+        Ok(Response::new(pb::NextLeaderReply { leader: leader.unwrap_or_default() }))
+    }
+
     async fn promote(&self, request: Request<pb::PromoteMasterRequest>) -> Answer<pb::MastersReply> {
         self.leader.require_leadership()?;
         let master = MasterId::from_raw(request.into_inner().master);

@@ -117,7 +117,7 @@ impl pb::registry_server::Registry for Service {
         self.check_caller_is_server(server)?;
         super::audit::note_change(format_args!("{server} stops"));
         self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch));
-        tracing::info!(%server, "a chunkserver is stopping");
+        tracing::info!(%server, "a chunkserver is stopping or has ended");
         Ok(Response::new(pb::LeaveReply {}))
     }
 

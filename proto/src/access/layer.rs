@@ -53,6 +53,15 @@ pub fn with_call_notes(note: impl FnOnce(&CallNotes)) {
     NOTES.try_with(|notes| note(notes)).ok();
 }
 
+/// Runs a part of the current call that has notes of its own. Returns `None` for them where calls have no notes.
+pub async fn with_own_notes<F: Future>(part: F) -> (F::Output, Option<Arc<CallNotes>>) {
+    if NOTES.try_with(|_| ()).is_err() {
+        return (part.await, None);
+    }
+    let notes = Arc::<CallNotes>::default();
+    (NOTES.scope(notes.clone(), part).await, Some(notes))
+}
+
 /// Passes a call to `record_call` on drop, so that a change is recorded even if its caller disconnects early.
 struct AdmittedCall {
     server: Arc<dyn Authenticator>,

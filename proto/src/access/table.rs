@@ -31,7 +31,7 @@ impl Method {
     pub fn allowed(self) -> Allowed {
         match self {
             Self::AccessEnroll => Allowed::Everybody,
-            Self::MasterLeader | Self::AccessIdentify => Allowed::Members,
+            Self::MasterLeader | Self::MastersNextLeader | Self::AccessIdentify => Allowed::Members,
             Self::MasterClusterStatus
             | Self::MasterClusterDetails
             | Self::MasterDiskFree
@@ -107,6 +107,7 @@ impl Method {
             | Self::RaftVote
             | Self::RaftPreVote
             | Self::RaftTransferLeader
+            | Self::RaftIsLeaderGone
             | Self::RaftInstallSnapshot
             | Self::PeerJoin
             | Self::PeerReadIndex

@@ -37,6 +37,11 @@ pub(crate) const BUGS: &[(&str, &str)] = &[
         "the announcement of a stop still counts after the server has registered again",
     ),
     ("left_ends_all_answers", "the announcement of a stop also ends answers from before the registration"),
+    ("left_reported_early", "the watcher reports the end of a server that still runs"),
+    (
+        "left_once_ends_later_answers",
+        "a registration keeps the old fence although the epoch before it has not ended",
+    ),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -161,8 +166,8 @@ fn successors(s: &State, bug: &str) -> Vec<(String, State)> {
 /// Receives each possible step: its description, and the change that it makes.
 type Go<'a> = dyn FnMut(String, &dyn Fn(&mut State)) + 'a;
 
-/// The steps of a server that is stopped, and of the leader when it learns of the stop. The registration of
-/// an epoch can arrive late.
+/// The steps of a server that is stopped or killed, and of the leader when it learns of that. The registration of
+/// an epoch can arrive late, and so can the report of its end.
 fn leaving(s: &State, bug: &str, go: &mut Go<'_>) {
     if !s.left {
         go("the server is stopped: it serves nothing any more, and tells the leader".into(), &|t| {
@@ -170,9 +175,19 @@ fn leaving(s: &State, bug: &str, go: &mut Go<'_>) {
             t.farewells |= 1 << s.epoch;
         });
     }
+    for epoch in 0..=s.epoch {
+        go(format!("the server is killed, and its watcher reports epoch {epoch}"), &|t| {
+            if bug != "left_reported_early" {
+                (t.validated, t.left) = (false, true);
+            }
+            t.farewells |= 1 << epoch;
+        });
+    }
     for epoch in (0..=s.epoch).filter(|epoch| *epoch != s.registered) {
         go(format!("epoch {epoch} registers at the leader"), &|t| {
-            (t.registered, t.before) = (epoch, s.last_plain);
+            // The answers to an epoch that has ended don't count.
+            let keeps_fence = s.gone || bug == "left_once_ends_later_answers";
+            (t.registered, t.before) = (epoch, if keeps_fence { s.before } else { s.last_plain });
             t.gone &= bug == "left_in_earlier_epoch";
         });
     }

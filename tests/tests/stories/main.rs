@@ -15,6 +15,7 @@ mod copies;
 mod doors;
 mod drains;
 mod evidence;
+mod failover;
 mod faults;
 mod files;
 mod fsck;

@@ -39,6 +39,6 @@ async fn appends_go_on_when_chunkservers_are_stopped() {
     }
     stop.store(true, Ordering::Relaxed);
     let longest = appending.await.unwrap();
-    // A killed chunkserver would delay appends for more than three seconds.
+    // A vanished chunkserver would delay appends for more than three seconds.
     assert!(longest < Duration::from_secs(1), "{longest:?}");
 }

@@ -223,6 +223,7 @@ impl Model {
             | Command::OpenDrafts { .. }
             | Command::Publish { .. }
             | Command::PublishInto { .. }
+            | Command::PublishAll { .. }
             | Command::Claim { .. }
             | Command::Unclaim { .. }
             | Command::ReplaceLost { .. }

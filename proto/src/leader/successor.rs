@@ -1,0 +1,66 @@
+//! Finds the master that leads instead of one that doesn't answer, so that no call waits long for one address.
+
+use std::time::Duration;
+
+use super::{Master, MasterChannel};
+use crate::pb;
+
+/// Time limit of one question. A master holds it for up to half a second while it knows no other leader.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause after a failed question. Masters of older releases refuse it at once.
+const PAUSE: Duration = Duration::from_millis(200);
+
+impl MasterChannel {
+    /// Waits until a master confirms that another one than `suspect` leads. That one then gets the next call. All
+    /// waiting calls share one question at a time.
+    pub(super) async fn until_another_leads(&self, suspect: &str) {
+        loop {
+            let mut found = self.successor.subscribe();
+            if !self.begin_search(suspect) || found.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            if found.borrow().as_deref().is_some_and(|leader| leader != suspect) {
+                return;
+            }
+        }
+    }
+
+    /// Asks the next master, unless a question is under way. Returns false if there is none to ask.
+    fn begin_search(&self, suspect: &str) -> bool {
+        let mut shared = self.shared.lock();
+        // The masters may know the suspect by another name, and would then name it as its own successor.
+        if !shared.members.contains(suspect) {
+            return false;
+        }
+        if shared.is_searching {
+            return true;
+        }
+        shared.turn = shared.turn.wrapping_add(1);
+        let others: Vec<&String> = shared.members.iter().filter(|member| *member != suspect).collect();
+        let next = shared.turn.checked_rem(others.len()).and_then(|at| shared.master(others[at]));
+        let Some(master) = next else { return false };
+        shared.is_searching = true;
+        // A task of its own: the calls that wait for the answer come and go.
+        tokio::spawn(self.clone().search(master, suspect.to_owned()));
+        true
+    }
+
+    async fn search(self, master: Master, instead_of: String) {
+        let mut masters = master.masters();
+        let question = masters.next_leader(pb::NextLeaderRequest { instead_of });
+        let leader = match tokio::time::timeout(QUESTION_TIMEOUT, question).await {
+            Ok(Ok(reply)) => Some(reply.into_inner().leader).filter(|leader| !leader.is_empty()),
+            Ok(Err(_)) | Err(_) => {
+                tokio::time::sleep(PAUSE).await;
+                None
+            }
+        };
+        let mut shared = self.shared.lock();
+        let leader = leader.filter(|leader| shared.add(&self.environment.net, leader).is_ok());
+        if leader.is_some() {
+            shared.leader.clone_from(&leader);
+        }
+        shared.is_searching = false;
+        self.successor.send_replace(leader);
+    }
+}
