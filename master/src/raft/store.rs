@@ -10,6 +10,7 @@
 
 mod checkpoint;
 mod install;
+mod rows;
 mod view;
 
 use std::fs::{self, File};
@@ -33,6 +34,7 @@ pub(crate) use checkpoint::{
     CheckpointFile, CheckpointHandle, FILES_MAX, check_file_name, delete_leftover_directories,
 };
 pub(crate) use checkpoint::{clean_up_and_open_checkpoint, open_checkpoint};
+use rows::RowCache;
 pub(crate) use view::DirectView;
 pub use view::ReadView;
 
@@ -109,11 +111,17 @@ impl Compaction {
 /// One directory with an open database.
 pub(crate) struct LiveDatabase {
     pub(crate) db: DB,
+    /// Only the state machine takes this lock.
+    rows: Mutex<RowCache>,
     /// Declared after `db`, so that the database is closed before the directory is deleted.
     dir: DeletableDir,
 }
 
 impl LiveDatabase {
+    fn new(db: DB, dir: DeletableDir) -> Self {
+        Self { db, rows: Mutex::default(), dir }
+    }
+
     /// Starts a background flush of all tables at once, so that the data on disk is the state at a single log index.
     fn begin_flush(&self) -> io::Result<()> {
         let names = Table::ALL.iter().map(|table| table.name()).chain([RAFT]);
@@ -286,7 +294,7 @@ impl StateStore {
             dir: dir.to_owned(),
             cache,
             workers: workers.clone(),
-            live: RwLock::new(Arc::new(LiveDatabase { db, dir: DeletableDir::kept(path, "an old state") })),
+            live: RwLock::new(Arc::new(LiveDatabase::new(db, DeletableDir::kept(path, "an old state")))),
             applied: RwLock::new(applied),
             checkpoint: Mutex::new(checkpoint),
             building: Mutex::new(()),
@@ -345,6 +353,7 @@ impl StateStore {
         }
         self.poison.record_if_error(fault::try_at("raft::state::before_write"))?;
         self.poison.record_if_error(live.db.write_without_wal(batch))?;
+        live.rows.lock().update(writes);
         fault::at("raft::state::written");
         let before = self.applied.read().0.map_or(0, |before| before.index);
         if before / FLUSH_ENTRIES != last.index / FLUSH_ENTRIES

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map;
+use std::ops::Bound::{Excluded, Included};
 
 use crate::state::actor::Actor;
 use crate::state::reach::SearchCache;
@@ -29,6 +30,7 @@ pub enum Table {
 }
 
 impl Table {
+    /// In the order of the variants.
     pub const ALL: [Self; 7] =
         [Self::System, Self::Entry, Self::Name, Self::FileChunk, Self::Chunk, Self::Session, Self::Trash];
 
@@ -70,17 +72,20 @@ type NewValue = Option<Vec<u8>>;
 
 /// The rows that a command changes, ordered by table and key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Writes(BTreeMap<(Table, Vec<u8>), NewValue>);
+pub struct Writes([BTreeMap<Vec<u8>, NewValue>; Table::ALL.len()]);
 
 impl Writes {
     pub fn iter(&self) -> impl Iterator<Item = (Table, &[u8], Option<&[u8]>)> {
-        self.0.iter().map(|((table, key), value)| (*table, key.as_slice(), value.as_deref()))
+        let tables = Table::ALL.into_iter().zip(&self.0);
+        tables.flat_map(|(table, rows)| {
+            rows.iter().map(move |(key, value)| (table, key.as_slice(), value.as_deref()))
+        })
     }
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.iter().all(BTreeMap::is_empty)
     }
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.0.iter().map(BTreeMap::len).sum()
     }
 }
 
@@ -100,14 +105,20 @@ impl<'a> Overlay<'a> {
         Self { actor, ..self }
     }
     pub fn put(&mut self, table: Table, key: Vec<u8>, value: Vec<u8>) {
-        self.writes.0.insert((table, key), Some(value));
+        self.writes.0[table as usize].insert(key, Some(value));
     }
     pub fn remove(&mut self, table: Table, key: Vec<u8>) {
-        self.writes.0.insert((table, key), None);
+        self.writes.0[table as usize].insert(key, None);
     }
     /// Merges the changes of an overlay that was stacked on this one.
     pub fn merge_writes(&mut self, writes: Writes) {
-        self.writes.0.extend(writes.0);
+        for (ours, theirs) in self.writes.0.iter_mut().zip(writes.0) {
+            if ours.is_empty() {
+                *ours = theirs;
+            } else {
+                ours.extend(theirs);
+            }
+        }
     }
     pub fn writes(&self) -> &Writes {
         &self.writes
@@ -122,15 +133,16 @@ impl<'a> Overlay<'a> {
         table: Table,
         from: &[u8],
         until: &[u8],
-    ) -> Option<btree_map::Range<'_, (Table, Vec<u8>), NewValue>> {
+    ) -> Option<btree_map::Range<'_, Vec<u8>, NewValue>> {
         // BTreeMap::range panics on a range that ends before it begins.
-        (from < until).then(|| self.writes.0.range((table, from.to_vec())..(table, until.to_vec())))
+        (from < until)
+            .then(|| self.writes.0[table as usize].range::<[u8], _>((Included(from), Excluded(until))))
     }
 }
 
 impl View for Overlay<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Option<Vec<u8>> {
-        match self.writes.0.get(&(table, key.to_vec())) {
+        match self.writes.0[table as usize].get(key) {
             Some(change) => change.clone(),
             None => self.base.get(table, key),
         }
@@ -145,7 +157,7 @@ impl View for Overlay<'_> {
         let removed = changes.clone().filter(|(_, change)| change.is_none()).count();
         let below = self.base.scan(table, from, until, limit.saturating_add(removed));
         let mut merged: BTreeMap<Vec<u8>, Vec<u8>> = below.into_iter().collect();
-        for ((_, key), change) in changes {
+        for (key, change) in changes {
             match change {
                 Some(value) => merged.insert(key.clone(), value.clone()),
                 None => merged.remove(key),
@@ -165,11 +177,13 @@ pub struct MemoryState(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
 
 impl MemoryState {
     pub fn write(&mut self, writes: Writes) {
-        for (key, change) in writes.0 {
-            match change {
-                Some(value) => self.0.insert(key, value),
-                None => self.0.remove(&key),
-            };
+        for (table, rows) in Table::ALL.into_iter().zip(writes.0) {
+            for (key, change) in rows {
+                match change {
+                    Some(value) => self.0.insert((table, key), value),
+                    None => self.0.remove(&(table, key)),
+                };
+            }
         }
     }
 }

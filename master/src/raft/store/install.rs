@@ -48,7 +48,7 @@ impl StateStore {
         let dir = unfinished(self.dir.join(&name));
         fault::try_at("raft::install::before_copy")?;
         handle.copy_to(&dir.path)?;
-        let live = LiveDatabase { db: open_db(&dir.path, &self.cache, &self.workers)?, dir };
+        let live = LiveDatabase::new(open_db(&dir.path, &self.cache, &self.workers)?, dir);
         let applied = load_applied(&live.db)?;
         let meta = handle.meta();
         if applied.0 != meta.last_log_id || applied.1 != meta.last_membership {

@@ -117,8 +117,10 @@ pub(crate) struct DirectView<'a> {
 
 impl View for DirectView<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Option<Vec<u8>> {
-        let family = self.live.db.cf_handle(table.name())?;
-        value_or_poison(self.live.db.get_cf(family, key), self.poison).flatten()
+        self.live.rows.lock().row(table, key, || {
+            let family = self.live.db.cf_handle(table.name())?;
+            value_or_poison(self.live.db.get_cf(family, key), self.poison).flatten()
+        })
     }
 
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row> {
