@@ -58,6 +58,10 @@ pub(crate) async fn connect(
         claims_support: UnsupportedCallMemo::default(),
         drafts_support: UnsupportedCallMemo::default(),
         spare_drafts: SpareDrafts::default(),
+        groups_support: Arc::default(),
+        draft_groups: Default::default(),
+        publish_groups: Default::default(),
+        look_groups: Default::default(),
         _stop: stop.drop_guard(),
     };
     let core = Arc::new(core);

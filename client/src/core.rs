@@ -21,6 +21,7 @@ use tonic::{Code, Response, Status};
 
 use crate::cache::Cache;
 use crate::claimed::ClaimedDirectories;
+use crate::groups::{GroupAnswer, Groups, Turn};
 use crate::opened::KeyedLocks;
 use crate::options::Options;
 use crate::session::{Answer, Sessions};
@@ -48,6 +49,11 @@ pub(crate) struct Core {
     pub(crate) claims_support: UnsupportedCallMemo,
     pub(crate) drafts_support: UnsupportedCallMemo,
     pub(crate) spare_drafts: SpareDrafts,
+    pub(crate) groups_support: Arc<UnsupportedCallMemo>,
+    /// Small drafts leave together, so that chunkservers sync them together.
+    pub(crate) draft_groups: Groups<(), Arc<Turn>>,
+    pub(crate) publish_groups: Groups<pb::PublishRequest, GroupAnswer<pb::FileReply>>,
+    pub(crate) look_groups: Groups<pb::LookRequest, GroupAnswer<pb::FileReply>>,
     /// Ends the background tasks when the client's last clone is dropped.
     pub(crate) _stop: DropGuard,
 }

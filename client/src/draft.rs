@@ -19,7 +19,9 @@ use crate::changes::MoveOptions;
 use crate::core::{Core, unimplemented_to_not_upgraded};
 use crate::entry::Server;
 use crate::file::OpenFile;
+use crate::session::acquire_within;
 use crate::spare::Placement;
+use crate::together::Grouped;
 
 /// How long to wait for a master to choose servers for a draft, before storing the file in several steps.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(2);
@@ -134,6 +136,7 @@ impl Core {
         let payload = Payload::new(0, content.clone());
         let is_avoided = |server: &Peer| self.cache.is_avoided(server.server, self.now());
         let stored = if content.len() <= SPREAD_BYTES_MAX && !servers.iter().any(is_avoided) {
+            let _turn = self.wait_for_turn_to_send_draft().await;
             let sent = servers.iter().map(|server| self.send_draft(&links, server, &[], handle, &payload));
             join_all(sent).await.into_iter().collect()
         } else {
@@ -177,6 +180,14 @@ impl Core {
             let directory = at.path.rsplit_once('/').map_or("", |(directory, _)| directory);
             Placement::Directory { base: at.base, path: directory.to_owned() }
         };
+        if let Ok(draft) = self.spare_drafts.take(&place, self.now()) {
+            return Ok(draft);
+        }
+        let asking = self.spare_drafts.asking.lock_for(place.clone());
+        let patience = BEGIN_PATIENCE.min(self.patience() / 2);
+        let (_one_at_a_time, patience) =
+            acquire_within(&*self.environment.clock, asking.lock(), patience).await?;
+        // Another call may have asked meanwhile.
         let count = match self.spare_drafts.take(&place, self.now()) {
             Ok(draft) => return Ok(draft),
             Err(count) => count,
@@ -187,10 +198,9 @@ impl Core {
             let request = request.clone();
             async move { unimplemented_to_not_upgraded(drafts.begin(request).await) }
         };
-        let reply = self.ask_leader(BEGIN_PATIENCE.min(self.patience() / 2), ask).await?;
-        let mut drafts = reply.drafts.into_iter();
+        let mut drafts = self.ask_leader(patience, ask).await?.drafts.into_iter();
         let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
-        self.spare_drafts.add_drafts(&place, drafts, self.now());
+        self.spare_drafts.keep(place, drafts.collect(), count, self.now());
         Ok(draft)
     }
 
@@ -217,11 +227,11 @@ impl Core {
             let request = pb::PublishRequest { request: Some(id), ..request.clone() };
             async move { unimplemented_to_not_upgraded(drafts.publish(request).await) }
         };
-        let reply = self
-            .sessions
-            .change_once(self.patience(), call)
-            .await
-            .map_err(|error| classify_publish_error(error, target))?;
+        let reply = match self.publish_in_group(&request).await {
+            Grouped::Answered(reply) => reply,
+            Grouped::Alone(_turn) => self.sessions.change_once(self.patience(), call).await,
+        };
+        let reply = reply.map_err(|error| classify_publish_error(error, target))?;
         self.attributes_from_reply(reply).map_err(PublishError::Refused)
     }
 }

@@ -13,6 +13,7 @@ use crate::attributes::{Attributes, LookupReply};
 use crate::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
 use crate::core::{Core, unimplemented_to_not_upgraded};
 use crate::session::Answer;
+use crate::together::Grouped;
 
 /// Which names of a directory [`Client::browse_with`](crate::Client::browse_with) returns. By default all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -101,7 +102,10 @@ impl Core {
             let request = request.clone();
             async move { files.look(request).await }
         };
-        let reply = self.query_files_service(freshness, ask).await?;
+        let reply = match self.look_up_in_group(&request).await {
+            Grouped::Answered(reply) => reply?,
+            Grouped::Alone(_turn) => self.query_files_service(freshness, ask).await?,
+        };
         self.observe_rev(reply.rev);
         LookupReply::parse(reply, freshness)
     }

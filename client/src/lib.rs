@@ -32,6 +32,7 @@ mod options;
 mod cache;
 mod claimed;
 mod core;
+mod groups;
 mod opened;
 mod session;
 mod spare;
@@ -51,6 +52,7 @@ mod masters;
 mod orphans;
 mod search;
 mod servers;
+mod together;
 mod trash;
 
 // One chunk: requests to chunkservers.

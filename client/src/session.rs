@@ -139,6 +139,9 @@ impl Sessions {
         Ok((cluster, ChunkBytes::parse(chunk_bytes.into()).map_err(Error::internal)?))
     }
 
+    pub(crate) fn masters(&self) -> &MasterChannel {
+        &self.masters
+    }
     /// Lookups must be answered from a state with at least this log index.
     pub(crate) fn min_rev(&self) -> u64 {
         self.min_rev.load(Ordering::Relaxed)

@@ -175,7 +175,14 @@ pub async fn run(
     };
     let metrics = Arc::new(Metrics::default());
     let memory = MemoryPool::new(config.memory);
-    let store = ObjectStore { root: root.clone(), fs: fs.clone(), patient, memory, acting: None };
+    let store = ObjectStore {
+        root: root.clone(),
+        fs: fs.clone(),
+        patient,
+        memory,
+        acting: None,
+        new_objects_in_a_row: 0.into(),
+    };
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone() });
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
     let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));

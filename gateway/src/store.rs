@@ -1,5 +1,7 @@
 //! Stores objects: first the content, then the name and all attributes in one step.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use bytes::Bytes;
 use gfs_client::fs::{At, Attributes, Cause, Changes, Error, File, Gfs, New, User, Version};
 use s3s::dto::{ETag, ETagCondition};
@@ -19,6 +21,9 @@ use crate::users::Acting;
 const SMALL_BYTES: u64 = 1 << 20;
 /// How many times a write is tried if other clients keep changing the object or removing its directory.
 pub(crate) const ATTEMPTS: u32 = 64;
+/// After this many new objects in a row, small ones are stored without a lookup of their key. If a key is taken after
+/// all, that object is sent again.
+const NEW_OBJECTS_BEFORE_GUESS: u32 = 16;
 /// Mode bits that let a program run with the rights of its owner or group. New content never gets them.
 const SET_ID: u32 = 0o6000;
 
@@ -32,6 +37,7 @@ pub(crate) struct ObjectStore {
     pub(crate) memory: MemoryPool,
     /// The user for whom this store acts; `None` for access keys without a user.
     pub(crate) acting: Option<Acting>,
+    pub(crate) new_objects_in_a_row: AtomicU32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -163,6 +169,15 @@ impl ObjectStore {
         }
     }
 
+    async fn look_up_and_count_if_new(&self, path: &str) -> S3Result<Option<Attributes>> {
+        let existing = self.look_up_if_present(path).await?;
+        match existing {
+            Some(_) => self.new_objects_in_a_row.store(0, Ordering::Relaxed),
+            None => drop(self.new_objects_in_a_row.fetch_add(1, Ordering::Relaxed)),
+        }
+        Ok(existing)
+    }
+
     /// Makes the object visible under its key, and checks the condition in the same step. Creates missing directories.
     pub(crate) async fn publish_object(
         &self,
@@ -177,9 +192,20 @@ impl ObjectStore {
             ContentSource::Hidden(..) => self.group_of_new_file(address).await?,
         };
         let changes = group.into_iter().fold(changes, Changes::group);
+        let mut must_look = false;
         for _ in 0..ATTEMPTS {
-            let existing =
-                if *condition == WriteCondition::New { None } else { self.look_up_if_present(&path).await? };
+            let is_small = matches!(source, ContentSource::Memory(_));
+            let is_guess = is_small
+                && !must_look
+                && *condition == WriteCondition::Always
+                && self.new_objects_in_a_row.load(Ordering::Relaxed) >= NEW_OBJECTS_BEFORE_GUESS;
+            let existing = if *condition == WriteCondition::New || is_guess {
+                None
+            } else {
+                self.look_up_and_count_if_new(&path).await?
+            };
+            // The masters make new objects in groups, but replace one at a time.
+            let is_new = is_small && !must_look && existing.is_none() && *condition == WriteCondition::Always;
             let mut unchanged = None;
             if let WriteCondition::Replacing(_) = condition {
                 if let Some(own) = existing.as_ref().filter(|file| request_id.has_written(file)) {
@@ -192,8 +218,24 @@ impl ObjectStore {
                 Some(existing) if existing.is_file() => with_owner_and_mode_of(changes.clone(), existing),
                 _ => changes.clone(),
             };
-            match self.try_publish_object(&path, source, changes, condition, unchanged).await {
+            let published = match source {
+                ContentSource::Memory(bytes) if is_new => {
+                    self.fs.write(&path, bytes).changes(changes).only_new().await
+                }
+                ContentSource::Memory(_) | ContentSource::Hidden(..) => {
+                    self.try_publish_object(&path, source, changes, condition, unchanged).await
+                }
+            };
+            match published {
                 Ok(stored) => return Ok(stored),
+                // An object that replaces another one may fit into the quota.
+                Err(error)
+                    if (is_new && failed_with!(error, AlreadyExists))
+                        || (is_guess && failed_with!(error, OverQuota)) =>
+                {
+                    self.new_objects_in_a_row.store(0, Ordering::Relaxed);
+                    must_look = true;
+                }
                 // An earlier attempt of this request may have created the object.
                 Err(error) if failed_with!(error, AlreadyExists) && *condition == WriteCondition::New => {
                     let existing = self.look_up(&path).await.map_err(to_s3_error)?;

@@ -23,6 +23,8 @@ pub const PAYLOAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// Longest file that is stored as a draft, in one request. A longer file is stored in several steps, while
 /// its source is still being read.
 pub const DRAFT_BYTES_MAX: u32 = 1024 * 1024;
+/// Maximum number of files that one call makes or looks up.
+pub const GROUP_MAX: usize = 64;
 /// Default number of replicas (GFS §2.3).
 pub const REPLICATION_DEFAULT: u32 = 3;
 /// Largest number of replicas that a file may ask for.

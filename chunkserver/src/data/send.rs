@@ -107,6 +107,11 @@ pub(super) async fn send_answers<H: Handler>(
             first = answers.recv() => first,
         };
         let Some(first) = first else { return Ok(()) };
+        if signs.requests.available_permits() + 2 < signs::REQUESTS_MAX {
+            // More requests are in progress than this one and the one that is being read. Let those that are ready
+            // queue their answers, too: one write costs much less than several.
+            tokio::task::yield_now().await;
+        }
         let mut next = Some(first);
         while let Some(answer) = next {
             sender.write_answer_buffered(&*handler, answer).await?;

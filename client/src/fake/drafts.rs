@@ -39,24 +39,18 @@ impl Drafts for FakeMaster {
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Result<Response<pb::FileReply>, Status> {
         self.check_drafts()?;
         let request = request.into_inner();
-        self.change_once("publish", request.request, |cluster| {
-            let path = request.target.unwrap().path;
-            if request.replace
-                && let Some(id) = cluster.names.get(&path).copied()
-            {
-                cluster.check(&Spot { id, path: path.clone() }, request.condition)?;
-                cluster.names.remove(&path);
-            }
-            let id = cluster.add(&path, pb::FileKind::File)?;
-            if request.length > 0 {
-                let chunk = &cluster.chunks[&request.handle];
-                assert_eq!(chunk.bytes.len() as u64, request.length);
-                assert_eq!(chunk.drafted.len(), chunk.members.len(), "a server lacks the content");
-                cluster.files.get_mut(&id).unwrap().push(request.handle);
-            }
-            let attributes = cluster.attributes.get_mut(&id).unwrap();
-            (attributes.length, attributes.settled) = (Some(request.length), true);
-            Ok(cluster.alter(&Spot { id, path }, request.changes))
+        self.change_once("publish", request.request, |cluster| publish(cluster, request)).await
+    }
+
+    async fn publish_all(
+        &self,
+        request: Request<pb::PublishAllRequest>,
+    ) -> Result<Response<pb::PublishAllReply>, Status> {
+        self.check_drafts()?;
+        let request = request.into_inner();
+        self.change_once("publish_all", request.request, |cluster| {
+            let files = request.files.into_iter().map(|file| publish(cluster, file).unwrap_or_default());
+            Ok(pb::PublishAllReply { files: files.collect() })
         })
         .await
     }
@@ -81,6 +75,26 @@ impl Drafts for FakeMaster {
         })
         .await
     }
+}
+
+fn publish(cluster: &mut Cluster, request: pb::PublishRequest) -> Result<pb::FileReply, Error> {
+    let path = request.target.unwrap().path;
+    if request.replace
+        && let Some(id) = cluster.names.get(&path).copied()
+    {
+        cluster.check(&Spot { id, path: path.clone() }, request.condition)?;
+        cluster.names.remove(&path);
+    }
+    let id = cluster.add(&path, pb::FileKind::File)?;
+    if request.length > 0 {
+        let chunk = &cluster.chunks[&request.handle];
+        assert_eq!(chunk.bytes.len() as u64, request.length);
+        assert_eq!(chunk.drafted.len(), chunk.members.len(), "a server lacks the content");
+        cluster.files.get_mut(&id).unwrap().push(request.handle);
+    }
+    let attributes = cluster.attributes.get_mut(&id).unwrap();
+    (attributes.length, attributes.settled) = (Some(request.length), true);
+    Ok(cluster.alter(&Spot { id, path }, request.changes))
 }
 
 /// Stores a draft on a server, and on those to which it passes the draft.

@@ -139,6 +139,23 @@ impl Files for FakeMaster {
         .await
     }
 
+    async fn look_all(
+        &self,
+        request: Request<pb::LookAllRequest>,
+    ) -> Result<Response<pb::LookAllReply>, Status> {
+        let mut results = Vec::new();
+        for lookup in request.into_inner().lookups {
+            results.push(match self.look(Request::new(lookup)).await {
+                Ok(found) => pb::LookResult { found: Some(found.into_inner()), ..Default::default() },
+                Err(status) if matches!(Error::from(status.clone()), Error::NotFound { .. }) => {
+                    pb::LookResult { error: Error::from(status).to_wire().into(), ..Default::default() }
+                }
+                Err(status) => return Err(status),
+            });
+        }
+        Ok(Response::new(pb::LookAllReply { results }))
+    }
+
     async fn browse(&self, request: Request<pb::BrowseRequest>) -> Answer<pb::BrowseReply> {
         self.check_age()?;
         let request = request.into_inner();

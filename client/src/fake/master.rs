@@ -67,6 +67,9 @@ impl FakeMaster {
         if verdict == Verdict::Silence {
             futures::future::pending::<()>().await;
         }
+        if let Verdict::Late(time) = verdict {
+            tokio::time::sleep(time).await;
+        }
         let answer = self.fake.with(answer);
         if verdict == Verdict::LoseReply {
             return Err(Status::unavailable("the connection broke"));

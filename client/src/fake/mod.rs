@@ -44,7 +44,7 @@ pub(crate) enum Verdict {
     /// The call is carried out; one bit of the answer's payload is flipped. An answer without payload becomes
     /// unreadable.
     Corrupt,
-    /// The call is carried out and answered after this delay. Chunkservers only.
+    /// The call is carried out and answered after this delay.
     Late(Duration),
     /// The call is neither carried out nor answered.
     Silence,

@@ -146,3 +146,57 @@ async fn put_ends_within_its_time_limit() {
         }
     }
 }
+
+/// Stores twenty files at once, each with its name as its content. Returns whether each was stored.
+async fn put_many(client: &Client) -> Vec<bool> {
+    let one = async |number| {
+        let name = format!("/{number}");
+        client.put(name.as_bytes(), &name, PutOptions::default(), |_| {}).await.is_ok()
+    };
+    join_all((0..20).map(one)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_files_share_calls_and_are_made_once() {
+    let (fake, client) = cluster().await;
+    put(&client, "/15", b"old").await.unwrap();
+    // Calls take time, so that files wait. The answer for the first group is lost.
+    let mut lost = Some(Verdict::LoseReply);
+    fake.judge(move |call, _| {
+        lost.take_if(|_| call.contains(" publish_all")).unwrap_or(match call.contains(" publish") {
+            true => Verdict::Late(Duration::from_millis(2)),
+            false => Verdict::Go,
+        })
+    });
+    let stored = put_many(&client).await;
+    assert_eq!(stored, (0..20).map(|number| number != 15).collect::<Vec<_>>());
+    for name in (0..20).map(|number| format!("/{number}")) {
+        let wanted = if name == "/15" { "old" } else { &name };
+        assert_eq!(fake.with(|cluster| cluster.content(&name)), wanted.as_bytes());
+    }
+    let count = |call| fake.with(|cluster| cluster.calls(call).len());
+    // The old file, the first two and the refused one go alone. The others are one group, which is sent twice.
+    assert_eq!((count("m1 publish "), count("m1 publish_all"), count("m1 begin")), (4, 2, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_go_alone_if_the_masters_know_no_groups() {
+    let (fake, client) = cluster().await;
+    fake.judge(|call, _| match call.contains(" publish_all") {
+        true => Verdict::Refuse(Error::NotUpgraded { what: "m2 runs an older release".into() }),
+        false => Verdict::Go,
+    });
+    assert_eq!(put_many(&client).await, [true; 20]);
+    assert!(calls(&fake).contains(&"publish_all".to_owned()));
+    assert!(!calls(&fake).contains(&"create".to_owned()), "the drafts are used all the same");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_file_of_an_unanswered_group_is_in_doubt() {
+    let (fake, client) = cluster().await;
+    fake.judge(|call, _| if call.contains(" publish_all") { Verdict::LoseReply } else { Verdict::Go });
+    let fs = client.fs();
+    let writes = (0..20).map(|number| fs.write(format!("/{number}"), "a").only_new().into_future());
+    let errors: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();
+    assert!(!errors.is_empty() && errors.iter().all(crate::fs::Error::may_have_happened), "{errors:?}");
+}

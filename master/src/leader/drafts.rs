@@ -62,8 +62,8 @@ impl HandleRanges {
         taken
     }
 
-    /// Notes that a file refers to this draft. The result is the time at which the handle's range was opened, so it is
-    /// earlier than the storing of the draft. It is `None` if an earlier leader gave out the handle.
+    /// Notes that a file refers to this draft. Returns a time before the draft was stored: when its handle was
+    /// reserved. `None` if an earlier leader gave out the handle.
     fn mark_published(&self, handle: ChunkHandle) -> Option<Moment> {
         let mut ranges = self.0.lock();
         let (_, range) = ranges.range_mut(..=handle).next_back()?;
@@ -137,15 +137,20 @@ impl DraftHandles {
         Ok(self.ranges.take_handles(count, self.context.clock.moment()))
     }
 
-    /// Notes that these servers have stored the content of a new file. Otherwise the chunk would seem lost
-    /// until the servers report it.
-    pub(crate) fn record_published(&self, handle: ChunkHandle, members: &[ServerId]) {
-        let Some(stored_after) = self.ranges.mark_published(handle) else { return };
+    /// Notes that the content of new files is on these servers. Otherwise the chunks would seem lost until the servers
+    /// report them.
+    pub(crate) fn record_published<'a>(
+        &self,
+        chunks: impl IntoIterator<Item = (ChunkHandle, &'a [ServerId])>,
+    ) {
         self.context.soft.with(|cluster, view, now| {
-            // The client may have repeated its request late, when the file was already deleted.
-            if read::chunk(view, handle).is_ok() {
-                cluster.record_adoption(handle, ChunkVersion::NONE.next(), members, stored_after);
-                cluster.refresh_chunk(handle, view, now);
+            for (handle, members) in chunks {
+                let Some(stored_after) = self.ranges.mark_published(handle) else { continue };
+                // The client may have repeated its request late, when the file was already deleted.
+                if let Ok(chunk) = read::chunk(view, handle) {
+                    cluster.record_adoption(handle, ChunkVersion::NONE.next(), members, stored_after);
+                    cluster.update_chunk(handle, Some(&chunk), now);
+                }
             }
         });
     }

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 
 use gfs_proto::Error;
 use gfs_proto::access::table::Method;
-use gfs_proto::access::{Call, CallNotes, Subject, with_call_notes};
+use gfs_proto::access::{Call, CallNotes, Subject, current_call, with_call_notes};
 use gfs_proto::id::{EntryId, LogIndex};
 
 use super::Service;
 use crate::audit::{AuditLog, Audited};
-use crate::state::{Address, Command, read};
+use crate::state::{Address, Command, Condition, SmallFile, read};
 
 #[expect(clippy::too_many_lines, reason = "a line for each call")]
 fn audited(method: Method) -> Audited {
@@ -85,12 +85,16 @@ fn audited(method: Method) -> Audited {
         | AccessListUsers
         | PeerStateHash => Audited::AsLookup,
         MasterLeader
+        | MastersNextLeader
         | MasterRenewSession
         | MasterCloseSession
         | FilesSettle
         | FilesHold
         | FilesRelease
         | DraftsBegin
+        // The parts of these two calls have lines of their own.
+        | DraftsPublishAll
+        | FilesLookAll
         | ClaimsClaim
         | ClaimsUnclaim
         | ClaimsWatch
@@ -101,6 +105,7 @@ fn audited(method: Method) -> Audited {
         | RaftVote
         | RaftPreVote
         | RaftTransferLeader
+        | RaftIsLeaderGone
         | RaftInstallSnapshot
         | PeerReadIndex
         | PeerIntroduce
@@ -186,6 +191,19 @@ impl Service {
         if let Some(log) = self.access.audit.get() {
             log.record(call, method, audited(method), notes, error);
         }
+    }
+
+    /// Writes a line for a file of `PublishAll`, as if it had been sent alone. `result` has the index of the log entry.
+    pub(super) fn record_publication(&self, file: &SmallFile, result: Result<u64, &Error>) {
+        with_call_notes(|_| {
+            let SmallFile { at, length, handle, members, changes, .. } = file.clone();
+            let path = self.full_path(&at);
+            let condition = Condition::default();
+            let alone = Command::Publish { at, replace: false, condition, length, handle, members, changes };
+            let subject = Subject { is_change: true, what: alone.to_string(), path, target: None };
+            let notes = CallNotes { subject: subject.into(), index: result.unwrap_or_default().into() };
+            self.record_in_audit_log(&current_call(), Method::DraftsPublish, Some(&notes), result.err());
+        });
     }
 
     /// Notes a command that is about to be proposed. It counts as a change only on the leader: other masters just

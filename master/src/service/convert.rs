@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, Epoch, ServerId, Uuid};
 use gfs_proto::path::FilePath;
+use gfs_proto::size::GROUP_MAX;
 use gfs_proto::{Error, Result, pb};
 
 use super::CommittedCommand;
@@ -27,6 +28,17 @@ pub(super) fn check_cluster(ours: ClusterId, theirs: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::wrong_cluster(ours, theirs))
+}
+
+pub(super) fn check_group_size(files: usize) -> Result<()> {
+    if files > GROUP_MAX {
+        return Err(Error::TooLarge {
+            what: "a group of files".into(),
+            size: files as u64,
+            limit: GROUP_MAX as u64,
+        });
+    }
+    Ok(())
 }
 
 pub(super) fn parse_path(text: &str) -> Result<FilePath> {

@@ -1,15 +1,18 @@
 //! The service `Drafts` creates or fills small files with one commit (docs/protocol.md, Small files).
 
-use gfs_proto::id::{EntryId, ServerId};
+use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
-use super::{Answer, Service, attributes};
-use crate::state::command::ATTRIBUTES_LEVEL;
-use crate::state::{Command, draft};
+use super::convert::{self, check_group_size};
+use super::{Answer, CommittedCommand, Service, attributes};
+use crate::state::command::{ATTRIBUTES_LEVEL, GROUPS_LEVEL};
+use crate::state::{Applied, Command, Entry, Framed, SmallFile, draft};
 
 /// Maximum number of drafts in one answer.
 const DRAFTS_MAX: u32 = 64;
+/// This many drafts in a row get the same servers, so that each server stores them with one sync.
+const PLACED_TOGETHER: usize = 16;
 
 #[tonic::async_trait]
 impl pb::drafts_server::Drafts for Service {
@@ -23,12 +26,51 @@ impl pb::drafts_server::Drafts for Service {
         let goal =
             draft::replication_at(&self.caller_view(), &at, request.replication).map_err(Error::from)?;
         let handles = self.parts.drafts.allocate_handles(request.count.clamp(1, DRAFTS_MAX)).await?;
-        let drafts = handles.into_iter().map(|handle| {
+        let mut drafts = Vec::with_capacity(handles.len());
+        for together in handles.chunks(PLACED_TOGETHER) {
             let (members, _) = self.place_new_chunk(goal)?;
-            let servers = members.into_iter().map(|server| self.soft.describe_server(server)).collect();
-            Ok(pb::Draft { handle: handle.raw(), servers, ..Default::default() })
-        });
-        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts.collect::<Result<_>>()?)? }))
+            let servers: Vec<_> =
+                members.into_iter().map(|server| self.soft.describe_server(server)).collect();
+            let draft = |handle: &ChunkHandle| pb::Draft {
+                handle: handle.raw(),
+                servers: servers.clone(),
+                ..Default::default()
+            };
+            drafts.extend(together.iter().map(draft));
+        }
+        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts)? }))
+    }
+
+    async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
+        let request = request.into_inner();
+        check_group_size(request.files.len())?;
+        if self.require_leader_at_level(GROUPS_LEVEL).await.is_err() {
+            // After `NotUpgraded` the client sends its files one by one. So no earlier leader may have made them.
+            self.leader.require_leadership()?;
+            self.catch_up_with_leader().await?;
+            self.leader.check_level(GROUPS_LEVEL)?;
+        }
+        let files =
+            request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;
+        let command = Command::PublishAll { files: files.iter().cloned().map(Framed).collect() };
+        let mut unaudited =
+            UnauditedFiles { service: self, files: &files, error: Error::unavailable("the caller has left") };
+        let committed = self.propose_mutation(request.request, command).await;
+        let CommittedCommand { rev, applied } =
+            committed.inspect_err(|refusal| unaudited.error = refusal.error().clone())?;
+        let Applied::Published { files: made } = applied else {
+            return Err(convert::unexpected_answer_error(&applied).into());
+        };
+        unaudited.files = &[];
+        let published = || files.iter().zip(&made).filter(|(_, entry)| entry.is_some()).map(|(file, _)| file);
+        published().for_each(|file| self.record_publication(file, Ok(rev)));
+        self.parts.drafts.record_published(published().map(|file| (file.handle, &*file.members)));
+        let view = self.caller_view();
+        let describe = |entry: &Option<Framed<Entry>>| {
+            let file = entry.as_ref().map(|entry| attributes::describe_entry(&view, &entry.0)).transpose()?;
+            Ok(pb::FileReply { file, rev, chunks: Vec::new() })
+        };
+        Ok(Response::new(pb::PublishAllReply { files: made.iter().map(describe).collect::<Result<_>>()? }))
     }
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::FileReply> {
@@ -43,7 +85,7 @@ impl pb::drafts_server::Drafts for Service {
             let entry = EntryId::from_raw(request.entry);
             let command = Command::Add { at, entry, length, handle, members: members.clone(), changes };
             let added = self.propose_mutation(request.request, command).await?;
-            self.parts.drafts.record_published(handle, &members);
+            self.parts.drafts.record_published([(handle, &*members)]);
             return self.file_reply(added);
         }
         let command = Command::Publish {
@@ -60,7 +102,7 @@ impl pb::drafts_server::Drafts for Service {
         } else {
             self.propose_mutation(request.request, command).await?
         };
-        self.parts.drafts.record_published(handle, &members);
+        self.parts.drafts.record_published([(handle, &*members)]);
         self.file_reply(published)
     }
 
@@ -77,12 +119,40 @@ impl pb::drafts_server::Drafts for Service {
         };
         self.leader.raise_and_check_level(command.required_level()).await?;
         let published = self.propose_mutation(request.request, command).await?;
-        self.parts.drafts.record_published(handle, &members);
+        self.parts.drafts.record_published([(handle, &*members)]);
         self.file_reply(published)
     }
 }
 
+/// Files whose command was proposed. Unless it succeeds, the audit log gets their lines when this is dropped, also if
+/// the caller has disconnected.
+struct UnauditedFiles<'a> {
+    service: &'a Service,
+    files: &'a [SmallFile],
+    error: Error,
+}
+
+impl Drop for UnauditedFiles<'_> {
+    fn drop(&mut self) {
+        self.files.iter().for_each(|file| self.service.record_publication(file, Err(&self.error)));
+    }
+}
+
 impl Service {
+    fn parse_small_file(&self, file: pb::PublishRequest) -> Result<SmallFile> {
+        if file.replace || file.condition.is_some() {
+            return Err(Error::bad_argument("a file that replaces another one must be published alone"));
+        }
+        Ok(SmallFile {
+            at: attributes::parse_address(file.target.as_ref())?,
+            id: (file.entry != 0).then(|| EntryId::from_raw(file.entry)),
+            length: file.length,
+            handle: self.verified_handle_or_dummy(file.handle, &file.servers, &file.receipt)?,
+            members: file.servers.into_iter().map(ServerId::from_raw).collect(),
+            changes: attributes::parse_changes(file.changes),
+        })
+    }
+
     /// Checks that all live chunkservers are new enough to store drafts.
     fn check_servers_support_drafts(&self) -> Result<()> {
         let older = self.soft.with(|cluster, _, now| {

@@ -7,13 +7,13 @@ use gfs_proto::pattern::{PathPattern, Pattern};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
-use super::client::{LOCATE_MAX, page_limit};
+use super::client::page_limit;
+use super::look::StateAge;
 use super::refusal::Refusal;
 use super::{Answer, CommittedCommand, Service, attributes, convert, parse_request_id};
 use crate::leader::{ClientRequest, Truncation};
 use crate::raft::ReadView;
 use crate::state::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
-use crate::state::extended::EXTENDED_BYTES_MAX;
 use crate::state::find::Search;
 use crate::state::read::NameFilter;
 use crate::state::rights::{self, DataUse};
@@ -25,32 +25,11 @@ use crate::state::{
 #[tonic::async_trait]
 impl pb::files_server::Files for Service {
     async fn look(&self, request: Request<pb::LookRequest>) -> Answer<pb::FileReply> {
-        let request = request.into_inner();
-        let at = attributes::parse_address(request.at.as_ref())?;
-        self.note_lookup(if request.chunks > 0 { "open" } else { "look up" }, || at.clone());
-        if request.exact {
-            self.record_latest_writes(&at).await?;
-        }
-        let count = request.chunks.min(LOCATE_MAX) as usize;
-        let names = attributes::check_extended_names(&request.extended)?;
-        let look = |view: &ReadView| {
-            let entry = walk::look_up(view, &at)?;
-            let chunks =
-                if count > 0 && entry.is_file() && rights::check_data(view, &entry, DataUse::Read).is_ok() {
-                    read::file_chunks(view, entry.id, ChunkIndex::default(), count)?
-                } else {
-                    Vec::new()
-                };
-            Ok((attributes::describe_with_extended(view, &entry, names, EXTENDED_BYTES_MAX)?, chunks))
-        };
-        let ((mut file, chunks), rev) = self.read_state(request.freshness, look).await?;
-        if at.path.is_root() {
-            // The client asked by id, not by path, so don't return a name.
-            file.name = String::new();
-        }
-        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
-        let chunks = self.with_read_passes(chunks)?;
-        Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks }))
+        Ok(Response::new(self.look_up(request.into_inner(), StateAge::Unchecked).await?))
+    }
+
+    async fn look_all(&self, request: Request<pb::LookAllRequest>) -> Answer<pb::LookAllReply> {
+        Ok(Response::new(self.look_up_all(request.into_inner()).await?))
     }
 
     async fn browse(&self, request: Request<pb::BrowseRequest>) -> Answer<pb::BrowseReply> {
@@ -280,7 +259,7 @@ fn requesting_client(request: &pb::HoldRequest) -> ClientId {
 impl Service {
     /// Records what clients have written to a file up to now, so that its attributes include these writes. If no
     /// chunkserver can report the writes, the attributes stay as they are.
-    async fn record_latest_writes(&self, at: &Address) -> Result<()> {
+    pub(super) async fn record_latest_writes(&self, at: &Address) -> Result<()> {
         let written = |view: &ReadView| {
             let entry = walk::look_up(view, at)?;
             Ok((entry.id, entry.is_file() && !writes::watched_chunks_of(view, entry.id)?.is_empty()))

@@ -14,6 +14,7 @@ mod files;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod incoming;
+mod look;
 mod masters;
 mod monitor;
 mod moving;
@@ -260,6 +261,14 @@ impl Service {
     ) -> Result<(T, u64), Refusal> {
         let _permit = self.acquire_call_permit()?;
         self.wait_until_fresh(freshness.unwrap_or_default()).await?;
+        self.read_present_state(lookup)
+    }
+
+    /// Like [`Self::read_state`], for a call that has checked the age of the state itself.
+    fn read_present_state<T>(
+        &self,
+        lookup: impl FnOnce(&ReadView) -> Result<T, Rejected>,
+    ) -> Result<(T, u64), Refusal> {
         let view = self.caller_view();
         audit::note_index(view.applied());
         let found = lookup(&view);

@@ -21,6 +21,10 @@ impl Refusal {
     pub(super) fn error(&self) -> &Error {
         &self.error
     }
+    /// 0 if no state was read.
+    pub(super) fn rev(&self) -> u64 {
+        self.rev.map_or(0, LogIndex::raw)
+    }
 }
 
 impl From<Error> for Refusal {

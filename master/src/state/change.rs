@@ -63,6 +63,18 @@ impl<'a> Change<'a> {
         let is_known = date != UnixMs::default();
         if self.level >= DATES_LEVEL && is_known { Self { date, ..self } } else { self }
     }
+    /// Runs a part of the command. If that part is refused, only its own changes are dropped.
+    pub(crate) fn try_part<T>(
+        &mut self,
+        part: impl FnOnce(&mut Change<'_>) -> Result<T, Rejected>,
+    ) -> Result<T, Rejected> {
+        let mut inner = Change { overlay: Overlay::new(&self.overlay), touched: BTreeSet::new(), ..*self };
+        let done = part(&mut inner)?;
+        let (writes, touched) = inner.into_parts();
+        self.overlay.merge_writes(writes);
+        self.touched.extend(touched);
+        Ok(done)
+    }
     /// Returns the rows to write, and the handles of the changed chunks.
     pub(crate) fn into_parts(self) -> (Writes, Vec<ChunkHandle>) {
         (self.overlay.into_writes(), self.touched.into_iter().collect())

@@ -7,6 +7,7 @@
 //! bytes    := length(integer) byte*            text is UTF-8
 //! list     := count(integer) item*             enum   := tag(1 byte) field*
 //! sparse   := (tag(1 byte) value)*             only as the last field of a record
+//! framed   := length(integer) value            for a value that ends with a sparse struct, in a list
 //! ```
 //! Every value has exactly one encoding, so that masters can compare their states byte by byte. Formats and
 //! tags are persisted, so their numbers are never reused.
@@ -204,6 +205,24 @@ impl<T: Encodable, E: Encodable> Encodable for Result<T, E> {
     }
     fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
         if bool::decode_from(bytes)? { T::decode_from(bytes).map(Ok) } else { E::decode_from(bytes).map(Err) }
+    }
+}
+
+/// A value behind its length, so that others can follow it although it ends with a sparse struct.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Framed<T>(pub T);
+
+impl<T: Encodable> Encodable for Framed<T> {
+    fn encode_into(&self, out: &mut Vec<u8>) {
+        let mut value = Vec::with_capacity(128);
+        self.0.encode_into(&mut value);
+        (value.len() as u64).encode_into(out);
+        out.append(&mut value);
+    }
+    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
+        let length = u64::decode_from(bytes)?.try_into().ok()?;
+        let mut value = take_bytes(bytes, length)?;
+        T::decode_from(&mut value).filter(|_| value.is_empty()).map(Self)
     }
 }
 

@@ -13,7 +13,7 @@ use gfs_proto::time::UnixMs;
 use crate::state::access::AccessChange;
 use crate::state::actor::Actor;
 use crate::state::attributes::{Changes, Condition};
-use crate::state::codec::{self, DecodeError, record, tagged};
+use crate::state::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::format::{EntryKind, Point, ServerDirectories};
 use crate::state::walk::Address;
 
@@ -28,8 +28,11 @@ use crate::state::walk::Address;
 /// - 4: tags 72 to 79
 /// - 5: tag 80. From this level on, files get the date of the command, not the state's clock
 /// - 6: tag 81
-/// - 7: tags from 82 on
-pub const LEVEL: u32 = 7;
+/// - 7: tags 82 to 85
+/// - 8: tags from 86 on
+pub const LEVEL: u32 = 8;
+/// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
+pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a cluster can have keys and users.
 pub const ACCESS_LEVEL: u32 = 7;
 /// From this level on, a move can have a condition on its source.
@@ -549,6 +552,26 @@ tagged! {
             nonce: [u8; 16],
             actor: Actor,
         }
+        /// Makes files whose content is already on chunkservers. A file that can't be made, for example because its
+        /// name is taken, is left out. Needs level 8.
+        86 PublishAll {
+            files: Vec<Framed<SmallFile>>,
+        }
+    }
+}
+
+record! {
+    /// One file of [`Command::PublishAll`].
+    pub struct SmallFile {
+        at: Address,
+        /// The reserved id of the file; `None` to assign one.
+        id: Option<EntryId>,
+        length: u64,
+        /// The handle of the only chunk; 0 if the file is empty.
+        handle: ChunkHandle,
+        /// The servers that have a whole replica of the chunk.
+        members: Vec<ServerId>,
+        changes: Changes,
     }
 }
 
@@ -603,6 +626,7 @@ impl Command {
             | Self::Link { .. }
             | Self::Publish { .. }
             | Self::PublishInto { .. }
+            | Self::PublishAll { .. }
             | Self::Claim { .. }
             | Self::Add { .. }
             | Self::SetExtended { value: Some(_), .. } => true,
@@ -690,7 +714,8 @@ impl Command {
             72..=79 => CLAIMS_LEVEL,
             80 => COPIES_LEVEL,
             81 => MOVE_IF_LEVEL,
-            _ => ACCESS_LEVEL,
+            82..=85 => ACCESS_LEVEL,
+            _ => GROUPS_LEVEL,
         }
     }
 }

@@ -6,6 +6,8 @@ use gfs_proto::size::REPLICATION_MAX;
 use crate::state::attributes::{Changes, Condition};
 use crate::state::build;
 use crate::state::change::Change;
+use crate::state::codec::Framed;
+use crate::state::command::SmallFile;
 use crate::state::format::{Chunk, DraftRange, Entry, EntryKind};
 use crate::state::lease;
 use crate::state::namespace::{self, NameSlot, NewEntry};
@@ -101,6 +103,32 @@ pub(crate) fn publish_file(change: &mut Change<'_>, file: &NewFile<'_>) -> Resul
         put_draft_as_chunk(change, &entry, file.handle, file.members)?;
     }
     Ok(Applied::Moved { replaced, entry })
+}
+
+/// Makes as many of these files as possible. Their client learns why one was left out when it sends that one alone.
+pub(crate) fn publish_new_files(
+    change: &mut Change<'_>,
+    files: &[Framed<SmallFile>],
+) -> Result<Applied, Rejected> {
+    let publish = |Framed(file): &Framed<SmallFile>| {
+        let &SmallFile { ref at, id, length, handle, ref members, ref changes } = file;
+        let file = NewFile {
+            at,
+            id,
+            replace: false,
+            condition: Condition::default(),
+            length,
+            handle,
+            members,
+            changes,
+        };
+        match change.try_part(|change| publish_file(change, &file)) {
+            Ok(Applied::Moved { entry, .. }) => Ok(Some(Framed(entry))),
+            Err(damaged @ Rejected::Damaged {}) => Err(damaged),
+            Ok(_) | Err(_) => Ok(None),
+        }
+    };
+    Ok(Applied::Published { files: files.iter().map(publish).collect::<Result<_, _>>()? })
 }
 
 /// Gives an empty file its content.

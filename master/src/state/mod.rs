@@ -55,8 +55,8 @@ use namespace::MissingParents;
 use session::Admission;
 
 pub use attributes::{Attributes, Changes, Condition, Sums};
-pub use codec::DecodeError;
-pub use command::{Command, KindFilter, Proposal, TruncatedCopy, WriteReport};
+pub use codec::{DecodeError, Framed};
+pub use command::{Command, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport};
 pub use format::{
     AcceptedReplica, Chunk, CopyOrigin, Counters, DataDirectory, DraftRange, Entry, EntryKind, Lease, Master,
     PendingGrant, Place, Point, Server, ServerDirectories, ServerPlans, Session, Settings, SnapshotBuild,
@@ -308,6 +308,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             let file = draft::NewFile { at, id, replace: false, condition, length, handle, members, changes };
             draft::publish_file(change, &file)
         }
+        Command::PublishAll { files } => draft::publish_new_files(change, files),
         Command::Claim { directory, client, ids } => {
             claim::claim_directory(change, *directory, *client, *ids)
         }

@@ -12,7 +12,7 @@ use gfs_proto::path::{FilePath, PathError};
 use gfs_proto::time::UnixMs;
 
 use crate::state::access::AccessRefusal;
-use crate::state::codec::{self, DecodeError, record, tagged};
+use crate::state::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::format::Entry;
 
 record! {
@@ -155,6 +155,10 @@ tagged! {
             first: EntryId,
             /// Whether the directory has no entries.
             is_empty: bool,
+        }
+        21 Published {
+            /// Each file as it was right after the command; `None` if it was left out.
+            files: Vec<Option<Framed<Entry>>>,
         }
     }
 }
@@ -492,6 +496,9 @@ impl fmt::Display for Applied {
             Self::Truncated { tail: Some(tail), entry } => write!(f, "{entry}, removed chunks are in {tail}"),
             Self::Truncated { tail: None, entry } => entry.fmt(f),
             Self::Stepped { more } => write!(f, "step done{}", if *more { ", more is due" } else { "" }),
+            Self::Published { files } => {
+                write!(f, "made {} of {} files", files.iter().flatten().count(), files.len())
+            }
             Self::Claimed { first, is_empty } => {
                 write!(f, "claimed{}, ids from {first}", if *is_empty { " while empty" } else { "" })
             }

@@ -63,6 +63,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Release { .. }
                 | Command::Publish { .. }
                 | Command::PublishInto { .. }
+                | Command::PublishAll { .. }
                 | Command::Add { .. }
                 | Command::Claim { .. }
                 | Command::Unclaim { .. }

@@ -53,6 +53,7 @@ impl Method {
             | Self::MasterFindLease
             | Self::MasterLocate
             | Self::FilesLook
+            | Self::FilesLookAll
             | Self::FilesBrowse
             | Self::FilesFind
             | Self::FilesMake
@@ -71,6 +72,7 @@ impl Method {
             | Self::DraftsBegin
             | Self::DraftsPublish
             | Self::DraftsPublishInto
+            | Self::DraftsPublishAll
             | Self::ClaimsClaim
             | Self::ClaimsUnclaim
             | Self::ClaimsWatch => Allowed::FileUsers,

@@ -357,6 +357,10 @@ impl Shared {
         let mut gathered = BytesMut::with_capacity(GATHER_BYTES);
         loop {
             let Some(first) = self.next_frame(&mut queue).await else { return Ok(()) };
+            if self.waiting.lock().calls.len() > 1 {
+                // Let the tasks that are ready queue their frames, too: one write costs much less than several.
+                tokio::task::yield_now().await;
+            }
             let mut next = Some(first);
             while let Some(outgoing) = next {
                 self.write_frame_buffered(writer, &mut gathered, outgoing).await?;

@@ -19,6 +19,7 @@ mod failover;
 mod faults;
 mod files;
 mod fsck;
+mod groups;
 mod habits;
 mod healing;
 mod masters;

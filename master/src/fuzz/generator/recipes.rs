@@ -8,7 +8,9 @@ use super::Scope;
 use super::pick::Pick;
 use crate::state::actor::{Actor, ActorKind};
 use crate::state::command::{ATTRIBUTES_LEVEL, LEVEL};
-use crate::state::{Command, Entry, KindFilter, ServerDirectories, TruncatedCopy, WriteReport, read};
+use crate::state::{
+    Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy, WriteReport, read,
+};
 
 /// How often a command is made, relative to the others, and the function that makes it.
 type Recipe = (u64, fn(&mut Pick<'_, '_>) -> Command);
@@ -315,7 +317,7 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
     let members = if length == 0 { Vec::new() } else { pick.servers() };
     let at = pick.target_address();
     let changes = pick.changes();
-    match pick.dice.below(3) {
+    match pick.dice.below(6) {
         0 => Command::Publish {
             at,
             replace: pick.coin(),
@@ -328,6 +330,12 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
         1 => {
             let file = pick.id_of_entry_that(|entry| entry.is_file() && entry.chunk_count == 0);
             Command::PublishInto { file, length, handle, members }
+        }
+        2 => {
+            let first = SmallFile { at, id: None, length, handle, members, changes };
+            let handle = pick.draft_handle().unwrap_or(handle);
+            let second = SmallFile { at: pick.target_address(), handle, ..first.clone() };
+            Command::PublishAll { files: vec![Framed(first), Framed(second)] }
         }
         _ => {
             // After `Claim`, the last id is a reserved one.

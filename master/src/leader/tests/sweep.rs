@@ -157,7 +157,7 @@ async fn published_draft_counts_as_healthy_before_any_report() {
         })
     };
     assert_eq!(health(), Health::Lost, "the servers have not reported their replicas");
-    stage.parts.drafts.record_published(handle, &members);
+    stage.parts.drafts.record_published([(handle, &members[..])]);
     assert_eq!(health(), Health::Healthy);
     assert!(stage.soft.with(|cluster, _, _| cluster.weak_chunks().is_empty()));
 }
@@ -174,7 +174,7 @@ async fn draft_is_deleted_only_after_being_given_up() {
     };
     assert_eq!(garbage(), [], "the draft may still be published");
     // The file of one draft was published, and has been deleted for good since.
-    stage.parts.drafts.record_published(drafts[0], &[]);
+    stage.parts.drafts.record_published([(drafts[0], &[][..])]);
     assert_eq!(garbage(), drafts[..1]);
     stage.pass(Duration::from_secs(61)).await;
     stage.parts.drafts.give_up_expired_drafts(&stage.reign).await.unwrap();

@@ -143,6 +143,10 @@ impl fmt::Display for Command {
             Self::ReplaceLost { file, index, lost, copy, members, .. } => {
                 write!(f, "replace the lost {lost} at {index} of {file} by {copy} on {members:?}")
             }
+            Self::PublishAll { files } => {
+                write!(f, "publish {} files:", files.len())?;
+                files.iter().try_for_each(|file| write!(f, " {}", file.0.at))
+            }
             Self::PublishInto { file, length, handle, members } => {
                 write!(f, "publish into {file}: {length} bytes, {handle} on {members:?}")
             }

@@ -10,8 +10,9 @@ use super::script::path;
 use crate::state::format::{self, system};
 use crate::state::reply::{Limit, Quota};
 use crate::state::{
-    Address, Applied, Attributes, Changes, Command, Condition, Entry, EntryKind, KindFilter, Place, Point,
-    Rejected, Server, ServerPlans, Sums, TruncatedCopy, UncountedEntries, WatchedChunk, WriteReport,
+    Address, Applied, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed, KindFilter, Place,
+    Point, Rejected, Server, ServerPlans, SmallFile, Sums, TruncatedCopy, UncountedEntries, WatchedChunk,
+    WriteReport,
 };
 
 const FILE: EntryId = EntryId::from_raw(4);
@@ -120,7 +121,11 @@ pub(super) fn commands() -> Vec<Command> {
         },
     ];
     let open = Command::OpenUserSession { nonce: [1; 16], actor: super::users::user(300, &[1]) };
-    [all, claims(), vec![open]].concat()
+    let members = vec![ServerId::from_raw(1)];
+    let changes = Changes { mode: Some(0o600), ..Changes::default() };
+    let file =
+        Framed(SmallFile { at: at("/a/n"), id: Some(FILE), length: 300, handle: HANDLE, members, changes });
+    [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }]].concat()
 }
 fn claims() -> Vec<Command> {
     let members = vec![ServerId::from_raw(1), ServerId::from_raw(2)];
@@ -192,6 +197,7 @@ fn applied() -> Vec<Applied> {
         Applied::Truncated { tail: None, entry },
         Applied::Stepped { more: true },
         Applied::Claimed { first: FILE, is_empty: true },
+        Applied::Published { files: vec![Some(Framed(file())), None] },
     ]
 }
 
@@ -247,6 +253,7 @@ fn newer_commands_keep_their_golden_bytes() {
         MoveIf               015100042f612f660104ac0200022f6e01010000000601
         ChangeAccess         01520403
         OpenUserSession      015501010101010101010101010101010101ac0201ac02ac020101
+        PublishAll           0156021100042f612f6e010104ac020101010180031100042f612f6e010104ac02010101018003
     "#]]
     .assert_eq(&encoded);
 }
@@ -280,6 +287,7 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Truncated            011200040102010166c0843dc0843d03020507
         Stepped              011301
         Claimed              01140401
+        Published            0115020136040102010166c0843dc0843d030201ac02020103c0843d040205ac0206a003070008e80709010a000b020c030d040e050f061007110100
         TooEarly             011d
         Changed              011e04
         TooManyLinks         011f022f61

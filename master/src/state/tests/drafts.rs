@@ -5,8 +5,10 @@ use gfs_proto::id::{ChunkHandle, ClientId, RequestId, ServerId};
 use gfs_proto::time::UnixMs;
 
 use super::script::{World, path};
-use crate::state::command::LEVEL;
-use crate::state::{Address, Applied, Changes, Command, Condition, Proposal, Rejected, read};
+use crate::state::command::{GROUPS_LEVEL, LEVEL};
+use crate::state::{
+    Address, Applied, Changes, Command, Condition, Framed, Proposal, Rejected, SmallFile, read,
+};
 
 fn world() -> World {
     let mut world = World::with_servers();
@@ -174,4 +176,43 @@ fn skipping_ids_also_skips_reserved_drafts() {
     let version = gfs_proto::id::ChunkVersion::from_raw(1);
     assert!(!read::is_orphaned(&world.memory, first, version).unwrap(), "the file is here");
     assert_eq!(read::draft_ranges(&world.memory).unwrap(), []);
+}
+
+fn publish_all(files: &[(&str, ChunkHandle)]) -> Command {
+    let file = |(at, handle): &(&str, ChunkHandle)| {
+        let Command::Publish { at, length, handle, members, changes, .. } = publish(at, 300, *handle) else {
+            panic!()
+        };
+        Framed(SmallFile { at, id: None, length, handle, members, changes })
+    };
+    Command::PublishAll { files: files.iter().map(file).collect() }
+}
+
+#[test]
+fn group_leaves_out_only_the_files_that_are_refused() {
+    let mut world = world();
+    world.line("mkdir /a");
+    let first = open(&mut world, 10, &[]);
+    let draft = |number| ChunkHandle::from_raw(first.raw() + number);
+    // A name that the group itself takes, a missing directory, a draft that is used already, and one that is unknown.
+    let files = [("/a/f", 0), ("/a/f", 1), ("/b/f", 2), ("/a/g", 0), ("/a/h", 99), ("/a/i", 3)];
+    let made = run(&mut world, publish_all(&files.map(|(at, number)| (at, draft(number)))));
+    let Ok(Applied::Published { files }) = made else { panic!("{made:?}") };
+    let names: Vec<_> = files.iter().map(|file| file.as_ref().map(|file| file.0.name())).collect();
+    assert_eq!(names, [Some("f"), None, None, None, None, Some("i")]);
+    assert!(read::stat(&world.memory, &path("/a/g")).is_err(), "a refused file leaves nothing behind");
+    let directory = read::stat(&world.memory, &path("/a")).unwrap().id;
+    assert_eq!(read::directory_sums(&world.memory, directory).unwrap().bytes, 600);
+    assert!(
+        run(&mut world, replacing(publish("/a/f", 300, draft(1)))).is_ok(),
+        "its draft can still be used"
+    );
+}
+
+#[test]
+fn group_waits_for_its_cluster_version() {
+    let mut world = World::with_servers();
+    run(&mut world, Command::RaiseLevel { level: GROUPS_LEVEL - 1 }).unwrap();
+    let handle = open(&mut world, 10, &[]);
+    assert_eq!(run(&mut world, publish_all(&[("/f", handle)])), Err(Rejected::TooEarly {}));
 }

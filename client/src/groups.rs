@@ -1,0 +1,199 @@
+//! Collects concurrent calls into groups that share a message (docs/decisions/0040).
+//!
+//! A call goes at once and alone while few others are under way, so a single one never waits. Later calls wait until
+//! those have ended, and go together. Groups therefore grow with the load.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::outcome::{Watch, mark_in_doubt, record_last_error};
+use gfs_proto::size::GROUP_MAX;
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+/// Number of single calls that may be under way before others wait. A group takes all these turns.
+const TURNS: u8 = 2;
+/// A group waits at most this long for its turn, so that one slow call or server doesn't hold up the others.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// Maximum size of the requests of a group, well below the limit of the masters for one message.
+const BYTES_MAX: usize = 48 * 1024;
+
+/// Lets the next group go when it is dropped. `None` for a call that goes out of turn.
+pub(crate) type Turn = Option<OwnedSemaphorePermit>;
+
+/// The requests of a group, and where their answers go.
+pub(crate) struct Group<Request, Answer> {
+    pub(crate) requests: Vec<Request>,
+    pub(crate) callers: Vec<oneshot::Sender<Answer>>,
+    pub(crate) turn: Turn,
+}
+
+pub(crate) enum Joined<Answer> {
+    /// The caller sends its request itself.
+    Alone(Turn),
+    /// The answer of the group. If none comes, the request had no effect, and the caller sends it itself.
+    InGroup(oneshot::Receiver<Answer>),
+}
+
+/// The calls that wait for one turn. Locked briefly, never across `.await`.
+type Waiting<Request, Answer> = Arc<Mutex<Forming<Request, Answer>>>;
+
+struct Forming<Request, Answer> {
+    members: Vec<(Request, oneshot::Sender<Answer>)>,
+    bytes: usize,
+    has_left: bool,
+}
+
+pub(crate) struct Groups<Request, Answer> {
+    turns: Arc<Semaphore>,
+    newest: Mutex<Option<Waiting<Request, Answer>>>,
+}
+
+impl<Request, Answer> Default for Groups<Request, Answer> {
+    fn default() -> Self {
+        Self { turns: Arc::new(Semaphore::new(TURNS.into())), newest: Mutex::default() }
+    }
+}
+
+impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, Answer> {
+    /// `bytes` is the size of the request. If the request begins a group, `send` sends that group in a task of its
+    /// own, so that no member depends on another one.
+    pub(crate) fn join<F>(
+        &self,
+        request: &Request,
+        bytes: usize,
+        send: impl FnOnce(Group<Request, Answer>) -> F + Send + 'static,
+    ) -> Joined<Answer>
+    where
+        F: Future<Output = ()> + Send,
+    {
+        if bytes > BYTES_MAX {
+            return Joined::Alone(None);
+        }
+        if let Ok(turn) = self.turns.clone().try_acquire_owned() {
+            return Joined::Alone(Some(turn));
+        }
+        let (caller, answer) = oneshot::channel();
+        let member = (request.clone(), caller);
+        let mut newest = self.newest.lock();
+        if let Some(mut group) = newest.as_ref().map(|group| group.lock())
+            && !group.has_left
+            && group.members.len() < GROUP_MAX
+            && group.bytes + bytes <= BYTES_MAX
+        {
+            group.members.push(member);
+            group.bytes += bytes;
+            return Joined::InGroup(answer);
+        }
+        let waiting = Arc::new(Mutex::new(Forming { members: vec![member], bytes, has_left: false }));
+        *newest = Some(waiting.clone());
+        let turn = self.turns.clone().acquire_many_owned(TURNS.into());
+        tokio::spawn(async move {
+            let turn = tokio::time::timeout(WAIT_MAX, turn).await.ok().and_then(Result::ok);
+            let members = {
+                let mut group = waiting.lock();
+                group.has_left = true;
+                std::mem::take(&mut group.members)
+            };
+            let (requests, callers): (Vec<_>, _) =
+                members.into_iter().filter(|(_, caller)| !caller.is_closed()).unzip();
+            if !requests.is_empty() {
+                send(Group { requests, callers, turn }).await;
+            }
+        });
+        Joined::InGroup(answer)
+    }
+}
+
+/// What a member learns from its group's call to the masters.
+pub(crate) type GroupAnswer<T> = Result<T, GroupFailure>;
+
+/// The error of a member, and what the group's call has observed.
+pub(crate) struct GroupFailure(Error, Watch);
+
+impl GroupFailure {
+    /// The error, as if the member had made the call itself.
+    pub(crate) fn into_own_error(self) -> Error {
+        let Self(error, watch) = self;
+        if watch.in_doubt() {
+            mark_in_doubt();
+        }
+        watch.last_error().iter().for_each(record_last_error);
+        error
+    }
+}
+
+/// Runs the call of a group, and gives each caller its part of the answer. One whose part is `None` gets no answer.
+pub(crate) async fn answer_callers<T>(
+    callers: Vec<oneshot::Sender<GroupAnswer<T>>>,
+    call: impl Future<Output = Result<Vec<Option<Result<T>>>>>,
+) {
+    let watch = Watch::default();
+    let parts = watch.observe(call).await;
+    let parts = parts.unwrap_or_else(|error| callers.iter().map(|_| Some(Err(error.clone()))).collect());
+    for (caller, part) in callers.into_iter().zip(parts) {
+        if let Some(part) = part {
+            // This fails only if the caller no longer waits.
+            caller.send(part.map_err(|error| GroupFailure(error, watch.clone()))).ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// Groups whose turns are all taken, and which hand each group to the test.
+    struct Stage {
+        groups: Groups<usize, ()>,
+        turns: Vec<Turn>,
+        sent: mpsc::Sender<Vec<usize>>,
+    }
+
+    impl Stage {
+        fn busy() -> (Self, mpsc::Receiver<Vec<usize>>) {
+            let (sent, groups) = mpsc::channel(16);
+            let mut stage = Self { groups: Groups::default(), turns: Vec::new(), sent };
+            for _ in 0..TURNS {
+                let Joined::Alone(turn) = stage.join(0, 1) else { panic!("the first calls don't wait") };
+                stage.turns.push(turn);
+            }
+            (stage, groups)
+        }
+        fn join(&self, request: usize, bytes: usize) -> Joined<()> {
+            let sent = self.sent.clone();
+            self.groups.join(&request, bytes, async move |group| sent.send(group.requests).await.unwrap())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_calls_leave_together_at_the_next_turn() {
+        let (mut stage, mut groups) = Stage::busy();
+        let began = Instant::now();
+        let mut waiting: Vec<_> = (1..=3).map(|request| stage.join(request, 1)).collect();
+        waiting.remove(1);
+        tokio::task::yield_now().await;
+        stage.turns.clear();
+        assert_eq!(groups.recv().await, Some(vec![1, 3]), "a call that was dropped is not sent");
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_are_bounded_and_pass_calls_that_hang() {
+        let (stage, mut groups) = Stage::busy();
+        let began = Instant::now();
+        let _many: Vec<_> = (0..=GROUP_MAX).map(|request| stage.join(request, 1)).collect();
+        let _large = stage.join(0, BYTES_MAX);
+        assert!(matches!(stage.join(0, BYTES_MAX + 1), Joined::Alone(None)));
+        let mut sizes = Vec::new();
+        for _ in 0..3 {
+            sizes.push(groups.recv().await.unwrap().len());
+        }
+        sizes.sort_unstable();
+        assert_eq!((sizes, began.elapsed()), (vec![1, 1, GROUP_MAX], WAIT_MAX));
+    }
+}
