@@ -354,6 +354,9 @@ impl MasterConnection {
         if reply.leader {
             *server.leader.lock() = Some(self.client.clone());
         }
+        if reply.allows_packs && server.store.lacks_packs() {
+            server.packs_allowed.notify_one();
+        }
         if let Some(update) = reply.access {
             server.take_access_update(update, &reply.masters);
         }

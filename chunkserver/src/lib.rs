@@ -188,6 +188,7 @@ async fn serve(
     tasks.spawn(run_cleanup(server.clone(), data.clone(), stop.clone()));
     tasks.spawn(run_commit_tracking(server.clone(), stop.clone()));
     tasks.spawn(stuck::watch_disks(server.clone(), stop.clone()));
+    tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
     tasks.spawn(run_scrubber(server.clone(), stop.clone()));
     tasks.spawn(run_disk_balancer(server.clone(), stop.clone()));
     tasks.spawn(expiry::run_request_id_expiry(server.clone(), stop.clone()));
@@ -328,6 +329,16 @@ async fn run_commit_tracking(server: Arc<Chunkserver>, stop: CancellationToken) 
         round += 1;
         let unknown = server.mark_commits_and_list_unknown();
         server.ask_what_is_committed(unknown, round).await;
+    }
+}
+
+/// Lets the disks have packs as soon as the leader allows it.
+async fn run_format_upgrade(server: Arc<Chunkserver>, stop: CancellationToken) {
+    while stop.run_until_cancelled(server.packs_allowed.notified()).await.is_some() {
+        let store = server.store.clone();
+        if let Ok(Err(error)) = server.environment.workers.run(move || store.allow_packs()).await {
+            tracing::debug!(%error, "could not change the format of a disk: trying again soon");
+        }
     }
 }
 

@@ -90,6 +90,8 @@ pub(crate) struct Chunkserver {
     /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
     /// of a directory (`stamps.rs`).
     pub(crate) stamp_count: AtomicU64,
+    /// Notified while the cluster version allows packs, and a disk lacks them.
+    pub(crate) packs_allowed: tokio::sync::Notify,
     /// A change of this number makes the server send heartbeats at once.
     pub(crate) urgent: watch::Sender<u64>,
 }
@@ -133,6 +135,7 @@ impl Chunkserver {
             deleted_count: AtomicU64::new(0),
             paces: MemberTimings::default(),
             stamp_count: AtomicU64::new(0),
+            packs_allowed: tokio::sync::Notify::new(),
             urgent: watch::Sender::new(0),
             store,
             environment,

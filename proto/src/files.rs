@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{Advice, FlockOperation};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 /// How to open a file. It is always opened for reading and writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -117,6 +117,8 @@ pub trait File: Send + Sync {
     /// Hints that a range should be written to the disk soon. Does not wait. Pass only bytes that were just written:
     /// clean pages in the range may be dropped from the page cache.
     fn start_writeback(&self, offset: u64, bytes: u64);
+    /// Frees the space of a range, which then reads as zeros. Fails on filesystems without holes.
+    fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()>;
     fn inode_number(&self) -> io::Result<u64>;
     /// The descriptor, for `sendfile`. `None` for files in memory.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
@@ -226,6 +228,10 @@ impl File for RealFile {
         if let Err(error) = result {
             tracing::debug!(%error, "starting writeback failed");
         }
+    }
+    fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(rustix::fs::fallocate(&self.0, mode, offset, bytes)?)
     }
     fn inode_number(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.ino())

@@ -229,7 +229,8 @@ impl Adoption {
         let mut old = None;
         let mut generation = state.meta.generation;
         if let Some(replacement) = &self.replacement {
-            old = state.created.then(|| disk.path_of(handle, generation));
+            old = disk.storage_of(&chunk, &state);
+            state.meta.packed = None;
             generation = replacement.generation;
             state.created = true;
             state.lent_blocks = LentBlocks::None;
@@ -251,9 +252,7 @@ impl Adoption {
         self.committed = true;
         disk.log.wait_durable(sequence)?;
         fault::at("store::adopt::committed");
-        if let Some(old) = old {
-            disk.remove_file(&old)?;
-        }
+        disk.free_storage(old)?;
         Ok(summary)
     }
 
@@ -288,7 +287,7 @@ impl Adoption {
         if !self.already_has_content {
             return Ok(());
         }
-        let old = match disk.existing_file(chunk, state) {
+        let old = match disk.stored_bytes(chunk, state) {
             Ok(Some(old)) => old,
             Ok(None) => return Ok(()),
             // If the old file can't be opened, fetch all blocks. But if the only reason is too many open
@@ -298,7 +297,7 @@ impl Adoption {
         let mut buffer = vec![0; BLOCK_BYTES as usize];
         for (index, crc) in (0..).zip(&content.block_crcs) {
             let bytes = &mut buffer[..block::block_length(index, content.length) as usize];
-            let read = old.read_at(bytes, block::start_of(index).into());
+            let read = old.read_at(bytes, block::start_of(index));
             if read.is_ok_and(|read| read == bytes.len()) && crc32fast::hash(bytes) == *crc {
                 disk.reserve_space(bytes.len() as u64)?;
                 replacement.write(disk, block::start_of(index), bytes)?;

@@ -52,7 +52,16 @@ enum WritePath {
 
 pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -> Result<Ticket> {
     let limit = disk.options.chunk_bytes_max.raw();
-    let mut path = choose_write_path(&chunk.lock(), mutation);
+    let mut path = {
+        let state = chunk.lock();
+        let path = choose_write_path(&state, mutation);
+        if state.meta.packed.is_some() {
+            check_mutation(chunk, &state, mutation, limit)?;
+            drop(state);
+            blocking(|| disk.unpack(chunk))?;
+        }
+        path
+    };
     loop {
         // Reserve log space before locking the chunk. If the chunk changes meanwhile, the mutation may need
         // more log space: then reserve again.

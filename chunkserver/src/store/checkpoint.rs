@@ -81,6 +81,8 @@ fn write_table(
             writer.put(&entry).map_err(failed)?;
         }
     }
+    // Guard pack_synced_early: sync after the last entry, whose replica may be younger than this checkpoint.
+    disk.sync_packs()?;
     let header = TableHeader {
         number: tables.number + 1,
         life: tables.life,

@@ -184,9 +184,22 @@ impl Meta {
     }
 }
 
+/// The open file that has a replica's bytes: its own, or a pack.
+pub(crate) struct StoredBytes {
+    pub(crate) file: Arc<dyn File>,
+    /// The position of the replica's first byte in the file.
+    pub(crate) start: u32,
+}
+
+impl StoredBytes {
+    pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u32) -> std::io::Result<usize> {
+        self.file.read_at(buffer, u64::from(self.start) + u64::from(offset))
+    }
+}
+
 /// An open chunk file with everything that is needed to read from it without the chunk's lock.
 pub(crate) struct ReadSnapshot {
-    pub(crate) file: Option<Arc<dyn File>>,
+    pub(crate) file: Option<StoredBytes>,
     pub(crate) length: u32,
     pub(crate) first_block: u32,
     pub(crate) crcs: Vec<u32>,

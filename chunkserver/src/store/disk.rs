@@ -12,16 +12,17 @@ use gfs_proto::id::ChunkHandle;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::block;
-use super::chunk::{Chunk, State};
+use super::chunk::{Chunk, State, StoredBytes};
 use super::content::DiskSpaceReport;
 use super::error::{Error, Result, is_disk_full};
 use super::files::{File, Files, Lock, Open};
-use super::format::Record;
+use super::format::{PackPlace, Record};
 use super::history::History;
 use super::log::{AppendOptions, FirstFailure, Log, LogPermit};
 use super::names::{chunk_directory, chunk_file_name};
 use super::open_files::OpenFiles;
 use super::options::Options;
+use super::pack::Packs;
 use super::table::Tables;
 use super::work::WorkQueue;
 use crate::quick::AdaptiveDiskCalls;
@@ -40,6 +41,12 @@ pub(crate) fn put_back(list: &Mutex<ChunksByHandle>, mut taken: ChunksByHandle) 
     let mut list = list.lock();
     taken.append(&mut list);
     *list = taken;
+}
+
+/// The space that a replica takes on its disk.
+pub(crate) enum Storage {
+    File(PathBuf),
+    Packed { place: PackPlace, length: u32 },
 }
 
 pub(crate) struct Disk {
@@ -64,6 +71,7 @@ pub(crate) struct Disk {
     pub(crate) tables: Mutex<Tables>,
     pub(crate) generation: AtomicU64,
     pub(crate) open_files: OpenFiles,
+    pub(crate) packs: Packs,
     /// Number of names added to the directory of chunks, and how many of them are durable.
     pub(crate) name_changes: AtomicU64,
     pub(crate) names_synced: Mutex<u64>,
@@ -220,6 +228,7 @@ impl Disk {
 
     /// The file of a locked chunk, created if needed.
     pub(crate) fn open_or_create_file(&self, chunk: &Chunk, state: &mut State) -> io::Result<Arc<dyn File>> {
+        debug_assert!(state.meta.packed.is_none(), "a replica leaves its pack before it is written");
         let path = self.path_of(chunk.handle, state.meta.generation);
         if state.created {
             return self.open_file(&path, Open::Existing);
@@ -236,12 +245,33 @@ impl Disk {
         file.map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))
     }
 
-    /// The file of a locked chunk, if it exists.
-    pub(crate) fn existing_file(&self, chunk: &Chunk, state: &State) -> io::Result<Option<Arc<dyn File>>> {
-        if !state.created {
-            return Ok(None);
+    /// The bytes of a locked chunk, if it has a file or a place in a pack.
+    pub(crate) fn stored_bytes(&self, chunk: &Chunk, state: &State) -> io::Result<Option<StoredBytes>> {
+        Ok(match self.storage_of(chunk, state) {
+            None => None,
+            Some(Storage::File(path)) => {
+                Some(StoredBytes { file: self.open_file(&path, Open::Existing)?, start: 0 })
+            }
+            Some(Storage::Packed { place, .. }) => {
+                Some(StoredBytes { file: self.open_pack(place.pack)?, start: place.offset })
+            }
+        })
+    }
+
+    pub(crate) fn storage_of(&self, chunk: &Chunk, state: &State) -> Option<Storage> {
+        match state.meta.packed {
+            Some(place) => Some(Storage::Packed { place, length: state.length() }),
+            None => state.created.then(|| Storage::File(self.path_of(chunk.handle, state.meta.generation))),
         }
-        self.open_file(&self.path_of(chunk.handle, state.meta.generation), Open::Existing).map(Some)
+    }
+
+    /// Frees the space that a replica had. The log record that ends its use must be durable.
+    pub(crate) fn free_storage(&self, storage: Option<Storage>) -> Result<()> {
+        match storage {
+            None => Ok(()),
+            Some(Storage::File(path)) => self.remove_file(&path),
+            Some(Storage::Packed { place, length }) => self.free_place(place, length),
+        }
     }
 
     pub(crate) fn remove_file(&self, path: &std::path::Path) -> Result<()> {

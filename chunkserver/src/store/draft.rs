@@ -10,13 +10,14 @@ use gfs_proto::pb::MutationKind;
 
 use super::apply;
 use super::chunk::State;
-use super::content::{Durability, Mutation, ReplicaState};
+use super::content::{Content, Durability, Mutation, ReplicaState};
 use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
 use super::format::Meta;
-use super::log::AppendOptions;
+use super::log::{AppendOptions, SyncLevel};
+use super::pack::CONTENT_BYTES_MAX;
 use super::replica;
-use super::ticket::Ticket;
+use super::ticket::{Completion, Ticket};
 
 /// Makes a replica at the first version, with this content as its first mutation. Replica and content are
 /// durable when the returned future (`Ticket`) completes. Before that, a crash can leave the replica empty.
@@ -31,8 +32,16 @@ pub(crate) fn create_with_content(
     // The commit mark can be set already: nobody reads this replica before the masters have created its file, and
     // by then the content is committed.
     let meta = Meta { adopted: version, commit_mark: Some(serial), ..empty };
+    let limit = CONTENT_BYTES_MAX.min(disk.options.chunk_bytes_max.raw());
+    let length = u32::try_from(data.len()).ok().filter(|length| (1..=limit).contains(length));
+    if let Some(length) = length.filter(|_| disk.packs.is_allowed()) {
+        let content =
+            Content { length, block_crcs: vec![crc32fast::hash(&data)], serial, ..Content::default() };
+        return create_in_pack(disk, handle, Meta { content, ..meta }, data);
+    }
     let state = State { meta, ..State::default() };
-    let added = replica::add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, AppendOptions::without_sync())?;
+    let options = AppendOptions { sync_level: SyncLevel::WithNext, ..AppendOptions::without_sync() };
+    let added = replica::add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, options)?;
     let Some((chunk, _)) = added else {
         return Err(Error::VersionMismatch { handle, asked: version, here: version });
     };
@@ -56,4 +65,28 @@ pub(crate) fn create_with_content(
             Err(error)
         }
     }
+}
+
+/// One record has the replica and its content, so a crash leaves both or neither.
+fn create_in_pack(
+    disk: &Disk,
+    handle: ChunkHandle,
+    meta: Meta,
+    data: Bytes,
+) -> Result<(ReplicaState, Ticket)> {
+    let (version, length) = (meta.version, meta.content.length);
+    let place = disk.write_to_pack(&data, length)?;
+    let completion = Completion::default();
+    let ticket = Ticket::new(0, length, completion.clone());
+    let state = State { meta: Meta { packed: Some(place), ..meta }, ..State::default() };
+    let summary = state.replica_state(handle);
+    let record_bytes = SMALL_RECORD_BYTES + data.len();
+    let done = Box::new(move |result| completion.finish(result));
+    let options = AppendOptions { data, sync_level: SyncLevel::Durable, done: Some(done) };
+    let added = replica::add_to_disk(disk, handle, state, record_bytes, options);
+    if let Ok(Some(_)) = added {
+        return Ok((summary, ticket));
+    }
+    blocking(|| disk.free_place(place, length))?;
+    added.and(Err(Error::VersionMismatch { handle, asked: version, here: version }))
 }

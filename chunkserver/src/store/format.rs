@@ -27,13 +27,16 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, RequestId, Serial};
 use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 
 use super::content::{Content, REQUESTS_MAX};
+use super::pack::CONTENT_BYTES_MAX;
 use super::requests::{Outcome, Requests};
 
 pub(crate) use part::{PartHead, parse_part, parse_part_with_life, part_bytes, put_part};
 
 /// The format of a data directory; a higher one is refused. Format 1 does not store the request number below which
 /// a client repeats nothing (`first_unacked`, `first_kept`). It can be read, and is rewritten as format 2.
-pub(crate) const FORMAT: u32 = 2;
+/// Format 3 may have packs. Only the file `identity` says so, which older releases read first.
+pub(crate) const FORMAT: u32 = 3;
+pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 2;
 /// Bytes before the payload of a log record's part.
 pub(crate) const HEAD_BYTES: usize = 40;
 /// Log parts start at multiples of this.
@@ -61,6 +64,15 @@ pub(crate) struct Meta {
     /// Mutations were acknowledged without a sync, so a power cut may lose them.
     pub(crate) has_unsynced_acks: bool,
     pub(crate) content: Content,
+    /// Where the content is if the replica has no file of its own.
+    pub(crate) packed: Option<PackPlace>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PackPlace {
+    /// The number in the pack's name. Like a generation, it is used once.
+    pub(crate) pack: u64,
+    pub(crate) offset: u32,
 }
 
 /// A mutation in the log. Its data follows the encoded record, unless `in_file`.
@@ -91,7 +103,8 @@ pub(crate) struct Change {
 /// One entry of the log. The type numbers are persisted: never reuse one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Record {
-    /// Record type 8 (1 in format 1): replaces all metadata of the replica.
+    /// Record type 8 (1 in format 1, 10 for a replica in a pack): replaces all metadata of the replica. The first record
+    /// of a packed replica is followed by its content.
     Full { handle: ChunkHandle, meta: Meta },
     /// Record type 2: the replica got a new version, and keeps its content.
     Version { handle: ChunkHandle, version: ChunkVersion },
@@ -112,7 +125,7 @@ impl Record {
         let mut out = Vec::with_capacity(128);
         match self {
             Self::Full { handle, meta } => {
-                out.put_u8(8);
+                out.put_u8(if meta.packed.is_some() { 10 } else { 8 });
                 out.put_u64_le(handle.raw());
                 put_meta(&mut out, meta);
             }
@@ -180,6 +193,7 @@ impl Record {
             }
             8 => Self::Full { handle: handle(bytes)?, meta: take_meta(bytes, FormatVersion::V2)? },
             9 => Self::Change(take_change(bytes, FormatVersion::V2)?),
+            10 => Self::Full { handle: handle(bytes)?, meta: take_packed_meta(bytes)? },
             _ => return None,
         })
     }
@@ -258,6 +272,17 @@ fn put_meta(out: &mut Vec<u8>, meta: &Meta) {
         out.put_u64_le(client.raw());
         out.put_u64_le(sequence);
     }
+    if let Some(place) = meta.packed {
+        out.put_u64_le(place.pack);
+        out.put_u32_le(place.offset);
+    }
+}
+
+fn take_packed_meta(bytes: &mut &[u8]) -> Option<Meta> {
+    let meta = take_meta(bytes, FormatVersion::V2)?;
+    let place = PackPlace { pack: bytes.try_get_u64_le().ok()?, offset: bytes.try_get_u32_le().ok()? };
+    let is_valid = place.pack <= COUNT_MAX && (1..=CONTENT_BYTES_MAX).contains(&meta.content.length);
+    is_valid.then_some(Meta { packed: Some(place), ..meta })
 }
 
 fn take_meta(bytes: &mut &[u8], format: FormatVersion) -> Option<Meta> {
@@ -277,7 +302,17 @@ fn take_meta(bytes: &mut &[u8], format: FormatVersion) -> Option<Meta> {
     }
     let requests = take_requests(bytes, format)?;
     let content = Content { length, block_crcs, requests, sealed, serial };
-    Some(Meta { version, adopted, generation, commit_mark, partial, corrupt, has_unsynced_acks, content })
+    Some(Meta {
+        version,
+        adopted,
+        generation,
+        commit_mark,
+        partial,
+        corrupt,
+        has_unsynced_acks,
+        content,
+        packed: None,
+    })
 }
 
 fn take_requests(bytes: &mut &[u8], format: FormatVersion) -> Option<Requests> {
@@ -359,7 +394,7 @@ impl TableHeader {
         let mut out = Vec::with_capacity(TABLE_HEADER_BYTES);
         let boot_id = &self.boot_id.as_bytes()[..self.boot_id.len().min(BOOT_ID_BYTES_MAX)];
         out.put_slice(&TABLE_MAGIC);
-        out.put_u32_le(FORMAT);
+        out.put_u32_le(FORMAT_WITHOUT_PACKS);
         out.put_u32_le(0);
         for number in [self.number, self.life, self.log_from, self.generation, self.entries] {
             out.put_u64_le(number);
@@ -418,8 +453,8 @@ impl TableEntry {
         out.put_u64_le(0);
         out.put_u64_le(self.handle.raw());
         out.put_u64_le(self.as_of);
-        // Persisted values: 0 is a deleted chunk, 1 a chunk in format 1, 2 a chunk in format 2.
-        out.put_u8(if self.meta.is_some() { 2 } else { 0 });
+        // Persisted values: 0 is a deleted chunk, 1 a chunk in format 1, 2 a chunk in format 2, 3 one in a pack.
+        out.put_u8(self.meta.as_ref().map_or(0, |meta| if meta.packed.is_some() { 3 } else { 2 }));
         if let Some(meta) = &self.meta {
             put_meta(out, meta);
         }
@@ -445,6 +480,7 @@ impl TableEntry {
             0 => None,
             1 => Some(take_meta(&mut body, FormatVersion::V1)?),
             2 => Some(take_meta(&mut body, FormatVersion::V2)?),
+            3 => Some(take_packed_meta(&mut body)?),
             _ => return None,
         };
         body.is_empty().then_some(Self { handle, as_of, meta })

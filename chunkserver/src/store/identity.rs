@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{Error, Result};
 use super::files::{File, Files, Open};
-use super::format::FORMAT;
+use super::format::{FORMAT, FORMAT_WITHOUT_PACKS};
 
 const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.new";
@@ -33,12 +33,15 @@ pub(crate) struct IdentityFile {
     /// The identity file's inode number, written only for older releases, which refuse a directory if the number
     /// has changed. This release ignores it, so that a directory can be copied.
     number: u64,
+    /// Whether the directory has format 3. The format is in the first line.
+    #[serde(skip)]
+    pub(crate) allows_packs: bool,
 }
 
 impl IdentityFile {
     pub(crate) fn new(uuid: Uuid, directory: Uuid, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
-        Self { uuid, directory, cluster, server, number: 0 }
+        Self { uuid, directory, cluster, server, number: 0, allows_packs: false }
     }
     pub(crate) fn with_registration(self, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
@@ -75,7 +78,10 @@ impl IdentityFile {
         if words.next() != Some(&format!("{:08x}", crc32fast::hash(body.as_bytes()))) {
             return Err(damaged());
         }
-        serde_json::from_str(body).map_err(|_| damaged())
+        Ok(Self {
+            allows_packs: found > FORMAT_WITHOUT_PACKS,
+            ..serde_json::from_str(body).map_err(|_| damaged())?
+        })
     }
 
     /// Stores cluster and server id. Writes the file first: if that fails, the ids in memory stay unset, and
@@ -96,7 +102,8 @@ impl IdentityFile {
     pub(crate) fn save(&self, files: &dyn Files, directory: &Path) -> Result<()> {
         let content = |file: &dyn File| {
             let body = serde_json::to_string(&Self { number: file.inode_number()?, ..self.clone() })? + "\n";
-            let head = format!("{TITLE} {FORMAT} {:08x}\n", crc32fast::hash(body.as_bytes()));
+            let format = if self.allows_packs { FORMAT } else { FORMAT_WITHOUT_PACKS };
+            let head = format!("{TITLE} {format} {:08x}\n", crc32fast::hash(body.as_bytes()));
             Ok((head + &body).into_bytes())
         };
         let before_rename = || fault::try_at("store::identity::before_rename");

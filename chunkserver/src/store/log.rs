@@ -172,6 +172,7 @@ impl Log {
         queue.entries.push_back(Entry { sequence, head, data, sync_level, done, cost });
         drop(queue);
         match &self.inline_writer {
+            None if sync_level == SyncLevel::WithNext => {}
             None => drop(self.shared.work.notify_one()),
             Some(inline_writer) => (inline_writer.inline.wake)(),
         }

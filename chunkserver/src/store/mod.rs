@@ -1,4 +1,4 @@
-//! The chunks of this server on its disks: plain files. One log per disk holds their checksums and all other metadata.
+//! The chunks of this server on its disks: plain files, and packs of small ones. One log per disk holds their checksums and all other metadata.
 //! The store can be shared between threads, and uses no network. Its calls may wait for the disk, so async tasks call
 //! it within `gfs_proto::net::blocking`, except for [`Store::apply`] and calls that only read memory.
 
@@ -26,6 +26,7 @@ mod names;
 mod open;
 mod open_files;
 mod options;
+mod pack;
 mod read;
 mod recover;
 mod relocate;
@@ -160,6 +161,36 @@ impl Store {
             }
         }
         Ok(())
+    }
+    /// Whether a working disk still has a format without packs.
+    pub fn lacks_packs(&self) -> bool {
+        self.responsive_disks().any(|disk| !disk.packs.is_allowed())
+    }
+    /// Lets small replicas share files from now on. Older releases refuse the directories afterwards. The server must
+    /// have registered. If a disk fails, continues with the others and returns the first error.
+    pub fn allow_packs(&self) -> Result<()> {
+        let mut result = Ok(());
+        // Don't keep the lock while a disk is written.
+        let identities = self.inner.identities.lock().clone();
+        for (at, (index, mut identity)) in identities.into_iter().enumerate() {
+            let disk = &self.inner.disks[index];
+            if identity.allows_packs || disk.check_not_failed().and(disk.check_responds()).is_err() {
+                continue;
+            }
+            identity.allows_packs = true;
+            let made = disk.files.create_directory(&pack::pack_directory(&disk.directory));
+            let made = made.and_then(|()| disk.files.sync_directory(&disk.directory));
+            let made =
+                made.map_err(|error| Error::failed(&disk.directory, "making the directory of packs", &error));
+            match made.and_then(|()| identity.save(&*disk.files, &disk.directory)) {
+                Ok(()) => {
+                    self.inner.identities.lock()[at].1.allows_packs = true;
+                    disk.packs.allow();
+                }
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        result
     }
     pub fn disks(&self) -> Vec<DiskSpaceReport> {
         let disks = self.inner.disks.iter().map(|disk| disk.space_report());
@@ -407,7 +438,10 @@ impl Store {
     }
 
     fn emptiest_disk(&self) -> Result<&Arc<Disk>> {
-        let emptiest = self.responsive_disks().max_by_key(|disk| disk.space_report().free_bytes);
+        let has_choice = self.inner.disks.len() > 1;
+        let emptiest = self
+            .responsive_disks()
+            .max_by_key(|disk| if has_choice { disk.space_report().free_bytes } else { 0 });
         emptiest.ok_or_else(|| match self.healthy_disks().next() {
             Some(disk) => Error::DiskHangs { disk: disk.name() },
             None => Error::Closed,

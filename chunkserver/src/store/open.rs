@@ -23,6 +23,7 @@ use super::log::{InlineHooks, Log, LogOptions};
 use super::names::chunk_directory;
 use super::open_files::{OpenFileLimits, OpenFiles};
 use super::options::Options;
+use super::pack::Packs;
 use super::recover::{RecoveredDisk, Recovery};
 use super::replica;
 use super::scrub::ScrubCursor;
@@ -314,6 +315,11 @@ fn start_disk(
     })?;
     let path = directory.path.clone();
     let table_bytes = recovered.tables.full_bytes;
+    let allows_packs = directory.identity.as_ref().is_some_and(|identity| identity.allows_packs);
+    let packs = Packs::new(
+        allows_packs,
+        recovered.chunks.values().filter_map(|chunk| chunk.state.lock().meta.packed),
+    );
     let disk = Arc::new(Disk {
         directory: directory.path,
         options,
@@ -332,6 +338,7 @@ fn start_disk(
         generation: AtomicU64::new(recovered.generation),
         // One set of open files per disk: if opening a file on one disk hangs, the other disks go on.
         open_files: OpenFiles::new(files.clone(), open_files),
+        packs,
         name_changes: AtomicU64::new(0),
         names_synced: Mutex::new(0),
         space_granted: AtomicU64::new(0),

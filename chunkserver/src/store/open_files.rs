@@ -264,6 +264,9 @@ impl File for TrackedFile {
             self.file.start_writeback(from, to - from);
         }
     }
+    fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        self.file.punch_hole(offset, bytes)
+    }
     fn inode_number(&self) -> io::Result<u64> {
         self.file.inode_number()
     }

@@ -74,12 +74,13 @@ pub(crate) fn file_range(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -
     check_range(chunk, &state, offset, length)?;
     let whole = offset.is_multiple_of(BLOCK_BYTES) && length.is_multiple_of(BLOCK_BYTES) && length > 0;
     // Guard sent_and_overwritten: after an overwrite, readers no longer get blocks straight from the file.
-    if !whole || matches!(state.lent_blocks, LentBlocks::Over(_)) {
+    // A place in a pack can become a hole while it is being sent.
+    if !whole || state.meta.packed.is_some() || matches!(state.lent_blocks, LentBlocks::Over(_)) {
         return Err(Error::NotFromFile { handle: chunk.handle });
     }
     let blocks = block::blocks_in(offset, length);
     let snapshot = take_read_snapshot(disk, chunk, &state, blocks.clone())?;
-    let file = snapshot.file.ok_or(Error::NotFromFile { handle: chunk.handle })?;
+    let file = snapshot.file.ok_or(Error::NotFromFile { handle: chunk.handle })?.file;
     state.lent_blocks.lend(blocks);
     Ok(FileRange { file, crcs: snapshot.crcs })
 }
@@ -121,7 +122,7 @@ fn take_read_snapshot(disk: &Disk, chunk: &Chunk, state: &State, blocks: Range<u
     let missing = || Error::Corrupt { handle: chunk.handle, block: blocks.start };
     // Failing to open the file counts as damage, unless the process has merely run out of file descriptors.
     let file = disk
-        .existing_file(chunk, state)
+        .stored_bytes(chunk, state)
         .map_err(|error| Error::busy_if_too_many_files(&error).unwrap_or_else(missing))?;
     let start = block::start_of(blocks.start);
     let length = state.length().min(block::start_of(blocks.end - 1) + BLOCK_BYTES);
@@ -147,7 +148,7 @@ fn read_and_verify(disk: &Disk, chunk: &Chunk, snapshot: &ReadSnapshot) -> Resul
     if let Some(file) = &snapshot.file {
         // If the file is too short, the missing bytes stay zero. Unless a logged overwrite supplies them, the
         // checksums reveal that.
-        file.read_at(&mut bytes, start.into()).map_err(|error| {
+        file.read_at(&mut bytes, start).map_err(|error| {
             tracing::warn!(disk = %disk.directory.display(), handle = %chunk.handle, %error, "read failed");
             Error::Corrupt { handle: chunk.handle, block: snapshot.first_block }
         })?;

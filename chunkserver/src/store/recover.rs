@@ -22,6 +22,7 @@ use super::error::{Error, Result, is_disk_full};
 use super::files::{File, Files, Open};
 use super::format::{Change, Meta, Record, TableEntry, TableHeader};
 use super::names::{ChunkFileNames, chunk_directory, chunk_file_name};
+use super::pack::{list_packs, pack_directory, pack_path};
 use super::segment::{Replay, Segment, segment_path};
 use super::table::{self, LoadedTables, TableWriter, Tables};
 use super::together::{SYNCS, for_each_in_parallel};
@@ -193,6 +194,13 @@ impl Recovery<'_> {
         // Remove unused files before writing to others: there may be no other free space (trap T34).
         let used = chunks.iter().map(|(handle, chunk)| (*handle, chunk.meta.generation));
         let generation = names.remove_unused(used, self.files, self.directory)?;
+        let packs: BTreeSet<u64> =
+            chunks.values().filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
+        for unused in list_packs(self.files, self.directory)?.into_iter().filter(|pack| !packs.contains(pack))
+        {
+            self.files.remove(&pack_path(self.directory, unused))?;
+        }
+        let generation = generation.max(packs.last().map_or(0, |last| last + 1));
         let mut survived = SurvivedData { page_cache: page_cache_survived, log: true };
         if let Some(replay) = replay {
             survived.log = replay.ends_clean;
@@ -201,7 +209,8 @@ impl Recovery<'_> {
         if !survived.log {
             tracing::info!(disk = %self.directory.display(), "the log ends with an unfinished or damaged record");
         }
-        for (handle, chunk) in &mut *chunks {
+        self.sync_and_check_packs(&packs, chunks)?;
+        for (handle, chunk) in chunks.iter_mut().filter(|(_, chunk)| chunk.meta.packed.is_none()) {
             chunk.created = chunk.touched || names.contains(*handle, chunk.meta.generation);
         }
         // Syncing thousands of files one by one takes a rotating disk minutes, during which the server is down.
@@ -211,6 +220,33 @@ impl Recovery<'_> {
         })?;
         self.files.sync_directory(&chunk_directory(self.directory))?;
         Ok(generation)
+    }
+
+    /// Syncs the packs that the log has written to. Marks the replicas whose pack is missing or too short.
+    fn sync_and_check_packs(
+        &self,
+        packs: &BTreeSet<u64>,
+        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+    ) -> io::Result<()> {
+        let touched = chunks.values().filter(|chunk| chunk.touched);
+        let touched: BTreeSet<u64> = touched.filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
+        let mut lengths = BTreeMap::new();
+        for pack in packs {
+            let Some(file) = self.open_chunk_file(&pack_path(self.directory, *pack), Open::Existing)? else {
+                continue;
+            };
+            if touched.contains(pack) {
+                file.sync_all()?;
+            }
+            lengths.insert(*pack, file.len()?);
+        }
+        for chunk in chunks.values_mut() {
+            if let Some(place) = chunk.meta.packed {
+                let end = u64::from(place.offset) + u64::from(chunk.meta.content.length);
+                chunk.unreadable |= lengths.get(&place.pack).is_none_or(|length| *length < end);
+            }
+        }
+        if touched.is_empty() { Ok(()) } else { self.files.sync_directory(&pack_directory(self.directory)) }
     }
 
     fn recover_chunk_file(
@@ -240,19 +276,25 @@ impl Recovery<'_> {
                 continue;
             }
             let mut data = &bytes[..];
-            if let Some(Record::Change(change)) = Record::decode(&mut data)
-                && data.len() == change.length as usize
-                && let Some(chunk) = chunks.get_mut(&change.handle)
-            {
-                let name = chunk_file_name(change.handle, change.generation);
-                let path = chunk_directory(self.directory).join(name);
-                match self.open_chunk_file(&path, Open::Create)? {
-                    Some(file) => {
-                        file.write_at(data, change.offset.into())?;
-                        chunk.touched = true;
-                    }
-                    None => chunk.unreadable = true,
+            let (handle, length, path, offset) = match Record::decode(&mut data) {
+                Some(Record::Change(Change { handle, length, generation, offset, .. })) => {
+                    let name = chunk_file_name(handle, generation);
+                    (handle, length, chunk_directory(self.directory).join(name), offset)
                 }
+                Some(Record::Full { handle, meta: Meta { packed: Some(place), content, .. } }) => {
+                    (handle, content.length, pack_path(self.directory, place.pack), place.offset)
+                }
+                Some(_) | None => continue,
+            };
+            let Some(chunk) = chunks.get_mut(&handle).filter(|_| data.len() == length as usize) else {
+                continue;
+            };
+            match self.open_chunk_file(&path, Open::Create)? {
+                Some(file) => {
+                    file.write_at(data, offset.into())?;
+                    chunk.touched = true;
+                }
+                None => chunk.unreadable = true,
             }
         }
         Ok(())
@@ -303,7 +345,14 @@ fn replay_record(
     match record {
         Record::Full { handle, meta } => {
             if chunks.get(&handle).is_none_or(|chunk| chunk.as_of < sequence) {
-                chunks.insert(handle, ReplayedChunk::new(meta, sequence));
+                let mut replayed = ReplayedChunk::new(meta, sequence);
+                if replayed.meta.packed.is_some() {
+                    // This record or an earlier one has the content, which may be missing in the pack.
+                    replayed.logged =
+                        chunks.remove(&handle).map(|earlier| earlier.logged).unwrap_or_default();
+                    replayed.logged.push(sequence);
+                }
+                chunks.insert(handle, replayed);
             }
         }
         Record::Version { handle, version } => {
@@ -356,7 +405,7 @@ impl ReplayedChunk {
         let last = self.pending.last().map_or(self.meta.content.serial, |pending| pending.serial);
         let follows = change.serial == last.next() && change.generation == self.meta.generation;
         let before = self.pending.last().map_or(self.meta.content.length, |pending| pending.chunk_length);
-        if !follows || !is_consistent_change(&change, before) {
+        if !follows || self.meta.packed.is_some() || !is_consistent_change(&change, before) {
             return None;
         }
         self.has_unsynced_acks |= change.acked_unsynced;
@@ -436,7 +485,7 @@ impl ReplayedChunk {
                     file.sync_all()?;
                 }
             }
-            None => self.meta.corrupt |= length > 0,
+            None => self.meta.corrupt |= length > 0 && self.meta.packed.is_none(),
         }
         Ok(())
     }

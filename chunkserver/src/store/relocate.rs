@@ -52,7 +52,8 @@ pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Optio
 fn can_move(state: &State) -> bool {
     let Meta { version, adopted, partial, corrupt, .. } = state.meta;
     let is_whole = adopted == version && !partial && !corrupt && !state.restored;
-    !state.removed && is_whole && state.created && state.overlays.is_empty() && state.sync_waiters.is_empty()
+    let is_stored = state.created || state.meta.packed.is_some();
+    !state.removed && is_whole && is_stored && state.overlays.is_empty() && state.sync_waiters.is_empty()
 }
 
 /// Copies a replica to another disk, with every byte verified. `None` if it can't move now.
@@ -107,7 +108,12 @@ impl Relocation {
                 return Ok(false);
             }
             // The copy is synced, so a power cut can't undo acknowledged mutations.
-            Meta { generation: self.file.generation, has_unsynced_acks: false, ..state.meta.clone() }
+            Meta {
+                generation: self.file.generation,
+                has_unsynced_acks: false,
+                packed: None,
+                ..state.meta.clone()
+            }
         };
         let version = meta.version;
         let bytes = meta.content.encoded_bytes() + SMALL_RECORD_BYTES;

@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 
 use super::chunk::{Chunk, LentBlocks, State};
 use super::content::{Membership, ReplicaState};
-use super::disk::{Disk, SMALL_RECORD_BYTES};
+use super::disk::{Disk, SMALL_RECORD_BYTES, Storage};
 use super::error::{Error, Result};
 use super::format::{Meta, Record};
 use super::log::{AppendOptions, LogPermit};
@@ -76,7 +76,7 @@ pub(crate) fn add_to_disk(
 /// The remaining work after a replica was emptied.
 struct OldFileCleanup {
     sequence: u64,
-    old: Option<std::path::PathBuf>,
+    old: Option<Storage>,
     waiters: Vec<Completion>,
 }
 
@@ -88,7 +88,7 @@ fn clear_replica_content(
     permit: &mut LogPermit<'_>,
     meta: Meta,
 ) -> Result<ReplicaState> {
-    let old = state.created.then(|| disk.path_of(chunk.handle, state.meta.generation));
+    let old = disk.storage_of(chunk, &state);
     let waiters = std::mem::take(&mut state.sync_waiters);
     state.meta = meta.clone();
     state.created = false;
@@ -112,7 +112,7 @@ impl OldFileCleanup {
         self.waiters.iter().for_each(|waiter| waiter.finish(Err(Error::AdoptionOvertaken { handle })));
         disk.log.wait_durable(self.sequence)?;
         fault::at("store::emptied::before_file");
-        self.old.map_or(Ok(()), |old| disk.remove_file(&old))
+        disk.free_storage(self.old)
     }
 }
 
@@ -222,7 +222,7 @@ pub(crate) fn delete(disk: &Arc<Disk>, chunk: &Arc<Chunk>, version_max: ChunkVer
     if state.removed || state.meta.version > version_max {
         return Ok(false);
     }
-    let old = state.created.then(|| disk.path_of(handle, state.meta.generation));
+    let old = disk.storage_of(chunk, &state);
     let waiters = std::mem::take(&mut state.sync_waiters);
     fault::at("store::delete::before_record");
     state.removed = true;

@@ -23,6 +23,7 @@ mod draft;
 mod flips;
 mod inline;
 mod life;
+mod packs;
 mod relocate;
 mod room;
 mod sync;

@@ -12,7 +12,7 @@ use crate::cluster::{Admission, HeartbeatRefusal, Registration};
 use crate::leader::lease_extension_threshold;
 use crate::raft::ReadView;
 use crate::raft::level::BEFORE_FILES;
-use crate::state::command::WriteReport;
+use crate::state::command::{GROUPS_LEVEL, WriteReport};
 use crate::state::{Applied, Command, Point, Rejected, Server, read};
 
 /// Maximum number of leases, and of failures, in one heartbeat. The chunkserver sends the rest with its next
@@ -307,6 +307,7 @@ impl Service {
         };
         self.take_lease_and_failure_reports(server, request, reply);
         reply.denied = denied;
+        reply.allows_packs = read::cluster_level(&self.node.view())? >= GROUPS_LEVEL;
         reply.term = reign.term.raw();
         reply.leader = true;
         Ok(())

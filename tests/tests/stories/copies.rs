@@ -112,7 +112,8 @@ async fn a_replaced_disk_is_added_on_request() {
     let client = cluster.client().await.unwrap();
     for number in 0..FILES {
         let options = PutOptions { replication: 4, ..PutOptions::default() };
-        client.put(&b"kept"[..], &format!("/f{number}"), options, |_| {}).await.unwrap();
+        // Too large for a pack, so that each replica has a file.
+        client.put(&vec![7; 70_000][..], &format!("/f{number}"), options, |_| {}).await.unwrap();
     }
     let chunks = || -> Vec<_> {
         let files = std::fs::read_dir(first.join("chunks")).unwrap();

@@ -15,6 +15,7 @@ use gfs_tests::{Cluster, Shape, eventually};
 const PATIENCE: Duration = Duration::from_secs(90);
 const READ: &str = "/read";
 const UNREAD: &str = "/unread";
+const PACKED: &str = "/packed";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_is_repaired_and_never_read() {
@@ -24,6 +25,16 @@ async fn damage_is_repaired_and_never_read() {
     for path in [READ, UNREAD] {
         client.put(&bytes[..], path, PutOptions::default(), |_| {}).await.unwrap();
     }
+    let pack = eventually("a small file goes into a pack", PATIENCE, async || {
+        client
+            .put(&b"small"[..], PACKED, PutOptions { replace: true, ..PutOptions::default() }, |_| {})
+            .await?;
+        let chunk = chunks(&client, PACKED).await.remove(0);
+        let packs = cluster.data_of(&holder(&cluster, &chunk, 0)).join("packs");
+        Ok((std::fs::read_dir(packs)?.next().context("the server has no pack")??.path(), chunk))
+    });
+    let (pack, packed) = pack.await.unwrap();
+    flip(&pack, 2).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let reader = tokio::spawn(read_again_and_again(cluster.client().await.unwrap(), bytes, stop.clone()));
 
@@ -40,7 +51,8 @@ async fn damage_is_repaired_and_never_read() {
     cluster.kill(&down).unwrap();
     flip(&chunk_file(&cluster, &down, &read[1]).unwrap(), 5).unwrap();
     cluster.restart(&down).unwrap();
-    for (server, chunk) in rotten.iter().chain([&(down, &read[1])]) {
+    for (server, chunk) in rotten.iter().chain([&(down, &read[1]), &(holder(&cluster, &packed, 0), &packed)])
+    {
         let line = format!("checksum mismatch handle={}", chunk.handle);
         eventually("the damage is found", PATIENCE, async || {
             ensure!(!cluster.logged(&line).is_empty(), "{server} has not logged the damage: {line}");
@@ -113,7 +125,7 @@ fn flip(path: &Path, at: u64) -> Result<()> {
 /// Waits until every chunk has at least `goal` identical good replicas.
 async fn wait_until_whole(client: &Client, goal: usize) {
     eventually("every chunk is whole again", PATIENCE, async || {
-        for path in [READ, UNREAD] {
+        for path in [READ, UNREAD, PACKED] {
             let file = client.open(path).await?;
             for index in 0..file.chunks().await?.len() {
                 let index = ChunkIndex::from_raw(u32::try_from(index)?);

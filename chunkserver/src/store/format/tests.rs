@@ -71,6 +71,19 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 #[test]
+fn packed_replicas_are_stored_as_always() {
+    let handle = ChunkHandle::from_raw(1);
+    let content = Content { length: 3, block_crcs: vec![0xdead_beef], ..Content::default() };
+    let meta = Meta { content, packed: Some(PackPlace { pack: 5, offset: 4096 }), ..Meta::default() };
+    let mut entry = Vec::new();
+    TableEntry { handle, as_of: 9, meta: Some(meta.clone()) }.encode(&mut entry);
+    let lines = [hex(&Record::Full { handle, meta }.encode()), hex(&entry)];
+    expect_test::expect![[r#"
+        0a010000000000000000000000000000000000000000000000000000000000000000000000000000000003000000000000000000000001000000efbeadde0000000000000000050000000000000000100000
+        5a0000007bc15813010000000000000009000000000000000300000000000000000000000000000000000000000000000000000000000000000003000000000000000000000001000000efbeadde0000000000000000050000000000000000100000"#]].assert_eq(&lines.join("\n"));
+}
+
+#[test]
 fn records_and_tables_of_format_1_can_be_read() {
     let old = unhex(
         "0301000000000000000200000000000000030000000000000003000000000000000d0400000005000000090000000000000006000000000000\
@@ -106,7 +119,8 @@ prop_compose! {
     }
 }
 prop_compose! {
-    fn metas()(numbers in any::<[u64; 3]>(), mark in prop::option::of(0..u64::MAX), flags in any::<[bool; 3]>(), content in contents()) -> Meta {
+    fn metas()(numbers in any::<[u64; 3]>(), mark in prop::option::of(0..u64::MAX), flags in any::<[bool; 3]>(), content in contents(),
+        place in prop::option::of((0..=COUNT_MAX, any::<u32>()))) -> Meta {
         Meta {
             version: ChunkVersion::from_raw(numbers[0]),
             adopted: ChunkVersion::from_raw(numbers[1]),
@@ -115,6 +129,7 @@ prop_compose! {
             partial: flags[0],
             corrupt: flags[1],
             has_unsynced_acks: flags[2],
+            packed: place.filter(|_| (1..=CONTENT_BYTES_MAX).contains(&content.length)).map(|(pack, offset)| PackPlace { pack, offset }),
             content,
         }
     }

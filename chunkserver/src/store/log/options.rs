@@ -9,6 +9,8 @@ use crate::store::error::{Error, Result};
 /// When a record's callback is called.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum SyncLevel {
+    /// The record is written with the next one, which its caller adds at once. The log's thread is not woken for it.
+    WithNext,
     /// When the record is written. The record then survives the end of the process. Causes no sync.
     Written,
     /// When the record is synced. The record then survives a power cut.

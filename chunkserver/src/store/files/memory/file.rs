@@ -133,6 +133,10 @@ impl File for MemoryFile {
     fn start_writeback(&self, offset: u64, bytes: u64) {
         self.machine.lock().written_back.push((offset, bytes));
     }
+    fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        let inside = bytes.min(self.len()?.saturating_sub(offset));
+        self.write_at(&vec![0; usize::try_from(inside).unwrap_or_default()], offset)
+    }
     fn inode_number(&self) -> io::Result<u64> {
         Ok(self.node)
     }
