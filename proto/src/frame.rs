@@ -346,6 +346,10 @@ fn parse_head(bytes: &[u8; HEAD_BYTES]) -> io::Result<ParsedHead> {
     })
 }
 
+/// Most bytes of a payload that one system call reads. Larger reads wake the sender less often, but must still fit into
+/// the CPU cache.
+const READ_BYTES_MAX: usize = 512 * 1024;
+
 /// Reads a payload and verifies each piece while it is in the CPU cache. The inner error is the index of the first
 /// damaged block of the chunk. Even then the whole payload has been read, so the connection stays usable.
 ///
@@ -358,12 +362,19 @@ pub async fn read_and_verify_payload(
     let length = frame.head.payload_length();
     let mut payload = POOL.take_buffer(length as usize);
     let mut damaged = None;
+    let mut start = 0;
     for (piece, crc) in block_pieces(frame.head.offset, length).zip(&frame.crcs) {
-        let start = payload.bytes.len();
-        read_exact_appending(stream, &mut payload.bytes, piece as usize).await?;
-        if crc32fast::hash(&payload.bytes[start..]) != *crc {
+        let end = start + piece as usize;
+        while payload.bytes.len() < end {
+            let wanted = (length as usize - payload.bytes.len()).min(READ_BYTES_MAX);
+            if stream.read_buf(&mut (&mut payload.bytes).limit(wanted)).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        if crc32fast::hash(&payload.bytes[start..end]) != *crc {
             damaged = damaged.or(block_of(frame.head.offset, start));
         }
+        start = end;
     }
     Ok(damaged.map_or(Ok(payload.freeze()), Err))
 }
