@@ -242,7 +242,7 @@ fn select_listed_parts(
             part.e_tag.as_ref().is_none_or(|etag| etag.value() == stored.part.etag)
                 && stored.part.sum.as_ref().is_none_or(is_same)
         };
-        // If the part was sent several times, prefer the one already in place in `data`, then the newest.
+        // If the part was sent several times, prefer the copy that needs no moving, then the newest.
         let found = candidates
             .into_iter()
             .filter(is_listed)

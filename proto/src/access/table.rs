@@ -1,5 +1,4 @@
-//! Who may call each RPC. `build.rs` lists the calls, so a new one does not compile until it has a row here. The
-//! manual shows the table in docs/security.md.
+//! Who may call each RPC. `build.rs` lists the calls, so a new one does not compile until it has a row here.
 
 use super::{Caller, Mode, Role, UserKind, closed_error};
 use crate::{Error, Result};
