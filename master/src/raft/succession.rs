@@ -31,6 +31,9 @@ use super::types::{LogId, Membership, Raft, Vote};
 const GAP_FACTOR: u32 = 4;
 /// How long a gap counts. So a slow network or a busy machine causes at most one needless election in this time.
 const GAP_MEMORY: Duration = Duration::from_secs(600);
+/// Gaps that begin this soon after a voter's first message don't count. If its machine had vanished, the leader is still
+/// waiting on old connections.
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
 /// How long a voter that is asked waits for its own verdict. After a kill all voters reach theirs at nearly the same
 /// time. With this wait they all get the same answers, and choose the same successor.
 const VERDICT_PATIENCE: Duration = Duration::from_millis(20);
@@ -67,8 +70,25 @@ impl LongestGap {
 
 #[derive(Debug, Default)]
 struct Heard {
+    first_at: Option<Moment>,
     last: Option<LastMessage>,
     gap: LongestGap,
+}
+
+impl Heard {
+    /// Returns false for a message of an earlier leader.
+    fn record(&mut self, message: LastMessage, timers: Timers) -> bool {
+        let first_at = *self.first_at.get_or_insert(message.at);
+        match &self.last {
+            Some(last) if message.vote < last.vote => return false,
+            Some(last) if message.vote == last.vote && last.at.since(first_at) >= RECONNECT_TIME => {
+                self.gap.record(message.at.since(last.at), message.at, timers);
+            }
+            Some(_) | None => {}
+        }
+        self.last = Some(message);
+        true
+    }
 }
 
 pub(super) struct Succession {
@@ -100,18 +120,11 @@ impl Succession {
 
     /// Notes a message of a leader, which came over a connection with this signal of its end.
     pub(super) fn record_message(&self, vote: Vote, closed: CancellationToken) {
-        let now = self.now();
+        let message = LastMessage { vote, at: self.now(), closed };
         let mut heard = self.heard.lock();
-        match &heard.last {
-            Some(last) if vote < last.vote => return,
-            Some(last) if vote == last.vote => {
-                let gap = now.since(last.at);
-                heard.gap.record(gap, now, self.timers);
-            }
-            Some(_) | None => {}
+        if heard.record(message, self.timers) {
+            self.verdict.send_if_modified(|verdict| verdict.take().is_some());
         }
-        heard.last = Some(LastMessage { vote, at: now, closed });
-        self.verdict.send_if_modified(|verdict| verdict.take().is_some());
     }
 
     /// Answers a voter that asks whether the leader with this vote is gone. That leader is asked, too.
@@ -278,6 +291,21 @@ mod tests {
         assert_eq!(limit_after(100, 600_999), 3600);
         assert_eq!(limit_after(120, 601_000), 480);
         assert_eq!(limit_after(5000, 602_000), 480, "an outage says nothing about the leader's speed");
+    }
+
+    #[test]
+    fn gaps_right_after_a_start_do_not_count() {
+        let mut heard = Heard::default();
+        let mut limit_after = |now_ms| {
+            let message = LastMessage {
+                vote: Vote::new_committed(1, 1),
+                at: at(now_ms),
+                closed: CancellationToken::new(),
+            };
+            assert!(heard.record(message, Timers::default()));
+            heard.gap.silence_max(Timers::default()).as_millis()
+        };
+        assert_eq!([5000, 5900, 7000, 7100, 7400].map(&mut limit_after), [400, 400, 400, 400, 1200]);
     }
 
     #[test]
