@@ -25,16 +25,6 @@ async fn damage_is_repaired_and_never_read() {
     for path in [READ, UNREAD] {
         client.put(&bytes[..], path, PutOptions::default(), |_| {}).await.unwrap();
     }
-    let pack = eventually("a small file goes into a pack", PATIENCE, async || {
-        client
-            .put(&b"small"[..], PACKED, PutOptions { replace: true, ..PutOptions::default() }, |_| {})
-            .await?;
-        let chunk = chunks(&client, PACKED).await.remove(0);
-        let packs = cluster.data_of(&holder(&cluster, &chunk, 0)).join("packs");
-        Ok((std::fs::read_dir(packs)?.next().context("the server has no pack")??.path(), chunk))
-    });
-    let (pack, packed) = pack.await.unwrap();
-    flip(&pack, 2).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let reader = tokio::spawn(read_again_and_again(cluster.client().await.unwrap(), bytes, stop.clone()));
 
@@ -51,8 +41,7 @@ async fn damage_is_repaired_and_never_read() {
     cluster.kill(&down).unwrap();
     flip(&chunk_file(&cluster, &down, &read[1]).unwrap(), 5).unwrap();
     cluster.restart(&down).unwrap();
-    for (server, chunk) in rotten.iter().chain([&(down, &read[1]), &(holder(&cluster, &packed, 0), &packed)])
-    {
+    for (server, chunk) in rotten.iter().chain([&(down, &read[1])]) {
         let line = format!("checksum mismatch handle={}", chunk.handle);
         eventually("the damage is found", PATIENCE, async || {
             ensure!(!cluster.logged(&line).is_empty(), "{server} has not logged the damage: {line}");
@@ -61,7 +50,19 @@ async fn damage_is_repaired_and_never_read() {
         .await
         .unwrap();
     }
+    // Damage a replica in a pack. A restart would repair it from the server's log, so that comes first.
+    let pack = eventually("a small file goes into a pack", PATIENCE, async || {
+        client
+            .put(&b"small"[..], PACKED, PutOptions { replace: true, ..PutOptions::default() }, |_| {})
+            .await?;
+        let chunk = chunks(&client, PACKED).await.remove(0);
+        let packs = cluster.data_of(&holder(&cluster, &chunk, 0)).join("packs");
+        Ok((std::fs::read_dir(packs)?.next().context("the server has no pack")??.path(), chunk))
+    });
+    let (pack, packed) = pack.await.unwrap();
+    flip(&pack, 2).unwrap();
     wait_until_whole(&client, 3).await;
+    assert!(!cluster.logged(&format!("checksum mismatch handle={}", packed.handle)).is_empty());
 
     // If the disk's table of replicas is damaged, the server refuses to start. Its replicas are then replaced
     // on other servers.
