@@ -11,7 +11,7 @@ use std::fmt::Debug;
 use gfs_proto::id::ChunkHandle;
 
 /// A block is split in halves at this number of entries. Larger blocks save little, and take longer to search.
-const BLOCK_MAX: usize = 512;
+const BLOCK_MAX: usize = 1024;
 /// A block with fewer entries joins the one before it, so that deletions free memory.
 const BLOCK_MIN: usize = 64;
 
@@ -228,6 +228,7 @@ impl<Kind: Copy + PartialEq> Block<Kind> {
         Self { first, lowest, kinds: kinds.into(), words: words.into(), count, widths }
     }
 
+    #[inline]
     fn cell(&self, column: usize, row: usize) -> u64 {
         let width = usize::from(self.widths[column]);
         if width == 0 {

@@ -34,16 +34,18 @@ pub(crate) struct ReportedReplica {
     pub(crate) length: u32,
 }
 
-/// The length is packed as a floating-point number, so that small and large chunks take equally few bits.
+/// The length is packed as a floating-point number, so that small and large chunks take equally few bits. The first
+/// bit of a shifted length is always 1, so it shares its place with the shift.
 impl Packable for ReportedReplica {
     type Kind = Self;
 
     fn split(self) -> (Self, u64) {
         let shift = (u32::BITS - self.length.leading_zeros()).saturating_sub(LENGTH_BITS);
-        (Self { length: 0, ..self }, u64::from(shift << LENGTH_BITS | self.length >> shift))
+        (Self { length: 0, ..self }, u64::from((shift << (LENGTH_BITS - 1)) + (self.length >> shift)))
     }
     fn join(kind: Self, number: u64) -> Self {
-        let length = (number % (1 << LENGTH_BITS)) << (number >> LENGTH_BITS);
+        let shift = (number >> (LENGTH_BITS - 1)).saturating_sub(1);
+        let length = (number - (shift << (LENGTH_BITS - 1))) << shift;
         Self { length: u32::try_from(length).unwrap_or(u32::MAX), ..kind }
     }
 }
