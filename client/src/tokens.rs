@@ -2,15 +2,15 @@
 //!
 //! A file has one token a line, for any number of clusters. Empty lines and everything behind `#` are ignored.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gfs_proto::access::{Token, TokenNet, token_net};
+use gfs_proto::files::replace_private_file;
 use gfs_proto::net::Net;
-use gfs_proto::random::{Random, SystemRandom};
 use gfs_proto::{Error, Result};
 
 /// The variable that names a token file.
@@ -225,25 +225,12 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let old = fs::metadata(&path).ok();
     old.iter().try_for_each(require_regular_file)?;
-    // Use a random temporary name: several programs may rewrite the file at the same time.
-    let temporary = path.with_file_name(format!(".token-{:016x}", SystemRandom.bits64()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let mut fill_and_rename = || {
-        if let Some(old) = &old {
-            fchown(&file, Some(old.uid()), Some(old.gid()))?;
-            file.set_permissions(old.permissions())?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)
-    };
-    fill_and_rename().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+    replace_private_file(&path, text.as_bytes(), old.as_ref())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use gfs_proto::pb;
 

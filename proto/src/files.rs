@@ -3,14 +3,16 @@
 //! Chunkservers do all their disk access through [`Files`], so that tests can use files in memory that lose power.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation};
+
+use crate::random::{Random, SystemRandom};
 
 /// How to open a file. It is always opened for reading and writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +76,25 @@ pub fn create_temporary(files: &dyn Files, path: &Path) -> io::Result<Arc<dyn Fi
 /// Replaces a small file of this machine, atomically and durably. The temporary file has the extension `tmp`.
 pub fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_file_in(&RealFiles, path, &path.with_extension("tmp"), |_| Ok(content.to_vec()), || Ok(()))
+}
+
+/// Like [`replace_file`], for a secret: others can't read it at any moment. The new file gets the owner and mode of
+/// `model`, or else is readable only by this user. Several programs may replace the file at the same time.
+pub fn replace_private_file(path: &Path, content: &[u8], model: Option<&fs::Metadata>) -> io::Result<()> {
+    let temporary = path.with_file_name(format!(".new-{:016x}", SystemRandom.bits64()));
+    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let mut fill_and_rename = || {
+        if let Some(model) = model {
+            fchown(&file, Some(model.uid()), Some(model.gid()))?;
+            file.set_permissions(model.permissions())?;
+        }
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    fill_and_rename().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+    RealFiles.sync_directory(directory.unwrap_or(Path::new(".")))
 }
 
 /// Makes a directory that only its owner can enter, and its missing parents with the usual mode. An existing

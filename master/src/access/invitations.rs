@@ -1,11 +1,10 @@
 //! Keeps valid invitations in files, so that servers installed from packages or in containers can join unattended.
 
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gfs_proto::access::Invitation;
+use gfs_proto::files::replace_private_file;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::{Error, Result, pb};
 
@@ -55,7 +54,7 @@ impl Access {
             let text = invitation.with_contact(&contact).to_text();
             self.environment
                 .workers
-                .run(move || write_privately(&path, &text))
+                .run(move || replace_private_file(&path, format!("{text}\n").as_bytes(), None))
                 .await?
                 .map_err(Error::unavailable)?;
         }
@@ -67,13 +66,4 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
-}
-
-/// Replaces a file with one that only its owner can read. It needs no sync: each start writes it again.
-fn write_privately(path: &Path, line: &str) -> io::Result<()> {
-    let temporary = with_suffix(path, ".new");
-    std::fs::remove_file(&temporary).ok();
-    let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    writeln!(file, "{line}")?;
-    std::fs::rename(&temporary, path)
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-use crate::files::replace_file;
+use crate::files::replace_private_file;
 use crate::{Error, Result, pb};
 
 const HEAD: &[u8] = b"GFSK\x01";
@@ -63,8 +63,7 @@ pub(super) fn store(dir: &Path, saved: &pb::SavedCredentials) -> io::Result<()> 
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(error),
     }
-    replace_file(&tls.join(FILE), &encode(saved))?;
-    fs::set_permissions(tls.join(FILE), fs::Permissions::from_mode(0o600))
+    replace_private_file(&tls.join(FILE), &encode(saved), None)
 }
 
 /// Removes the key and certificates that an earlier attempt to join a cluster has left in a data directory.
