@@ -20,6 +20,9 @@ const READ_FILE_BYTES: usize = 8 << 20;
 const TASKS: usize = 16;
 /// How long chunkservers may take to learn of a changed setting.
 const SETTLE: Duration = Duration::from_secs(3);
+/// How long one cluster works before the next one. The speed of a shared machine changes from second to second, by
+/// much more than the differences that are measured here.
+const TURN: Duration = Duration::from_millis(100);
 
 /// The workloads, in an order in which each finds the files that it needs.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +52,7 @@ struct Contender {
     client: Client,
     bench: Bench,
     cluster: Cluster,
-    /// For each workload, the processor time of each round divided by that of the open cluster.
+    /// For each workload, the processor time of each turn divided by that of the open cluster.
     cost_ratios: [Vec<f64>; WORKS.len()],
 }
 
@@ -66,21 +69,23 @@ pub(crate) async fn run(settings: &Bench, chunk_bytes: u64, rounds: usize, table
     tokio::time::sleep(SETTLE).await;
     for round in 0..rounds {
         for contender in &all {
-            contender.client.mkdir_all("/bench/stream").await?;
+            contender.create_files().await?;
         }
         for (number, (work, name, unit)) in WORKS.into_iter().enumerate() {
-            // Each round begins with another cluster, so that none always follows the same one.
-            let first = round % all.len();
-            let mut results = Vec::new();
-            for contender in all.iter().cycle().skip(first).take(all.len()) {
-                results.push(contender.measure(work).await?);
-            }
-            results.rotate_right(first);
-            let Round { ours: open_speed, cost: open_cost, .. } = results[0];
-            for (contender, result) in all.iter_mut().zip(results) {
-                contender.cost_ratios[number].push(result.cost / open_cost);
-                let result = Round { limit: open_speed, ..result };
-                table.add(format!("{name}: {}", contender.name), unit, "the open cluster", result);
+            let is_stream = matches!(work, Work::WriteStream | Work::ReadStream);
+            let turns = if is_stream {
+                1
+            } else {
+                usize::try_from(settings.duration.as_millis() / TURN.as_millis())?.max(1)
+            };
+            for turn in 0..turns {
+                let results = measure_in_turns(&all, work, round + turn).await?;
+                let Round { ours: open_speed, cost: open_cost, .. } = results[0];
+                for (contender, result) in all.iter_mut().zip(results) {
+                    contender.cost_ratios[number].push(result.cost / open_cost);
+                    let result = Round { limit: open_speed, ..result };
+                    table.add(format!("{name}: {}", contender.name), unit, "the open cluster", result);
+                }
             }
         }
         for contender in &all {
@@ -101,6 +106,17 @@ pub(crate) async fn run(settings: &Bench, chunk_bytes: u64, rounds: usize, table
     Ok(())
 }
 
+/// Measures each cluster once. Each turn begins with another one, so that none always comes first.
+async fn measure_in_turns(all: &[Contender], work: Work, turn: usize) -> Result<Vec<Round>> {
+    let first = turn % all.len();
+    let mut results = Vec::new();
+    for contender in all.iter().cycle().skip(first).take(all.len()) {
+        results.push(contender.measure(work, turn).await?);
+    }
+    results.rotate_right(first);
+    Ok(results)
+}
+
 impl Contender {
     async fn start(name: &'static str, shape: Shape, settings: &Bench) -> Result<Self> {
         let cluster = Cluster::start(shape).await?;
@@ -108,22 +124,29 @@ impl Contender {
             masters: cluster.masters(),
             directory: cluster.directory().into(),
             processors: Processors::of(processes(&cluster)),
+            duration: TURN,
             ..*settings
         };
         Ok(Self { name, client: cluster.client().await?, bench, cluster, cost_ratios: Default::default() })
     }
 
+    async fn create_files(&self) -> Result<()> {
+        self.client.mkdir_all("/bench/stream").await?;
+        self.client.fs().write("/bench/pieces", Bytes::from(limit::noise(READ_FILE_BYTES))).await?;
+        self.client.fs().create("/bench/records").await?;
+        Ok(())
+    }
+
     /// The result has no limit yet.
-    async fn measure(&self, work: Work) -> Result<Round> {
+    async fn measure(&self, work: Work, turn: usize) -> Result<Round> {
         let Self { bench, client, .. } = self;
         let fs = client.fs();
         match work {
             Work::WriteStream => bench.throughput(0.0, stream::write(client, 1, bench.stream_bytes)).await,
             Work::ReadStream => bench.throughput(0.0, stream::read(client, 1, bench.stream_bytes)).await,
             Work::ReadPieces => {
-                fs.write("/bench/pieces", Bytes::from(limit::noise(READ_FILE_BYTES))).await?;
                 let file = fs.open("/bench/pieces").await?;
-                file.read().await?;
+                file.read_at(0, 1).await?;
                 let reads = closed_loop(TASKS, bench.duration, |_, _| {
                     let file = file.clone();
                     let offset = rand::random_range(0..READ_FILE_BYTES / RECORD_BYTES) * RECORD_BYTES;
@@ -132,8 +155,8 @@ impl Contender {
                 bench.operations(0.0, reads).await
             }
             Work::Append => {
-                let file = fs.create("/bench/records").await?;
-                // The first record creates the chunk and its lease, which are not measured.
+                let file = fs.open("/bench/records").await?;
+                // The first record gets the chunk and its lease, which is not measured.
                 file.append("first").await?;
                 let record = Bytes::from(limit::noise(RECORD_BYTES));
                 let appends = closed_loop(TASKS, bench.duration, |_, _| {
@@ -145,7 +168,7 @@ impl Contender {
             Work::SmallFiles => {
                 let content = Bytes::from(limit::noise(SMALL_FILE_BYTES));
                 let writes = closed_loop(TASKS, bench.duration, |task, count| {
-                    let write = fs.write(format!("/bench/small-{task}-{count}"), &content);
+                    let write = fs.write(format!("/bench/small-{turn}-{task}-{count}"), &content);
                     async move { Ok(write.await.map(drop)?) }
                 });
                 bench.operations(0.0, writes).await

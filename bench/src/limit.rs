@@ -5,11 +5,13 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use gfs_proto::net::{TcpNet, channel};
+use gfs_client::tokens::TokenSource;
+use gfs_proto::net::{Net, TcpNet, channel};
 use gfs_proto::pb;
 use gfs_proto::pb::master_client::MasterClient;
 
@@ -123,10 +125,13 @@ pub(crate) fn synced_log(
 pub(crate) async fn echo(masters: &[String], callers: usize, duration: Duration) -> Result<Rate> {
     let master = masters.first().context("no master's address is given")?;
     let channels = callers.min(crate::metadata::CLIENTS_MAX);
+    let tokens = TokenSource::of_this_machine().candidates(masters)?;
+    let mut net: Arc<dyn Net> = Arc::new(TcpNet);
+    if tokens.are_required {
+        net = tokens.net(net, None)?;
+    }
     let clients = (0..channels)
-        .map(|_| {
-            Ok(MasterClient::new(channel(std::sync::Arc::new(TcpNet), master, Duration::from_secs(10))?))
-        })
+        .map(|_| Ok(MasterClient::new(channel(net.clone(), master, Duration::from_secs(10))?)))
         .collect::<Result<Vec<_>>>()?;
     closed_loop(callers, duration, |caller, _| {
         let mut client = clients[caller % channels].clone();

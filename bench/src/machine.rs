@@ -3,6 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
+use nix::time::ClockId;
+use nix::unistd::Pid;
+
 /// The processor time of several processes.
 pub(crate) struct Processors {
     processes: Vec<u32>,
@@ -21,30 +26,19 @@ impl Processors {
 
     /// Processor time of all these processes since they started.
     pub(crate) fn used(&self) -> Duration {
-        self.processes.iter().filter_map(|process| used(*process, OWN_FIELD)).sum()
+        let used = |process: &u32| {
+            let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(process.cast_signed()));
+            clock.and_then(ClockId::now).ok().map(Duration::from)
+        };
+        self.processes.iter().filter_map(used).sum()
     }
 }
 
 /// The processor time of the children of this process that it has waited for.
 pub(crate) fn used_by_ended_children() -> Duration {
-    used(std::process::id(), CHILDREN_FIELD).unwrap_or_default()
+    let Ok(usage) = getrusage(UsageWho::RUSAGE_CHILDREN) else { return Duration::ZERO };
+    Duration::from_micros((usage.user_time() + usage.system_time()).num_microseconds().unsigned_abs())
 }
-
-/// The fields of `stat` with the user time of a process, and of its ended children. The system time follows each.
-const OWN_FIELD: usize = 14;
-const CHILDREN_FIELD: usize = 16;
-
-/// User and system time, from this field of a process's `stat` and the next one.
-fn used(process: u32, field: usize) -> Option<Duration> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name in parentheses can contain spaces; field 3 follows it.
-    let mut fields = text.rsplit_once(") ")?.1.split(' ').skip(field - 3);
-    let ticks = fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?;
-    Some(Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND))
-}
-
-/// Number of ticks per second. `stat` gives times in ticks. Linux has this value on all supported processors.
-const TICKS_PER_SECOND: u64 = 100;
 
 /// Processors, memory, kernel and filesystem in one line.
 pub(crate) fn describe(directory: &Path) -> String {
