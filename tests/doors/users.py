@@ -10,6 +10,7 @@ import ssl
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import boto3
 from boto3.s3.transfer import TransferConfig
@@ -61,7 +62,7 @@ def start_gateway(port, *flags):
     with open(f"logs/gateway-{port}.log", "w") as log:
         gateways.append(subprocess.Popen(command, stderr=log, env={**os.environ, "GFS_TOKEN_FILE": "door.token"}))
     wait_for("a gateway listens", lambda: listens(port) or gateways[-1].poll() is not None)
-    assert gateways[-1].poll() is None, open(f"logs/gateway-{port}.log").read()
+    assert gateways[-1].poll() is None, Path(f"logs/gateway-{port}.log").read_text()
 
 
 def client(key, port=21443, trusted="ca.pem"):
@@ -190,7 +191,7 @@ def strangers_learn_only_the_health():
     monitor = add_user("prometheus", "--monitor")
     assert page(21444, "/metrics")[0] == 200 and page(21444, "/healthz", FAR) == (200, "ok\n")
     wait_for("a monitor reads metrics", lambda: page(21444, "/metrics", FAR, monitor, "ca.pem")[0] == 200)
-    for token, trusted in [(None, None), (monitor, None), (None, "ca.pem"), (open("ann.token").read(), "ca.pem")]:
+    for token, trusted in [(None, None), (monitor, None), (None, "ca.pem"), (Path("ann.token").read_text(), "ca.pem")]:
         assert page(21444, "/metrics", FAR, token, trusted)[0] == 401
 
 
