@@ -63,7 +63,7 @@ impl Person {
     }
 }
 
-fn start_with_input(command: &mut Command, input: &str) -> Child {
+pub(crate) fn start_with_input(command: &mut Command, input: &str) -> Child {
     let mut child = command.spawn().unwrap();
     // A command that fails may not read its input.
     child.stdin.take().unwrap().write_all(input.as_bytes()).ok();

@@ -2,14 +2,14 @@
 
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Gfs, Token};
 use gfs_tests::{Cluster, Role, Shape, eventually, gfs_binary};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::access::{PATIENCE, Person, assert_refused, closed, json_of, operate};
+use crate::access::{PATIENCE, Person, assert_refused, closed, json_of, operate, start_with_input};
 use crate::{complaint, printed};
 
 /// A client that writes and reads files until it is stopped, or a call fails.
@@ -183,12 +183,21 @@ async fn cluster_comes_back_after_a_year_off() {
         |arguments: &[&str]| ann.command(&gfs_binary().unwrap(), arguments).envs(next_year).output().unwrap();
     let too_early = run_next_year(&["ls", "/", "--timeout", "3s"]);
     assert!(complaint(&too_early).contains("this machine's clock"), "{too_early:?}");
+    let invitation = operate(&cluster, &["invite", "chunkserver"]);
 
     cluster.kill_all().unwrap();
     cluster.set_variables(&next_year);
     cluster.restart_all().unwrap();
     assert_eq!(printed(&run_next_year(&["cat", "/kept", "--timeout", "90s"])), "kept");
     printed(&run_next_year(&["put", "/etc/passwd", "/new", "--timeout", "90s"]));
+
+    // Tokens last, but invitations don't.
+    let data = cluster.directory().join("late");
+    let join = ["chunkserver", "--data", data.to_str().unwrap(), "--listen", "127.0.0.1:0", "--invited"];
+    let mut late = start_with_input(ann.command(&gfs_binary().unwrap(), &join).envs(next_year), &invitation);
+    let has_ended = async || late.try_wait()?.context("it still runs");
+    eventually("the server gives up", PATIENCE, has_ended).await.unwrap();
+    assert_refused(&late.wait_with_output().unwrap(), "invitation");
 }
 
 /// Replaces the only master by one from a backup, and starts it.
