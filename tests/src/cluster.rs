@@ -162,7 +162,8 @@ impl Cluster {
             directory: Some(directory),
             shape,
             hosts: hosts.clone(),
-            expected_errors: Vec::new(),
+            // openraft logs this if an answer to a heartbeat arrives while the master stops.
+            expected_errors: vec!["openraft::core::heartbeat::worker"],
             judged_elsewhere: false,
             ends_expected: false,
         };

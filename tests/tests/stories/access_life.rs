@@ -197,7 +197,8 @@ async fn cluster_comes_back_after_a_year_off() {
     let mut late = start_with_input(ann.command(&gfs_binary().unwrap(), &join).envs(next_year), &invitation);
     let has_ended = async || late.try_wait()?.context("it still runs");
     eventually("the server gives up", PATIENCE, has_ended).await.unwrap();
-    assert_refused(&late.wait_with_output().unwrap(), "invitation");
+    let refused = late.wait_with_output().unwrap();
+    assert!(!refused.status.success() && complaint(&refused).contains("not valid any more"), "{refused:?}");
 }
 
 /// Replaces the only master by one from a backup, and starts it.

@@ -81,7 +81,8 @@ async fn emptied_or_newer_directory_is_refused() {
         // An identity file written by a newer version.
         let good = std::fs::read_to_string(&identity_file).unwrap();
         let newer = good.replacen("\"format\": 1", "\"format\": 99", 1);
-        let newer = newer.replacen("gfs-chunkserver 2 ", "gfs-chunkserver 99 ", 1);
+        // The format becomes 992, or 993 if the chunkserver has begun to use packs.
+        let newer = newer.replacen("gfs-chunkserver ", "gfs-chunkserver 99", 1);
         assert_ne!(good, newer, "{good}");
         std::fs::write(&identity_file, newer).unwrap();
         assert!(refusal(&mut cluster, name).await.contains("99"));
