@@ -203,7 +203,7 @@ async fn main() -> Result<()> {
         if let Some(cluster) = &cluster
             && wanted(Workload::Mount)
         {
-            mount::run(&bench, cluster, arguments.rivals, &mut table).await?;
+            mount::run(&bench, cluster, arguments.rivals, round, &mut table).await?;
         }
     }
     if let Some(cluster) = cluster.as_ref().filter(|_| wanted(Workload::SmallObjects)) {

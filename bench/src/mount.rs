@@ -30,8 +30,16 @@ struct Speeds {
 }
 
 /// Measures the mount. If `rivals` is set, also measures MooseFS, where it is installed.
-pub(crate) async fn run(bench: &Bench, cluster: &Cluster, rivals: bool, table: &mut Table) -> Result<()> {
-    let Some(mounted) = Mounted::start(cluster, "mount", &[])? else { return Ok(()) };
+pub(crate) async fn run(
+    bench: &Bench,
+    cluster: &Cluster,
+    rivals: bool,
+    round: usize,
+    table: &mut Table,
+) -> Result<()> {
+    // Each round has its own mount points and directories, because the files of earlier ones stay.
+    let (name, fast_name) = (format!("mount-{round}"), format!("fast-{round}"));
+    let Some(mounted) = Mounted::start(cluster, &name, &[])? else { return Ok(()) };
     let source = tempfile::tempdir()?;
     for file in 0..FILES {
         let directory = source.path().join((file / FILES_PER_DIRECTORY).to_string());
@@ -46,7 +54,8 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, rivals: bool, table: &
     let write = stream::write(&client, 1, bytes).await?;
     let read = stream::read(&client, 1, bytes).await?;
     client.delete_tree("/bench/stream").await?;
-    let directory = mounted.point().join("bench");
+    let directory = mounted.point().join("bench").join(name);
+    fs::create_dir(&directory)?;
     let ours = tokio::task::spawn_blocking(move || measure(&directory, bytes, &tree)).await??;
     let bare =
         tokio::task::spawn_blocking(move || bare::read(bytes, |file| read_once(file, bytes))).await??;
@@ -60,8 +69,8 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, rivals: bool, table: &
     if !rivals {
         return Ok(());
     }
-    let Some(fast) = Mounted::start(cluster, "fast", &["--fast-close"])? else { return Ok(()) };
-    let copied = fast.point().join("fast");
+    let Some(fast) = Mounted::start(cluster, &fast_name, &["--fast-close"])? else { return Ok(()) };
+    let copied = fast.point().join("bench").join(fast_name);
     let tree = source.path().to_owned();
     let fast_copy = tokio::task::spawn_blocking(move || copy(&tree, &copied)).await??;
     fast.stop()?;
