@@ -117,9 +117,10 @@ PROOF_RUN = $(PROOF) run --workload append --clients 16 --operations 10000
 proof: build
 	$(PROOF_RUN) --nemesis kill,pause,cut
 	$(PROOF_RUN) --nemesis leader,cut-leader,leader-pause
-	$(PROOF) measure leader --rounds 20 --within 2s
+	$(PROOF) measure leader --rounds 50 --within 500ms
+	$(PROOF) measure leader --by vanish --rounds 20 --within 1s
 	$(PROOF) measure leader --by cut --rounds 20 --within 2s
-	$(PROOF) measure primary --rounds 20 --within 5s
+	$(PROOF) measure primary --rounds 50 --within 500ms
 	$(PROOF) measure primary --by cut --rounds 20 --within 5s
 	$(PROOF) measure chunkserver --rounds 3 --within 60s
 	$(PROOF) rot --corruptions 1000
