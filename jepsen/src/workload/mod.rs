@@ -41,6 +41,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const LAST_PATIENCE: Duration = Duration::from_secs(60);
 /// Time limit for reading the layout of all chunks of a file.
 const LAYOUT_PATIENCE: Duration = Duration::from_secs(180);
+/// Number of chunks that are read at a time for the layout. After restarts most need a grant, which waits for a heartbeat.
+const LAYOUT_READS: usize = 16;
 /// How often the layout is read. A replica may move to another server before it is read.
 const LAYOUTS_MAX: u32 = 5;
 
@@ -301,13 +303,16 @@ async fn read_once(
 async fn layout(file: &gfs_client::File) -> gfs_client::Result<Vec<Vec<u64>>> {
     let until = Instant::now() + LAYOUT_PATIENCE;
     let count = patiently(async || file.chunks().await).await?.len();
-    for at in 0..count {
+    let read_chunk = async |at: usize| {
         let left = until.saturating_duration_since(Instant::now()).min(LAST_PATIENCE);
         let read_it = async || match file.chunks().await?.get(at) {
             Some(chunk) => read_all_replicas(file, chunk).await,
             None => Err(Error::unavailable(format!("chunk {at} of {count} is gone"))),
         };
-        within(left, read_it).await?;
+        within(left, read_it).await
+    };
+    for first in (0..count).step_by(LAYOUT_READS) {
+        futures::future::try_join_all((first..count.min(first + LAYOUT_READS)).map(&read_chunk)).await?;
     }
     // Reads all chunks once more in one pass, because chunks may have changed or been added in the meantime.
     patiently(async || {
