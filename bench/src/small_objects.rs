@@ -63,7 +63,7 @@ pub(crate) async fn run(
         // For each contender, its rounds of PUT and GET.
         let mut results: Vec<Vec<[Measured; 2]>> = all.iter().map(|_| Vec::new()).collect();
         for round in 0..rounds {
-            // Each round begins with another contender, so that none always follows the same one.
+            // Each round begins with another contender, so that none always comes first.
             for at in (round..round + all.len()).map(|at| at % all.len()) {
                 let prefix = format!("{kib}-{clients}-{round}");
                 results[at].push(all[at].put_and_get(&prefix, kib << 10, clients, bench.duration).await?);

@@ -476,6 +476,7 @@ impl KnownMasters {
         self.avoided(now) == Some(address)
     }
 
+    /// The address of the master that has recently failed to answer, if any.
     fn avoided(&self, now: Moment) -> Option<&str> {
         let recent = self.silent.as_ref().filter(|(_, since)| now.since(*since) < SILENT_PAUSE);
         recent.map(|(address, _)| address.as_str())

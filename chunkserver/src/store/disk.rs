@@ -265,7 +265,8 @@ impl Disk {
         }
     }
 
-    /// Frees the space that a replica had. The log record that ends its use must be durable.
+    /// Frees a replica's old file or place in a pack. Call this only after the log record that deletes or moves the
+    /// replica is durable.
     pub(crate) fn free_storage(&self, storage: Option<Storage>) -> Result<()> {
         match storage {
             None => Ok(()),

@@ -1,4 +1,5 @@
-//! The chunks of this server on its disks: plain files, and packs of small ones. One log per disk holds their checksums and all other metadata.
+//! The chunks of this server on its disks: plain files, and packs of small ones. One log per disk holds their
+//! checksums and all other metadata.
 //! The store can be shared between threads, and uses no network. Its calls may wait for the disk, so async tasks call
 //! it within `gfs_proto::net::blocking`, except for [`Store::apply`] and calls that only read memory.
 

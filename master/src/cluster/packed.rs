@@ -20,6 +20,7 @@ pub(crate) trait Packable: Copy + PartialEq + Debug {
     type Kind: Copy + PartialEq + Debug;
 
     fn split(self) -> (Self::Kind, u64);
+    /// Rebuilds a value from the two parts that `split` returned.
     fn join(kind: Self::Kind, number: u64) -> Self;
 }
 
@@ -37,7 +38,7 @@ type Entries<V> = Vec<(ChunkHandle, V)>;
 
 #[derive(Debug)]
 pub(crate) struct PackedMap<V: Packable> {
-    /// Each block under a handle that is at most its first one, and above all handles of earlier blocks.
+    /// The key of a block is at most its first handle, and greater than all handles of the blocks before it.
     blocks: BTreeMap<ChunkHandle, Block<V::Kind>>,
     /// The key and the entries of the unpacked block. In `blocks` this key has an empty block.
     open: Option<(ChunkHandle, Entries<V>)>,
@@ -168,13 +169,13 @@ fn position<V>(entries: &[(ChunkHandle, V)], handle: ChunkHandle) -> Result<usiz
 #[derive(Debug)]
 struct Block<Kind> {
     first: u64,
-    /// The lowest number. The column of numbers has the differences to it.
+    /// The smallest number of any value in the block. The column `NUMBERS` stores each number minus this one.
     lowest: u64,
     kinds: Box<[Kind]>,
     /// The three columns, one after the other.
     words: Box<[u64]>,
     count: u16,
-    /// Bits of one value in each column.
+    /// For each of the three columns, how many bits one of its cells takes.
     widths: [u8; 3],
 }
 

@@ -27,15 +27,15 @@ use super::network::ClientFactory;
 use super::restart::is_leader;
 use super::types::{LogId, Membership, Raft, Vote};
 
-/// A leader counts as silent after this many times the longest recent gap between its messages.
+/// A leader counts as silent when it has sent nothing for this multiple of the longest recent gap between its messages.
 const GAP_FACTOR: u32 = 4;
 /// How long a gap counts. So a slow network or a busy machine causes at most one needless election in this time.
 const GAP_MEMORY: Duration = Duration::from_secs(600);
-/// Gaps that begin this soon after a voter's first message don't count. If its machine had vanished, the leader is still
-/// waiting on old connections.
+/// For this long after a voter gets its first message, gaps between messages are not recorded. If the voter's machine
+/// was away, the leader is still timing out on its old connections, which says nothing about the leader's speed.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
-/// How long a voter that is asked waits for its own verdict. After a kill all voters reach theirs at nearly the same
-/// time. With this wait they all get the same answers, and choose the same successor.
+/// When a voter is asked whether the leader is gone and doesn't think so yet, it waits this long before it answers no.
+/// All voters notice a kill at nearly the same time, so with this wait they get the same answers and pick one successor.
 const VERDICT_PATIENCE: Duration = Duration::from_millis(20);
 
 /// The newest message of a leader.

@@ -45,7 +45,8 @@ impl pb::drafts_server::Drafts for Service {
         let request = request.into_inner();
         check_group_size(request.files.len())?;
         if self.require_leader_at_level(GROUPS_LEVEL).await.is_err() {
-            // After `NotUpgraded` the client sends its files one by one. So no earlier leader may have made them.
+            // `NotUpgraded` makes the client send each file again with a new request id. That is safe only if no
+            // earlier leader has applied this group, so check the level again on the newest state.
             self.leader.require_leadership()?;
             self.catch_up_with_leader().await?;
             self.leader.check_level(GROUPS_LEVEL)?;
