@@ -299,12 +299,15 @@ impl Cluster {
         self.signal_all(Signal::KILL)?;
         self.servers.values_mut().try_for_each(Process::kill)
     }
-    /// Freezes a server (SIGSTOP): it stops answering, but its connections stay open.
+    /// Freezes a server (SIGSTOP): it stops answering, but its connections stay open. Returns when all its threads
+    /// have stopped: until then, some of them may still answer.
     ///
     /// # Errors
     /// The server is not running.
     pub fn pause(&mut self, name: &str) -> Result<()> {
-        self.server(name)?.signal(Signal::STOP)
+        let server = self.server(name)?;
+        server.signal(Signal::STOP)?;
+        server.freeze().map(drop)
     }
     /// Resumes a paused server; does nothing if it has exited in the meantime.
     ///
