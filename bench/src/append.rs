@@ -3,49 +3,37 @@
 use anyhow::Result;
 use bytes::Bytes;
 
-use crate::measure::closed_loop;
+use crate::measure::Calls;
 use crate::table::Table;
 use crate::{Bench, limit};
 
 const RECORD_BYTES: usize = 4096;
-/// Maximum number of files that the appenders write to.
-const FILES_MAX: usize = 16;
+const DIRECTORY: &str = "/bench/append";
 
-/// Measures appends by `appenders` clients in parallel.
-pub(crate) async fn run(bench: &Bench, appenders: usize, table: &mut Table) -> Result<()> {
-    for files in [1, appenders.min(FILES_MAX)] {
-        to_files(bench, appenders, files, table).await?;
-        if appenders == 1 {
-            break;
-        }
-    }
+/// Measures appends by `appenders` clients in parallel, to this many files.
+pub(crate) async fn run(bench: &Bench, appenders: usize, files: usize, table: &mut Table) -> Result<()> {
+    let bare = limit::synced_log(&bench.directory, RECORD_BYTES, appenders, bench.duration / 2)?;
+    let appends = prepare(bench, appenders, files).await?;
+    let round = bench.operations(bare, appends.repeat_for(bench.duration)).await?;
+    table.add(appends.name, "ops/s", "3 logs at once, one fdatasync for all waiting", round);
+    bench.client().await?.delete_tree(DIRECTORY).await?;
     Ok(())
 }
 
-async fn to_files(bench: &Bench, appenders: usize, count: usize, table: &mut Table) -> Result<()> {
-    let bare = limit::synced_log(&bench.directory, RECORD_BYTES, appenders, bench.duration / 2)?;
+pub(crate) async fn prepare(bench: &Bench, appenders: usize, count: usize) -> Result<Calls> {
     let client = bench.client().await?;
-    client.mkdir_all("/bench/append").await?;
+    client.mkdir_all(DIRECTORY).await?;
     let mut files = Vec::new();
-    for number in 0..count {
-        let file = client.create(&format!("/bench/append/{number}"), 3).await?;
+    for _ in 0..count {
+        let file = client.create(&format!("{DIRECTORY}/{}", rand::random::<u64>()), 3).await?;
         // The first record creates the chunk and its lease, which are not measured.
         file.append(Bytes::from_static(b"first")).await?;
         files.push(file);
     }
     let record = Bytes::from(limit::noise(RECORD_BYTES));
-    let work = closed_loop(appenders, bench.duration, |appender, _| {
-        let file = files[appender % files.len()].clone();
-        let record = record.clone();
-        async move {
-            file.append(record).await?;
-            Ok(())
-        }
-    });
-    let round = bench.operations(bare, work).await?;
     let shape = if count == 1 { "one file".to_owned() } else { format!("{count} files") };
-    let name = format!("append 4 KiB synced to {shape}, {appenders} at once");
-    table.add(name, "ops/s", "3 logs at once, one fdatasync for all waiting", round);
-    client.delete_tree("/bench/append").await?;
-    Ok(())
+    Ok(Calls::new(&format!("append 4 KiB synced to {shape}"), appenders, move |appender, _| {
+        let (file, record) = (files[appender % files.len()].clone(), record.clone());
+        async move { Ok(file.append(record).await.map(drop)?) }
+    }))
 }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use gfs_client::Client;
 use gfs_tests::{Cluster, Shape};
 
-use crate::machine::{Processors, used_by_ended_children};
-use crate::measure::{Rate, closed_loop, median, rate};
+use crate::machine::used_by_ended_children;
+use crate::measure::{Rate, TURN, closed_loop, in_turns, median, range_of_median, rate, turns_in};
 use crate::table::{Round, Table};
-use crate::{Bench, TRASH, limit, processes, stream};
+use crate::{Arguments, Bench, announce_round, limit, stream};
 
 const RECORD_BYTES: usize = 4096;
 const SMALL_FILE_BYTES: usize = 12 << 10;
@@ -20,9 +20,6 @@ const READ_FILE_BYTES: usize = 8 << 20;
 const TASKS: usize = 16;
 /// How long chunkservers may take to learn of a changed setting.
 const SETTLE: Duration = Duration::from_secs(3);
-/// How long one cluster works before the next one. The speed of a shared machine changes from second to second, by
-/// much more than the differences that are measured here.
-const TURN: Duration = Duration::from_millis(100);
 
 /// The workloads, in an order in which each finds the files that it needs.
 #[derive(Clone, Copy, Debug)]
@@ -46,88 +43,86 @@ const WORKS: [(Work, &str, &str); 7] = [
     (Work::List, "start gfs ls", "ops/s"),
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Open,
+    Closed,
+    PlainData,
+}
+
+const KINDS: [Kind; 3] = [Kind::Open, Kind::Closed, Kind::PlainData];
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Closed => "closed",
+            Self::PlainData => "closed, plain data",
+        }
+    }
+}
+
 /// One of the compared clusters.
 struct Contender {
-    name: &'static str,
     client: Client,
     bench: Bench,
     cluster: Cluster,
-    /// For each workload, the processor time of each turn divided by that of the open cluster.
-    cost_ratios: [Vec<f64>; WORKS.len()],
 }
 
-/// `settings` gives the size of streams and the duration of measurements.
-pub(crate) async fn run(settings: &Bench, chunk_bytes: u64, rounds: usize, table: &mut Table) -> Result<()> {
-    let shape = Shape { masters: 3, chunk_bytes, trash: TRASH, closed: true, ..Shape::default() };
-    let mut all = [
-        Contender::start("open", Shape { closed: false, ..shape }, settings).await?,
-        Contender::start("closed", shape, settings).await?,
-        Contender::start("closed, plain data", shape, settings).await?,
-    ];
-    let output = all[2].cluster.run_gfs(&["access", "data", "plain"])?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    tokio::time::sleep(SETTLE).await;
+/// Each round has new clusters: two clusters of the same kind differ by a few percent as long as they run.
+pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
+    // For each kind of cluster and each workload, the processor time of each turn divided by that of the open cluster.
+    let mut cost_ratios: [[Vec<f64>; WORKS.len()]; KINDS.len()] = Default::default();
+    let rounds = arguments.rounds.max(1);
     for round in 0..rounds {
+        announce_round(round, rounds)?;
+        let all = in_turns(&KINDS, round, async |kind| Contender::start(*kind, arguments).await).await?;
+        tokio::time::sleep(SETTLE).await;
         for contender in &all {
             contender.create_files().await?;
         }
         for (number, (work, name, unit)) in WORKS.into_iter().enumerate() {
             let is_stream = matches!(work, Work::WriteStream | Work::ReadStream);
-            let turns = if is_stream {
-                1
-            } else {
-                usize::try_from(settings.duration.as_millis() / TURN.as_millis())?.max(1)
-            };
-            for turn in 0..turns {
-                let results = measure_in_turns(&all, work, round + turn).await?;
+            for turn in 0..if is_stream { 1 } else { turns_in(arguments.duration()) } {
+                let results = in_turns(&all, round + turn, async |one| one.measure(work, turn).await).await?;
                 let Round { ours: open_speed, cost: open_cost, .. } = results[0];
-                for (contender, result) in all.iter_mut().zip(results) {
-                    contender.cost_ratios[number].push(result.cost / open_cost);
+                for ((kind, ratios), result) in KINDS.iter().zip(&mut cost_ratios).zip(results) {
+                    ratios[number].push(result.cost / open_cost);
                     let result = Round { limit: open_speed, ..result };
-                    table.add(format!("{name}: {}", contender.name), unit, "the open cluster", result);
+                    table.add(format!("{name}: {}", kind.name()), unit, "the open cluster", result);
                 }
             }
         }
-        for contender in &all {
-            contender.client.delete_tree("/bench").await?;
-        }
     }
-    for contender in &all[1..] {
-        let change = |ratios: &[f64]| 100.0 * (median(ratios) - 1.0);
-        let works = WORKS.iter().zip(&contender.cost_ratios);
+    for (kind, ratios) in KINDS.iter().zip(&cost_ratios).skip(1) {
+        let works = WORKS.iter().zip(ratios);
         let changes: Vec<_> =
-            works.map(|((_, name, _), ratios)| format!("{name} {:+.0} %", change(ratios))).collect();
+            works.map(|((_, name, _), ratios)| format!("{name} {}", describe_change(ratios))).collect();
         table.note(format!(
             "Processor time beside the open cluster ({}): {}.",
-            contender.name,
+            kind.name(),
             changes.join("; ")
         ));
     }
     Ok(())
 }
 
-/// Measures each cluster once. Each turn begins with another one, so that none always comes first.
-async fn measure_in_turns(all: &[Contender], work: Work, turn: usize) -> Result<Vec<Round>> {
-    let first = turn % all.len();
-    let mut results = Vec::new();
-    for contender in all.iter().cycle().skip(first).take(all.len()) {
-        results.push(contender.measure(work, turn).await?);
-    }
-    results.rotate_right(first);
-    Ok(results)
+fn describe_change(ratios: &[f64]) -> String {
+    let percent = |ratio: f64| format!("{:+.1}", 100.0 * (ratio - 1.0));
+    let range =
+        range_of_median(ratios).map(|[low, high]| format!(" ({} to {})", percent(low), percent(high)));
+    format!("{} %{}", percent(median(ratios)), range.unwrap_or_default())
 }
 
 impl Contender {
-    async fn start(name: &'static str, shape: Shape, settings: &Bench) -> Result<Self> {
-        let cluster = Cluster::start(shape).await?;
-        let bench = Bench {
-            masters: cluster.masters(),
-            directory: cluster.directory().into(),
-            processors: Processors::of(processes(&cluster)),
-            duration: TURN,
-            ..*settings
-        };
-        Ok(Self { name, client: cluster.client().await?, bench, cluster, cost_ratios: Default::default() })
+    async fn start(kind: Kind, arguments: &Arguments) -> Result<Self> {
+        let cluster = Cluster::start(Shape { closed: kind != Kind::Open, ..arguments.shape() }).await?;
+        if kind == Kind::PlainData {
+            let output = cluster.run_gfs(&["access", "data", "plain"])?;
+            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        }
+        let bench = Bench { duration: TURN, ..Bench::new(arguments, Some(&cluster)) };
+        Ok(Self { client: cluster.client().await?, bench, cluster })
     }
 
     async fn create_files(&self) -> Result<()> {

@@ -8,6 +8,7 @@
 
 mod append;
 mod bare;
+mod beside;
 mod closed;
 mod delay;
 mod limit;
@@ -22,6 +23,7 @@ mod s3;
 mod sdk;
 mod small;
 mod small_objects;
+mod step;
 mod stream;
 mod table;
 
@@ -36,6 +38,7 @@ use gfs_tests::{Cluster, Role, Shape};
 
 use machine::Processors;
 use measure::Rate;
+use step::Step;
 use table::{Round, Table};
 
 /// Default number of rounds.
@@ -71,6 +74,10 @@ struct Arguments {
     /// Compares the mount with MooseFS (needs root), and small objects with SeaweedFS and MinIO, if they are installed.
     #[arg(long)]
     rivals: bool,
+    /// Measures in turns with this other gfs program, such as an earlier release, and shows its speed as the limit. Leaves
+    /// out small-objects, sdk and closed.
+    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
+    beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
     #[arg(long, conflicts_with = "masters")]
     delay_ms: Option<u64>,
@@ -81,6 +88,19 @@ struct Arguments {
     /// data.
     #[arg(long, default_value = ".")]
     directory: PathBuf,
+}
+
+impl Arguments {
+    fn wants(&self, workload: Workload) -> bool {
+        self.workloads.is_empty() || self.workloads.contains(&workload)
+    }
+    fn duration(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
+    }
+    /// The cluster that the benchmark starts.
+    fn shape(&self) -> Shape {
+        Shape { masters: 3, chunk_bytes: self.chunk_mib << 20, trash: TRASH, ..Shape::default() }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
@@ -119,9 +139,31 @@ struct Bench {
     stream_bytes: u64,
     duration: Duration,
     processors: Processors,
+    rivals: bool,
+    /// The program that runs gateways; `None` for the program under test.
+    program: Option<PathBuf>,
+    /// False if another cluster is the limit.
+    measures_limits: bool,
 }
 
 impl Bench {
+    /// The settings for a cluster that was started here, or else for the one that the arguments name.
+    fn new(arguments: &Arguments, cluster: Option<&Cluster>) -> Self {
+        Self {
+            masters: cluster.map_or_else(|| arguments.masters.clone(), Cluster::masters),
+            directory: cluster.map_or(arguments.directory.as_path(), Cluster::directory).to_owned(),
+            stream_bytes: arguments.mib << 20,
+            duration: arguments.duration(),
+            processors: Processors::of(cluster.map(processes).unwrap_or_default()),
+            rivals: arguments.rivals,
+            program: None,
+            measures_limits: true,
+        }
+    }
+    /// Measures a limit of the machine; 0 if limits are not measured.
+    async fn limit(&self, measure: impl Future<Output = Result<f64>>) -> Result<f64> {
+        if self.measures_limits { measure.await } else { Ok(0.0) }
+    }
     /// Measures throughput: `work` returns GB/s.
     async fn throughput(&self, limit: f64, work: impl Future<Output = Result<f64>>) -> Result<Round> {
         let before = self.processors.used();
@@ -159,72 +201,51 @@ async fn main() -> Result<()> {
     if let Some(delay_ms) = arguments.delay_ms {
         delay::delay_loopback(Duration::from_millis(delay_ms))?;
     }
-    let cluster = if arguments.masters.is_empty() {
-        let chunk_bytes = arguments.chunk_mib << 20;
-        let shape = Shape { masters: 3, chunk_bytes, trash: TRASH, ..Shape::default() };
-        Some(Cluster::start(shape).await?)
-    } else {
-        None
-    };
-    let bench = Bench {
-        masters: cluster.as_ref().map_or_else(|| arguments.masters.clone(), Cluster::masters),
-        directory: cluster.as_ref().map_or(arguments.directory.clone(), |cluster| cluster.directory().into()),
-        stream_bytes: arguments.mib << 20,
-        duration: Duration::from_secs_f64(arguments.seconds),
-        processors: Processors::of(cluster.as_ref().map(processes).unwrap_or_default()),
-    };
-    let wanted = |workload| arguments.workloads.is_empty() || arguments.workloads.contains(&workload);
     let mut table = Table::default();
-    bench.client().await?.mkdir_all("/bench").await?;
-    for round in 1..=arguments.rounds.max(1) {
-        writeln!(std::io::stderr(), "round {round} of {}", arguments.rounds.max(1))?;
-        // The read benchmark reads the files of the write benchmark.
-        if wanted(Workload::Write) || wanted(Workload::Read) {
-            for streams in [1, 4] {
-                stream::write_and_read(&bench, streams, &mut table, wanted).await?;
-            }
-        }
-        if wanted(Workload::Append) {
-            for appenders in [1, 16, 64] {
-                append::run(&bench, appenders, &mut table).await?;
-            }
-        }
-        for clients in [1, 16, 64, 256] {
-            metadata::run(&bench, clients, &mut table, wanted).await?;
-        }
-        if wanted(Workload::Sdk) {
-            sdk::run(&bench, &mut table).await?;
-        }
-        if wanted(Workload::Objects) {
-            for streams in [1, 4] {
-                objects::run(&bench, streams, &mut table).await?;
-            }
-        }
-        if let Some(cluster) = &cluster
-            && wanted(Workload::Mount)
-        {
-            mount::run(&bench, cluster, arguments.rivals, round, &mut table).await?;
-        }
+    match &arguments.beside {
+        Some(other) => beside::run(&arguments, other, &mut table).await?,
+        None => run_beside_limits(&arguments, &mut table).await?,
     }
-    if let Some(cluster) = cluster.as_ref().filter(|_| wanted(Workload::SmallObjects)) {
-        small_objects::run(&bench, cluster, arguments.rivals, arguments.rounds.max(1), &mut table).await?;
-    }
-    // These workloads start clusters of their own, after the first cluster has ended.
-    let machine = machine::describe(&bench.directory);
-    let started_here = cluster.is_some();
-    drop(cluster);
-    if started_here && wanted(Workload::Small) {
-        for _ in 0..arguments.rounds.max(1) {
-            small::run(&mut table).await?;
-        }
-    }
-    if started_here && wanted(Workload::Names) {
-        names::run(arguments.files, bench.duration, arguments.rounds.max(1), &mut table).await?;
-    }
-    if started_here && wanted(Workload::Closed) {
-        closed::run(&bench, arguments.chunk_mib << 20, arguments.rounds.max(1), &mut table).await?;
-    }
+    let directory = if arguments.masters.is_empty() { std::env::temp_dir() } else { arguments.directory };
+    let machine = machine::describe(&directory);
     let text = if arguments.json { table.json(&machine)? } else { table.text(&machine) };
     writeln!(std::io::stdout(), "{text}")?;
     Ok(())
+}
+
+async fn run_beside_limits(arguments: &Arguments, table: &mut Table) -> Result<()> {
+    let rounds = arguments.rounds.max(1);
+    let cluster =
+        if arguments.masters.is_empty() { Some(Cluster::start(arguments.shape()).await?) } else { None };
+    let bench = Bench::new(arguments, cluster.as_ref());
+    bench.client().await?.mkdir_all("/bench").await?;
+    for round in 0..rounds {
+        announce_round(round, rounds)?;
+        for step in Step::wanted(arguments) {
+            step.run(arguments, &bench, cluster.as_ref(), round, table).await?;
+        }
+    }
+    let Some(cluster) = cluster else { return Ok(()) };
+    if arguments.wants(Workload::SmallObjects) {
+        small_objects::run(&bench, &cluster, rounds, table).await?;
+    }
+    // These workloads start clusters of their own, after the first cluster has ended.
+    drop(cluster);
+    if arguments.wants(Workload::Small) {
+        for round in 0..rounds {
+            small::run(round, table).await?;
+        }
+    }
+    if arguments.wants(Workload::Names) {
+        names::run(arguments.files, bench.duration, rounds, table).await?;
+    }
+    if arguments.wants(Workload::Closed) {
+        closed::run(arguments, table).await?;
+    }
+    Ok(())
+}
+
+/// `round` counts from 0.
+fn announce_round(round: usize, rounds: usize) -> Result<()> {
+    Ok(writeln!(std::io::stderr(), "round {} of {rounds}", round + 1)?)
 }

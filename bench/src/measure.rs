@@ -1,8 +1,52 @@
 //! Loops that count operations and measure their times.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use futures::future::BoxFuture;
+
+/// How long one cluster works before the next one, where clusters are compared. The speed of a shared machine changes
+/// several times a second, by much more than the differences that are measured.
+pub(crate) const TURN: Duration = Duration::from_millis(50);
+
+/// Calls of one kind by parallel callers. They can be measured more than once.
+pub(crate) struct Calls {
+    /// The row in the table.
+    pub(crate) name: String,
+    callers: usize,
+    call: Box<dyn Fn(usize, u64) -> BoxFuture<'static, Result<()>> + Send + Sync>,
+    count: AtomicU64,
+}
+
+impl Calls {
+    /// `call` gets the number of the caller, and a number that no other call gets.
+    pub(crate) fn new<F>(
+        what: &str,
+        callers: usize,
+        call: impl Fn(usize, u64) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        Self {
+            name: format!("{what}, {callers} at once"),
+            callers,
+            call: Box::new(move |caller, number| Box::pin(call(caller, number))),
+            count: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) async fn repeat_for(&self, duration: Duration) -> Result<Rate> {
+        let call = |caller, _| (self.call)(caller, self.count.fetch_add(1, Ordering::Relaxed));
+        closed_loop(self.callers, duration, call).await
+    }
+}
+
+/// How many turns each cluster gets to work for this long.
+pub(crate) fn turns_in(duration: Duration) -> usize {
+    usize::try_from(duration.as_millis() / TURN.as_millis()).unwrap_or(usize::MAX).max(1)
+}
 
 /// Rate and latency of the operations of a loop.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +89,22 @@ where
     Ok(rate(times.into_iter().flatten().collect(), started.elapsed()))
 }
 
+/// Measures each contender once, and returns the results in their order. Each turn begins with another contender, so
+/// that none always comes first.
+pub(crate) async fn in_turns<C, T>(
+    contenders: &[C],
+    turn: usize,
+    measure: impl AsyncFn(&C) -> Result<T>,
+) -> Result<Vec<T>> {
+    let first = turn % contenders.len();
+    let mut results = Vec::new();
+    for contender in contenders.iter().cycle().skip(first).take(contenders.len()) {
+        results.push(measure(contender).await?);
+    }
+    results.rotate_right(first);
+    Ok(results)
+}
+
 /// Computes the rate and the percentiles from the latency of each operation.
 pub(crate) fn rate(mut times: Vec<Duration>, total: Duration) -> Rate {
     times.sort_unstable();
@@ -69,6 +129,16 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     }
 }
 
+/// The range in which the median of very many more values would lie, with a chance of about 95 %. `None` for fewer than six
+/// values. The number of values below that median is binomial: half of them, give or take the root of their number.
+pub(crate) fn range_of_median(values: &[f64]) -> Option<[f64; 2]> {
+    let mut values = values.to_vec();
+    values.sort_by(f64::total_cmp);
+    let count = values.len();
+    let outside = (count / 2).checked_sub(count.isqrt() + 1)?;
+    Some([values[outside], values[count - 1 - outside]])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,5 +146,27 @@ mod tests {
     #[test]
     fn median_of_even_count_is_between_the_middle_two() {
         assert_eq!([median(&[]), median(&[3.0, 1.0, 2.0]), median(&[4.0, 1.0])], [0.0, 2.0, 2.5]);
+    }
+
+    #[test]
+    fn range_of_median_narrows_with_more_values() {
+        let range = |count: u32| range_of_median(&(1..=count).rev().map(f64::from).collect::<Vec<_>>());
+        assert_eq!(
+            [range(0), range(5), range(6), range(100)],
+            [None, None, Some([1.0, 6.0]), Some([40.0, 61.0])]
+        );
+    }
+
+    #[tokio::test]
+    async fn each_turn_begins_with_another_contender() {
+        let order = std::sync::Mutex::new(String::new());
+        let measure = async |name: &char| {
+            order.lock().unwrap().push(*name);
+            Ok(*name)
+        };
+        for turn in 0..4 {
+            assert_eq!(in_turns(&['a', 'b', 'c'], turn, &measure).await.unwrap(), ['a', 'b', 'c']);
+        }
+        assert_eq!(*order.lock().unwrap(), "abcbcacababc");
     }
 }

@@ -1,8 +1,9 @@
 //! Measures creates and lookups at the masters.
 
 use anyhow::Result;
+use gfs_client::Client;
 
-use crate::measure::closed_loop;
+use crate::measure::Calls;
 use crate::table::Table;
 use crate::{Bench, Workload, limit};
 
@@ -14,45 +15,70 @@ const COMMAND_BYTES: usize = 200;
 /// Measures creates and lookups by this many callers in parallel.
 pub(crate) async fn run(
     bench: &Bench,
-    callers: usize,
+    count: usize,
     table: &mut Table,
     is_wanted: impl Fn(Workload) -> bool,
 ) -> Result<()> {
-    if !is_wanted(Workload::Mutation) && !is_wanted(Workload::Lookup) {
-        return Ok(());
-    }
-    let clients = bench.clients(callers.min(CLIENTS_MAX)).await?;
-    let directory = format!("/bench/metadata-{}", rand::random::<u64>());
-    for caller in 0..callers {
-        clients[0].mkdir_all(&format!("{directory}/{caller}")).await?;
-    }
-    let echo = limit::echo(&bench.masters, callers, bench.duration / 2).await?.per_second;
+    let callers = Callers::prepare(bench, count).await?;
+    let echo = limit::echo(&bench.masters, count, bench.duration / 2).await?.per_second;
     if is_wanted(Workload::Mutation) {
-        let synced = limit::synced_log(&bench.directory, COMMAND_BYTES, callers, bench.duration / 2)?;
-        let work = closed_loop(callers, bench.duration, |caller, count| {
-            let client = clients[caller % clients.len()].clone();
-            let path = format!("{directory}/{caller}/{count}");
-            async move {
-                client.create(&path, 3).await?;
-                Ok(())
-            }
-        });
-        let round = bench.operations(echo.min(synced), work).await?;
-        let name = format!("create, {callers} at once");
-        table.add(name, "ops/s", "the lower of gRPC echo and 3 synced logs", round);
+        let synced = limit::synced_log(&bench.directory, COMMAND_BYTES, count, bench.duration / 2)?;
+        let creates = callers.creates();
+        let round = bench.operations(echo.min(synced), creates.repeat_for(bench.duration)).await?;
+        table.add(creates.name, "ops/s", "the lower of gRPC echo and 3 synced logs", round);
     }
     if is_wanted(Workload::Lookup) {
-        let work = closed_loop(callers, bench.duration, |caller, _| {
-            let client = clients[caller % clients.len()].clone();
-            let path = format!("{directory}/{caller}");
-            async move {
-                client.stat(&path).await?;
-                Ok(())
-            }
-        });
-        let round = bench.operations(echo, work).await?;
-        table.add(format!("lookup, {callers} at once"), "ops/s", "gRPC echo", round);
+        let lookups = callers.lookups();
+        let round = bench.operations(echo, lookups.repeat_for(bench.duration)).await?;
+        table.add(lookups.name, "ops/s", "gRPC echo", round);
     }
-    clients[0].delete_tree(&directory).await?;
+    callers.clients[0].delete_tree(&callers.directory).await?;
     Ok(())
+}
+
+/// Callers that work in parallel, each in a directory of its own.
+#[derive(Clone)]
+pub(crate) struct Callers {
+    count: usize,
+    clients: Vec<Client>,
+    directory: String,
+}
+
+impl Callers {
+    pub(crate) async fn prepare(bench: &Bench, count: usize) -> Result<Self> {
+        let clients = bench.clients(count.min(CLIENTS_MAX)).await?;
+        let callers =
+            Self { count, clients, directory: format!("/bench/metadata-{}", rand::random::<u64>()) };
+        callers.clients[0].mkdir_all(&callers.directory).await?;
+        // This also opens the session of each client, which is not measured.
+        let make_directory =
+            async |caller| callers.client(caller).mkdir_all(&callers.directory_of(caller)).await;
+        futures::future::try_join_all((0..count).map(make_directory)).await?;
+        Ok(callers)
+    }
+
+    fn client(&self, caller: usize) -> Client {
+        self.clients[caller % self.clients.len()].clone()
+    }
+
+    fn directory_of(&self, caller: usize) -> String {
+        format!("{}/{caller}", self.directory)
+    }
+
+    pub(crate) fn creates(&self) -> Calls {
+        let callers = self.clone();
+        Calls::new("create", self.count, move |caller, number| {
+            let (client, path) =
+                (callers.client(caller), format!("{}/{number}", callers.directory_of(caller)));
+            async move { Ok(client.create(&path, 3).await.map(drop)?) }
+        })
+    }
+
+    pub(crate) fn lookups(&self) -> Calls {
+        let callers = self.clone();
+        Calls::new("lookup", self.count, move |caller, _| {
+            let (client, path) = (callers.client(caller), callers.directory_of(caller));
+            async move { Ok(client.stat(&path).await.map(drop)?) }
+        })
+    }
 }

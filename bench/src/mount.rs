@@ -9,122 +9,123 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Mounted, write_noise};
+use gfs_tests::{Cluster, Mounted};
 use rustix::fs::{Advice, fadvise};
+use tokio::task::block_in_place;
 
+use crate::small::{FILES, write_tree};
 use crate::table::{Round, Table};
 use crate::{Bench, bare, limit, stream};
 
 const PIECE_BYTES: usize = 1 << 20;
-const FILES: u64 = 5000;
-const FILE_BYTES: u64 = 12 << 10;
-const FILES_PER_DIRECTORY: u64 = 100;
 
-/// The speeds of one mounted directory: `write` and `read` in GB/s, the others in files per second.
-struct Speeds {
+/// The speeds with a large file, in GB/s.
+struct StreamSpeeds {
     write: f64,
     read: f64,
+}
+
+/// The speeds with a tree of small files, in files per second.
+struct TreeSpeeds {
     copy: f64,
     list: f64,
     status: f64,
 }
 
-/// Measures the mount. If `rivals` is set, also measures MooseFS, where it is installed.
-pub(crate) async fn run(
-    bench: &Bench,
-    cluster: &Cluster,
-    rivals: bool,
-    round: usize,
-    table: &mut Table,
-) -> Result<()> {
+/// Measures the mount. With `bench.rivals`, also measures MooseFS, where it is installed.
+pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &mut Table) -> Result<()> {
     // Each round has its own mount points and directories, because the files of earlier ones stay.
-    let (name, fast_name) = (format!("mount-{round}"), format!("fast-{round}"));
+    let name = format!("mount-{round}");
     let Some(mounted) = Mounted::start(cluster, &name, &[])? else { return Ok(()) };
-    let source = tempfile::tempdir()?;
-    for file in 0..FILES {
-        let directory = source.path().join((file / FILES_PER_DIRECTORY).to_string());
-        fs::create_dir_all(&directory)?;
-        write_noise(&directory.join(file.to_string()), FILE_BYTES, file)?;
-    }
-
     let client = bench.client().await?;
     client.mkdir_all("/bench/stream").await?;
     let bytes = bench.stream_bytes;
-    let tree = source.path().to_owned();
-    let write = stream::write(&client, 1, bytes).await?;
-    let read = stream::read(&client, 1, bytes).await?;
+    let write = bench.limit(stream::write(&client, 1, bytes)).await?;
+    let read = bench.limit(stream::read(&client, 1, bytes)).await?;
     client.delete_tree("/bench/stream").await?;
     let directory = mounted.point().join("bench").join(name);
     fs::create_dir(&directory)?;
-    let ours = tokio::task::spawn_blocking(move || measure(&directory, bytes, &tree)).await??;
+    let ours = block_in_place(|| measure_stream(&directory, bytes))?;
     let bare =
-        tokio::task::spawn_blocking(move || bare::read(bytes, |file| read_once(file, bytes))).await??;
-    let mut add = |name: &str, unit, limit_name, ours, limit| {
-        table.add(name.to_owned(), unit, limit_name, Round { ours, limit, times_ms: None, cost: 0.0 });
-    };
-    add("mount: write a file, synced", "GB/s", "the SDK", ours.write, write);
-    add("mount: first read of it", "GB/s", "the SDK", ours.read, read);
-    add("mount: first read, beside FUSE alone", "GB/s", "a mount that reads from memory", ours.read, bare);
-    mounted.stop()?;
-    if !rivals {
-        return Ok(());
+        bench.limit(async { block_in_place(|| bare::read(bytes, |file| read_once(file, bytes))) }).await?;
+    add(table, "mount: write a file, synced", "GB/s", "the SDK", ours.write, write);
+    add(table, "mount: first read of it", "GB/s", "the SDK", ours.read, read);
+    if bench.measures_limits {
+        add(
+            table,
+            "mount: first read, beside FUSE alone",
+            "GB/s",
+            "a mount that reads from memory",
+            ours.read,
+            bare,
+        );
     }
+    if bench.rivals {
+        block_in_place(|| compare_with_moosefs(cluster, &directory, bytes, round, &ours, table))?;
+    }
+    mounted.stop()
+}
+
+fn add(table: &mut Table, name: &str, unit: &'static str, limit_name: &'static str, ours: f64, limit: f64) {
+    table.add(name.to_owned(), unit, limit_name, Round { ours, limit, times_ms: None, cost: 0.0 });
+}
+
+/// `directory` is on a mount of the cluster, whose speeds with a large file are `our_stream`.
+fn compare_with_moosefs(
+    cluster: &Cluster,
+    directory: &Path,
+    bytes: u64,
+    round: usize,
+    our_stream: &StreamSpeeds,
+    table: &mut Table,
+) -> Result<()> {
+    let source = write_tree()?;
+    let tree = source.path();
+    let ours = measure_tree(directory, tree)?;
+    let fast_name = format!("fast-{round}");
     let Some(fast) = Mounted::start(cluster, &fast_name, &["--fast-close"])? else { return Ok(()) };
-    let copied = fast.point().join("bench").join(fast_name);
-    let tree = source.path().to_owned();
-    let fast_copy = tokio::task::spawn_blocking(move || copy(&tree, &copied)).await??;
+    let fast_copy = copy(tree, &fast.point().join("bench").join(fast_name))?;
     fast.stop()?;
     let Some(moosefs) = MooseFs::start(Syncs::No)? else { return Ok(()) };
-    let directory = moosefs.mount();
-    let tree = source.path().to_owned();
-    let theirs = tokio::task::spawn_blocking(move || measure(&directory, bytes, &tree)).await??;
+    let their_stream = measure_stream(&moosefs.mount(), bytes)?;
+    let theirs = measure_tree(&moosefs.mount(), tree)?;
     // Keep its files until the end: deleting them would slow down the next measurement.
     let _files = moosefs.root.clone();
     drop(moosefs);
     let Some(moosefs) = MooseFs::start(Syncs::Yes)? else { return Ok(()) };
-    let copied = moosefs.mount().join("tree");
-    let tree = source.path().to_owned();
-    let synced_copy = tokio::task::spawn_blocking(move || copy(&tree, &copied)).await??;
-    drop(moosefs);
-    add("mount: write a file", "GB/s", "MooseFS", ours.write, theirs.write);
-    add("mount: first read", "GB/s", "MooseFS", ours.read, theirs.read);
-    add("mount: cp -r of 5000 files of 12 KiB", "ops/s", "MooseFS that syncs", ours.copy, synced_copy);
-    add("mount: the same with --fast-close", "ops/s", "MooseFS", fast_copy, theirs.copy);
-    add("mount: the same without --fast-close", "ops/s", "MooseFS", ours.copy, theirs.copy);
-    add("mount: ls -lR of them", "ops/s", "MooseFS", ours.list, theirs.list);
-    add("mount: git status of them", "ops/s", "MooseFS", ours.status, theirs.status);
+    let synced_copy = copy(tree, &moosefs.mount().join("tree"))?;
+    add(table, "mount: write a file", "GB/s", "MooseFS", our_stream.write, their_stream.write);
+    add(table, "mount: first read", "GB/s", "MooseFS", our_stream.read, their_stream.read);
+    add(table, "mount: cp -r of 5000 files of 12 KiB", "ops/s", "MooseFS that syncs", ours.copy, synced_copy);
+    add(table, "mount: the same with --fast-close", "ops/s", "MooseFS", fast_copy, theirs.copy);
+    add(table, "mount: the same without --fast-close", "ops/s", "MooseFS", ours.copy, theirs.copy);
+    add(table, "mount: ls -lR of them", "ops/s", "MooseFS", ours.list, theirs.list);
+    add(table, "mount: git status of them", "ops/s", "MooseFS", ours.status, theirs.status);
     Ok(())
 }
 
-/// Measures a mounted directory. The small files stay: the disk's filesystem makes new files slowly after many were
-/// deleted, and others are measured on the same disk.
-fn measure(directory: &Path, bytes: u64, tree: &Path) -> Result<Speeds> {
+fn measure_stream(directory: &Path, bytes: u64) -> Result<StreamSpeeds> {
     let file = directory.join("stream");
-    let write = write(&file, bytes)?;
-    let read = read_once(&file, bytes)?;
+    let speeds = StreamSpeeds { write: write(&file, bytes)?, read: read_once(&file, bytes)? };
     fs::remove_file(&file)?;
+    Ok(speeds)
+}
+
+/// The copied files stay: the disk's filesystem makes new files slowly after many were deleted, and others are measured
+/// on the same disk.
+fn measure_tree(directory: &Path, tree: &Path) -> Result<TreeSpeeds> {
     let copied = directory.join("tree");
-    Ok(Speeds {
-        write,
-        read,
-        copy: copy(tree, &copied)?,
-        list: files_per_second(Command::new("ls").arg("-lR").arg(&copied))?,
-        status: {
-            let git = |arguments: &[&str]| {
-                let mut command = Command::new("git");
-                command
-                    .arg("-C")
-                    .arg(&copied)
-                    .args(["-c", "user.name=a", "-c", "user.email=a@b"])
-                    .args(arguments);
-                command
-            };
-            files_per_second(&mut git(&["init", "-q", "--template="]))?;
-            files_per_second(&mut git(&["add", "."]))?;
-            files_per_second(&mut git(&["commit", "-qm", "all"]))?;
-            files_per_second(&mut git(&["status"]))?
-        },
-    })
+    let git = |arguments: &[&str]| {
+        let mut command = Command::new("git");
+        command.arg("-C").arg(&copied).args(["-c", "user.name=a", "-c", "user.email=a@b"]).args(arguments);
+        files_per_second(&mut command)
+    };
+    let copy = copy(tree, &copied)?;
+    let list = files_per_second(Command::new("ls").arg("-lR").arg(&copied))?;
+    git(&["init", "-q", "--template="])?;
+    git(&["add", "."])?;
+    git(&["commit", "-qm", "all"])?;
+    Ok(TreeSpeeds { copy, list, status: git(&["status"])? })
 }
 
 fn copy(tree: &Path, target: &Path) -> Result<f64> {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use gfs_client::Client;
-use gfs_tests::{Cluster, Shape};
+use gfs_tests::{Cluster, Shape, gfs_binary};
 
 use crate::machine::Processors;
-use crate::measure::{Rate, closed_loop};
+use crate::measure::{Rate, TURN, closed_loop, in_turns};
 use crate::metadata::CLIENTS_MAX;
 use crate::table::{Round, Table};
 
@@ -18,6 +18,7 @@ const CALLERS: usize = 64;
 const FILLERS: usize = 500;
 /// Number of files in each directory.
 const DIRECTORY_FILES: u64 = 10_000;
+const FEW: &str = "a master with 10,000 files";
 const MASTER: &str = "master-1";
 /// How often to check whether the master still works in the background, and how often at most.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
@@ -29,17 +30,17 @@ const WARM_UP: Duration = Duration::from_secs(30);
 /// Creates a master with this many empty files, and compares its speed with that of a master that has few.
 /// The two are measured in turns, so that other load on the machine slows both down.
 pub(crate) async fn run(files: u64, duration: Duration, rounds: usize, table: &mut Table) -> Result<()> {
-    let few = Filled::start(1).await?;
-    let mut many = Filled::start(files.div_ceil(DIRECTORY_FILES).max(1)).await?;
+    let few = Filled::start(&gfs_binary()?, DIRECTORY_FILES).await?;
+    let mut many = Filled::start(&gfs_binary()?, files).await?;
     let files = many.directories * DIRECTORY_FILES;
     many.lookups(WARM_UP).await?;
     for round in 0..rounds {
         let before = few.creates(round, duration).await?;
         let after = many.creates(round, duration).await?;
-        add(table, format!("create beside {files} files"), before, after);
+        add(table, format!("create beside {files} files"), FEW, before, after);
         let before = few.lookups(duration).await?;
         let after = many.lookups(duration).await?;
-        add(table, format!("lookup beside {files} files"), before, after);
+        add(table, format!("lookup beside {files} files"), FEW, before, after);
     }
     let memory = memory_of(many.cluster.process_id(MASTER).context("the master has exited")?)?;
     many.cluster.restart_cleanly(MASTER).await?;
@@ -57,10 +58,30 @@ pub(crate) async fn run(files: u64, duration: Duration, rounds: usize, table: &m
     Ok(())
 }
 
-fn add(table: &mut Table, name: String, before: Rate, after: Rate) {
-    let times_ms = Some((after.p50_ms, after.p99_ms));
-    let round = Round { ours: after.per_second, limit: before.per_second, times_ms, cost: 0.0 };
-    table.add(name, "ops/s", "a master with 10,000 files", round);
+/// Compares two masters with this many files: one of this program, and one of another.
+pub(crate) async fn run_beside(
+    other: &Path,
+    name: &'static str,
+    files: u64,
+    turns: usize,
+    table: &mut Table,
+) -> Result<()> {
+    let both = [Filled::start(&gfs_binary()?, files).await?, Filled::start(other, files).await?];
+    let files = both[0].directories * DIRECTORY_FILES;
+    in_turns(&both, 0, async |master| master.lookups(WARM_UP).await).await?;
+    for turn in 0..turns {
+        let rates = in_turns(&both, turn, async |master| master.creates(turn, TURN).await).await?;
+        add(table, format!("create beside {files} files"), name, rates[1], rates[0]);
+        let rates = in_turns(&both, turn, async |master| master.lookups(TURN).await).await?;
+        add(table, format!("lookup beside {files} files"), name, rates[1], rates[0]);
+    }
+    Ok(())
+}
+
+fn add(table: &mut Table, name: String, limit_name: &'static str, limit: Rate, ours: Rate) {
+    let times_ms = Some((ours.p50_ms, ours.p99_ms));
+    let round = Round { ours: ours.per_second, limit: limit.per_second, times_ms, cost: 0.0 };
+    table.add(name, "ops/s", limit_name, round);
 }
 
 /// A cluster of one master with empty files. Creates and lookups need no chunkservers.
@@ -71,9 +92,11 @@ struct Filled {
 }
 
 impl Filled {
-    /// Starts the cluster and fills this many directories.
-    async fn start(directories: u64) -> Result<Self> {
-        let cluster = Cluster::start(Shape { chunkservers: 0, ..Shape::default() }).await?;
+    /// Starts the cluster and creates at least this many files.
+    async fn start(program: &Path, files: u64) -> Result<Self> {
+        let directories = files.div_ceil(DIRECTORY_FILES).max(1);
+        let cluster =
+            Cluster::start_with_program(Shape { chunkservers: 0, ..Shape::default() }, program).await?;
         let clients = futures::future::try_join_all((0..CLIENTS_MAX).map(|_| cluster.client())).await?;
         for directory in 0..directories {
             clients[0].mkdir_all(&format!("/files/{directory}")).await?;
@@ -109,9 +132,10 @@ impl Filled {
 
     /// Measures how fast files are created. Each caller has a new directory.
     async fn creates(&self, round: usize, duration: Duration) -> Result<Rate> {
-        for caller in 0..CALLERS {
-            self.clients[0].mkdir_all(&format!("/new/{round}/{caller}")).await?;
-        }
+        self.clients[0].mkdir_all(&format!("/new/{round}")).await?;
+        let make_directory =
+            async |caller| self.clients[0].mkdir_all(&format!("/new/{round}/{caller}")).await;
+        futures::future::try_join_all((0..CALLERS).map(make_directory)).await?;
         closed_loop(CALLERS, duration, |caller, count| {
             let client = self.client(caller as u64);
             let path = format!("/new/{round}/{caller}/{count}");

@@ -17,13 +17,14 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Stores and reads `bench.stream_bytes` in this many streams, first with the SDK, then through a gateway.
 pub(crate) async fn run(bench: &Bench, streams: u64, table: &mut Table) -> Result<()> {
     let count = (bench.stream_bytes / OBJECT_BYTES).max(streams);
-    let (_process, gateway) = start_gateway(&bench.masters).await?;
+    let (_process, gateway) = start_gateway(bench).await?;
     let client = bench.client().await?;
     client.mkdir_all(&format!("/{BUCKET}")).await?;
     let data = Bytes::from(limit::noise(PIECE_BYTES));
 
-    let sdk_write = in_streams(streams, count, |object| write(client.clone(), object, data.clone())).await?;
-    let sdk_read = in_streams(streams, count, |object| read(client.clone(), object)).await?;
+    let sdk_write =
+        bench.limit(in_streams(streams, count, |object| write(client.clone(), object, data.clone()))).await?;
+    let sdk_read = bench.limit(in_streams(streams, count, |object| read(client.clone(), object))).await?;
     let put = |object| {
         let gateway = gateway.clone();
         let data = data.clone();

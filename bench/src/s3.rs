@@ -10,6 +10,8 @@ use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
+use crate::Bench;
+
 pub(crate) const BUCKET: &str = "bench-objects";
 /// Validity of a signed URL.
 const VALIDITY: Duration = Duration::from_secs(3600);
@@ -106,12 +108,12 @@ impl Connection {
     }
 }
 
-/// Starts a gateway for these masters, and makes a key.
-pub(crate) async fn start_gateway(masters: &[String]) -> Result<(Process, Endpoint)> {
+/// Starts a gateway for the measured cluster, and makes a key.
+pub(crate) async fn start_gateway(bench: &Bench) -> Result<(Process, Endpoint)> {
     let address = Loopback.address("gateway")?;
     let gfs = || {
-        let mut command = Command::new(gfs_binary()?);
-        command.env("GFS_MASTERS", masters.join(",")).env("RUST_LOG", "warn");
+        let mut command = Command::new(bench.program.clone().map_or_else(gfs_binary, Ok)?);
+        command.env("GFS_MASTERS", bench.masters.join(",")).env("RUST_LOG", "warn");
         anyhow::Ok(command)
     };
     let process = Process(gfs()?.args(["gateway", "--s3", &address]).stdout(Stdio::null()).spawn()?);

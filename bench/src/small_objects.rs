@@ -10,7 +10,7 @@ use gfs_tests::{Cluster, Role};
 use tokio::sync::Mutex;
 
 use crate::machine::Processors;
-use crate::measure::{Rate, closed_loop, median};
+use crate::measure::{Rate, closed_loop, in_turns, median};
 use crate::s3::{Endpoint, start_gateway};
 use crate::table::{Round, Table};
 use crate::{Bench, limit, rivals};
@@ -34,14 +34,8 @@ struct Measured {
     costs: Vec<f64>,
 }
 
-pub(crate) async fn run(
-    bench: &Bench,
-    cluster: &Cluster,
-    with_rivals: bool,
-    rounds: usize,
-    table: &mut Table,
-) -> Result<()> {
-    let (gateway, endpoint) = start_gateway(&bench.masters).await?;
+pub(crate) async fn run(bench: &Bench, cluster: &Cluster, rounds: usize, table: &mut Table) -> Result<()> {
+    let (gateway, endpoint) = start_gateway(bench).await?;
     endpoint.connect().await?.create_bucket().await?;
     let role =
         |role| Processors::only(cluster.names(role).iter().filter_map(|name| cluster.process_id(name)));
@@ -52,7 +46,7 @@ pub(crate) async fn run(
     ];
     let mut all = vec![Contender { name: "gfs", endpoint, roles }];
     table.note("A PUT to gfs: three copies and the name on two of three masters, all synced.".to_owned());
-    let rivals = if with_rivals { rivals::start_all().await? } else { Vec::new() };
+    let rivals = if bench.rivals { rivals::start_all().await? } else { Vec::new() };
     for rival in &rivals {
         let roles =
             vec![(rival.name, Processors::only(rival.processes.iter().map(|process| process.0.id())))];
@@ -63,10 +57,11 @@ pub(crate) async fn run(
         // For each contender, its rounds of PUT and GET.
         let mut results: Vec<Vec<[Measured; 2]>> = all.iter().map(|_| Vec::new()).collect();
         for round in 0..rounds {
-            // Each round begins with another contender, so that none always comes first.
-            for at in (round..round + all.len()).map(|at| at % all.len()) {
-                let prefix = format!("{kib}-{clients}-{round}");
-                results[at].push(all[at].put_and_get(&prefix, kib << 10, clients, bench.duration).await?);
+            let prefix = format!("{kib}-{clients}-{round}");
+            let measure =
+                async |one: &Contender| one.put_and_get(&prefix, kib << 10, clients, bench.duration).await;
+            for (rounds, measured) in results.iter_mut().zip(in_turns(&all, round, measure).await?) {
+                rounds.push(measured);
             }
         }
         for (verb, name) in ["PUT", "GET"].into_iter().enumerate() {

@@ -21,7 +21,7 @@ pub(crate) async fn write_and_read(
     let client = bench.client().await?;
     client.mkdir_all("/bench/stream").await?;
     if is_wanted(Workload::Write) {
-        let bare = limit::three_files(&bench.directory, bench.stream_bytes)?;
+        let bare = bench.limit(async { limit::three_files(&bench.directory, bench.stream_bytes) }).await?;
         let round = bench.throughput(bare, write(&client, streams, each)).await?;
         let name = format!("write, {streams} stream{}, synced at the end", plural(streams));
         table.add(name, "GB/s", "3 files at once, page cache, fdatasync", round);
@@ -29,7 +29,8 @@ pub(crate) async fn write_and_read(
         write(&client, streams, each).await?;
     }
     if is_wanted(Workload::Read) {
-        let bare = limit::sendfile(&bench.directory, bench.stream_bytes, streams)?;
+        let bare =
+            bench.limit(async { limit::sendfile(&bench.directory, bench.stream_bytes, streams) }).await?;
         let round = bench.throughput(bare, read(&client, streams, each)).await?;
         let name = format!("read, {streams} stream{}, cached", plural(streams));
         table.add(name, "GB/s", "sendfile over loopback, unchecked", round);

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::measure::median;
+use crate::measure::{median, range_of_median};
 
 /// All rows, in the order of their first measurement.
 #[derive(Default)]
@@ -38,6 +38,7 @@ struct Shown<'a> {
     gfs: f64,
     limit: f64,
     ratio: f64,
+    ratio_range: Option<[f64; 2]>,
     limit_name: &'a str,
     p50_ms: Option<f64>,
     p99_ms: Option<f64>,
@@ -49,6 +50,15 @@ impl Table {
     /// Adds a round; `unit` is GB/s or ops/s.
     pub(crate) fn add(&mut self, workload: String, unit: &'static str, limit: &'static str, round: Round) {
         self.row(workload, unit, limit).rounds.push(round);
+    }
+
+    /// Adds the rounds of `ours`. The limit of each is the speed of the same round in `theirs`.
+    pub(crate) fn add_beside(&mut self, ours: Self, theirs: &Self, limit: &'static str) {
+        for (Row { workload, unit, rounds, .. }, theirs) in ours.rows.into_iter().zip(&theirs.rows) {
+            for (round, theirs) in rounds.into_iter().zip(&theirs.rounds) {
+                self.add(workload.clone(), unit, limit, Round { limit: theirs.ours, ..round });
+            }
+        }
     }
 
     /// Adds a sentence below the table.
@@ -72,12 +82,14 @@ impl Table {
                 row.rounds.iter().filter_map(|round| round.times_ms.as_ref().map(value)).collect();
             (!times.is_empty()).then(|| median(&times))
         };
+        let ratios = |row: &Row| row.rounds.iter().map(|round| round.ours / round.limit).collect::<Vec<_>>();
         let rows = self.rows.iter().map(|row| Shown {
             workload: &row.workload,
             unit: row.unit,
             gfs: of(row, |round| round.ours),
             limit: of(row, |round| round.limit),
-            ratio: of(row, |round| round.ours / round.limit),
+            ratio: median(&ratios(row)),
+            ratio_range: range_of_median(&ratios(row)),
             limit_name: row.limit_name,
             p50_ms: time(row, |times| times.0),
             p99_ms: time(row, |times| times.1),
@@ -99,11 +111,12 @@ impl Table {
         let mut cells: Vec<[String; 7]> = vec![titles.map(Into::into)];
         for row in self.shown() {
             let times = row.p50_ms.zip(row.p99_ms).map(|(p50, p99)| format!("{p50:.2} / {p99:.1}"));
+            let range = row.ratio_range.map(|[low, high]| format!(" ({low:.2} to {high:.2})"));
             cells.push([
                 row.workload.into(),
                 format!("{} {}", number(row.gfs), row.unit),
                 format!("{} {}", number(row.limit), row.unit),
-                format!("{:.2}", row.ratio),
+                format!("{:.2}{}", row.ratio, range.unwrap_or_default()),
                 times.unwrap_or_default(),
                 format!("{} {}", number(row.cost), if row.unit == "GB/s" { "s/GB" } else { "us/op" }),
                 row.limit_name.into(),
@@ -149,5 +162,25 @@ mod tests {
         let text = table.text("a machine");
         assert!(text.contains("| stream   | 2.00 GB/s | 4.00 GB/s  | 0.50  |"), "{text}");
         assert!(table.json("a machine").unwrap().contains("\"rounds\": 3"));
+    }
+
+    #[test]
+    fn speed_of_the_other_program_is_the_limit() {
+        let measured = |ours| {
+            let mut table = Table::default();
+            table.add(
+                "stream".into(),
+                "GB/s",
+                "nothing",
+                Round { ours, limit: 0.0, times_ms: None, cost: 1.0 },
+            );
+            table
+        };
+        let mut table = Table::default();
+        for ours in [1.0, 2.0, 3.0, 3.0, 4.0, 5.0] {
+            table.add_beside(measured(ours), &measured(2.0), "the other");
+        }
+        let text = table.text("a machine");
+        assert!(text.contains("| 3.00 GB/s | 2.00 GB/s  | 1.50 (0.50 to 2.50) |"), "{text}");
     }
 }

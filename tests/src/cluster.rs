@@ -107,6 +107,8 @@ pub struct Cluster {
     judged_elsewhere: bool,
     /// Whether servers may exit on their own.
     ends_expected: bool,
+    /// The program that runs user commands; `None` for the program under test.
+    command_program: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -166,6 +168,7 @@ impl Cluster {
             expected_errors: vec!["openraft::core::heartbeat::worker"],
             judged_elsewhere: false,
             ends_expected: false,
+            command_program: None,
         };
         let mut masters = Vec::new();
         for index in 0..shape.masters {
@@ -460,7 +463,7 @@ impl Cluster {
     /// # Errors
     /// The program is missing.
     pub fn gfs(&self, arguments: &[&str]) -> Result<Command> {
-        let mut command = Command::new(gfs_binary()?);
+        let mut command = Command::new(self.command_program.clone().map_or_else(gfs_binary, Ok)?);
         command.env("GFS_MASTERS", self.masters().join(",")).env_remove("RUST_LOG").args(arguments);
         command.env("GFS_TOKEN_FILE", self.token_file().unwrap_or_default());
         // If the command starts a server, this variable makes the server end with the test.

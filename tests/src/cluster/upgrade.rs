@@ -5,13 +5,25 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, PATIENCE, Shape};
 use crate::wait::eventually;
 
 /// Masters and chunkservers log this when they begin to serve requests.
 const STARTED: &str = " started ";
 
 impl Cluster {
+    /// Like [`Cluster::start`], but this program runs the servers and all commands, such as mounts.
+    ///
+    /// # Errors
+    /// The cluster does not start.
+    pub async fn start_with_program(shape: Shape, program: &Path) -> Result<Self> {
+        let mut cluster = Self::prepare(shape)?;
+        cluster.use_program(program);
+        cluster.command_program = Some(program.to_owned());
+        cluster.come_up().await?;
+        Ok(cluster)
+    }
+
     /// From its next start on, each server runs this program instead of the program under test.
     pub fn use_program(&mut self, program: &Path) {
         for server in self.servers.values_mut() {

@@ -1,0 +1,91 @@
+//! Measures this program in turns with another one, such as an earlier release. Each program runs its own servers,
+//! gateways, mounts and commands. The SDK in this benchmark is the client of both.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use gfs_tests::{Cluster, gfs_binary};
+
+use crate::measure::{TURN, in_turns, turns_in};
+use crate::step::Step;
+use crate::table::{Round, Table};
+use crate::{Arguments, Bench, Workload, announce_round, names, small};
+
+const OTHER: &str = "the other program";
+/// Both programs get new clusters after this many rounds: two clusters of the same program differ by a few percent as
+/// long as they run.
+const ROUNDS_PER_CLUSTER: usize = 4;
+
+struct Contender {
+    bench: Bench,
+    cluster: Cluster,
+}
+
+pub(crate) async fn run(arguments: &Arguments, other: &Path, table: &mut Table) -> Result<()> {
+    ensure!(other.is_file(), "{} is no file: give --beside the path of a gfs program", other.display());
+    let programs = [gfs_binary()?, other.canonicalize()?];
+    let rounds = arguments.rounds.max(1);
+    let steps: Vec<_> = Step::wanted(arguments).into_iter().filter(|step| *step != Step::Sdk).collect();
+    for first in (0..rounds).step_by(ROUNDS_PER_CLUSTER).filter(|_| !steps.is_empty()) {
+        let start = async |program: &PathBuf| Contender::start(arguments, program).await;
+        let both = in_turns(&programs, first / ROUNDS_PER_CLUSTER, start).await?;
+        for round in first..rounds.min(first + ROUNDS_PER_CLUSTER) {
+            announce_round(round, rounds)?;
+            for step in &steps {
+                compare(arguments, &both, *step, round, table).await?;
+            }
+        }
+    }
+    if arguments.wants(Workload::Small) {
+        for round in 0..rounds {
+            small::run_beside(&programs[1], OTHER, round, table).await?;
+        }
+    }
+    if arguments.wants(Workload::Names) {
+        let turns = rounds * turns_in(arguments.duration());
+        names::run_beside(&programs[1], OTHER, arguments.files, turns, table).await?;
+    }
+    Ok(())
+}
+
+/// Measures one step with both programs: calls in many short turns, streams in one.
+async fn compare(
+    arguments: &Arguments,
+    both: &[Contender],
+    step: Step,
+    round: usize,
+    table: &mut Table,
+) -> Result<()> {
+    let calls = in_turns(both, round, async |one| step.prepare_calls(arguments, &one.bench).await).await?;
+    if calls[0].is_empty() {
+        let mut tables = in_turns(both, round, async |one| one.measure(arguments, step, round).await).await?;
+        table.add_beside(tables.remove(0), &tables[0], OTHER);
+    }
+    for (ours, theirs) in calls[0].iter().zip(&calls[1]) {
+        let pair = [(&both[0].bench, ours), (&both[1].bench, theirs)];
+        for turn in round..round + turns_in(arguments.duration()) {
+            let rounds = in_turns(&pair, turn, async |(bench, calls)| {
+                bench.operations(0.0, calls.repeat_for(TURN)).await
+            })
+            .await?;
+            table.add(ours.name.clone(), "ops/s", OTHER, Round { limit: rounds[1].ours, ..rounds[0] });
+        }
+    }
+    Ok(())
+}
+
+impl Contender {
+    async fn start(arguments: &Arguments, program: &Path) -> Result<Self> {
+        let cluster = Cluster::start_with_program(arguments.shape(), program).await?;
+        let program = Some(program.to_owned());
+        let bench = Bench { program, measures_limits: false, ..Bench::new(arguments, Some(&cluster)) };
+        bench.client().await?.mkdir_all("/bench").await?;
+        Ok(Self { bench, cluster })
+    }
+
+    async fn measure(&self, arguments: &Arguments, step: Step, round: usize) -> Result<Table> {
+        let mut table = Table::default();
+        step.run(arguments, &self.bench, Some(&self.cluster), round, &mut table).await?;
+        Ok(table)
+    }
+}
