@@ -12,11 +12,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::kx_group;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
@@ -38,10 +39,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const PREFACE_BYTES_MAX: u16 = 512;
 /// Encrypted bytes that a connection may keep before it writes them to its socket.
 const BUFFER_BYTES: usize = 256 * 1024;
+/// Encrypted bytes that a connection may read from its socket at once. Without this buffer, rustls would make a system
+/// call for every 4 KiB.
+const READ_AHEAD_BYTES: usize = 64 * 1024;
 
-impl Stream for TlsStream<Connection> {
+/// The connection below TLS.
+type Transport = BufReader<Connection>;
+
+impl Stream for TlsStream<Transport> {
     fn socket(&self) -> Option<&TcpStream> {
-        self.get_ref().0.socket()
+        self.get_ref().0.get_ref().socket()
     }
 }
 
@@ -150,6 +157,7 @@ impl ServerTls {
     /// Answers a handshake, and reads the client's credential. A certificate of another authority counts as none.
     pub(super) async fn accept(&self, plain: Connection, trusted: &[Fingerprint]) -> io::Result<Connection> {
         let peer = plain.peer();
+        let plain = Transport::with_capacity(READ_AHEAD_BYTES, plain);
         let limit_buffer =
             |session: &mut rustls::ServerConnection| session.set_buffer_limit(Some(BUFFER_BYTES));
         let mut stream = self.acceptor.accept_with(plain, limit_buffer).await?;
@@ -180,12 +188,15 @@ pub(super) struct Connector {
 }
 
 /// A finished TLS handshake with a server whose certificate chain is not verified yet.
-pub(super) struct Handshake(tokio_rustls::client::TlsStream<Connection>);
+pub(super) struct Handshake(tokio_rustls::client::TlsStream<Transport>);
 
 impl Connector {
     fn new(own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>) -> Result<Self> {
         let proof = KeyProof::new();
-        let config = ClientConfig::builder_with_provider(proof.0.clone())
+        // Offer only X25519. If P-384 is offered too, servers choose it, and a handshake takes milliseconds longer.
+        let provider =
+            CryptoProvider { kx_groups: vec![kx_group::X25519], ..CryptoProvider::clone(&proof.0) };
+        let config = ClientConfig::builder_with_provider(provider.into())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(Error::internal)?
             .dangerous()
@@ -205,6 +216,7 @@ impl Connector {
         let name = ServerName::try_from(self.name).map_err(io::Error::other)?;
         let limit_buffer =
             |session: &mut rustls::ClientConnection| session.set_buffer_limit(Some(BUFFER_BYTES));
+        let plain = Transport::with_capacity(READ_AHEAD_BYTES, plain);
         let shaking = self.connector.connect_with(name, plain, limit_buffer);
         Ok(Handshake(tokio::time::timeout(HANDSHAKE_TIMEOUT, shaking).await??))
     }
@@ -229,7 +241,7 @@ impl Handshake {
         let length = length.ok_or_else(|| login_error("the name of the user is too long".to_owned()))?;
         self.0.write_all(&[&length.to_be_bytes()[..], &preface].concat()).await?;
         self.0.flush().await?;
-        let peer = self.0.get_ref().0.peer();
+        let peer = self.0.get_ref().0.get_ref().peer();
         Ok(Connection::encrypted(Box::new(TlsStream::from(self.0)), peer, Credential::Server(server)))
     }
 }
@@ -356,5 +368,29 @@ impl Net for TokenNet {
 impl std::fmt::Debug for TokenNet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("TokenNet")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{HandshakeKind, NamedGroup};
+
+    use super::super::certificate::{Authority, sign_chain};
+    use super::*;
+    use crate::id::Uuid;
+
+    #[tokio::test]
+    async fn handshake_uses_x25519_without_a_second_try() {
+        let (key, uuid) = (PrivateKey::generate().unwrap(), Uuid::from_bytes([1; 16]));
+        let authorities = [Authority::generate().unwrap()];
+        let now = SystemClock::new().wall();
+        let chain = sign_chain(&authorities, Role::Master, uuid, &key.public_key().unwrap(), now).unwrap();
+        let server = ServerTls::new(&key, &chain).unwrap();
+        let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
+        let shaking = server.connector.shake_hands(Connection::new(Box::new(ours), None));
+        let (handshake, _accepted) = tokio::try_join!(shaking, server.acceptor.accept(theirs)).unwrap();
+        let session = handshake.0.get_ref().1;
+        let group = session.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!((group, session.handshake_kind()), (Some(NamedGroup::X25519), Some(HandshakeKind::Full)));
     }
 }
