@@ -232,10 +232,11 @@ async fn accept_connections(
         with_monitoring_pages(Routes::new(service), server.environment.clock.clone(), server.clone());
     let services = with_access_check(services, server.clone());
     let ended = stop.clone();
-    let control = tonic::transport::Server::builder()
-        .accept_http1(true)
-        .add_routes(services)
-        .serve_with_incoming_shutdown(ReceiverStream::new(incoming), async move { ended.cancelled().await });
+    let control = tonic::transport::Server::builder().accept_http1(true).serve_with_incoming_shutdown(
+        services,
+        ReceiverStream::new(incoming),
+        async move { ended.cancelled().await },
+    );
     let control = tokio::spawn(control);
 
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));

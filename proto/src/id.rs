@@ -148,11 +148,7 @@ macro_rules! id128 {
                 if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     return None;
                 }
-                let mut bytes = [0; 16];
-                for (i, byte) in bytes.iter_mut().enumerate() {
-                    *byte = u8::from_str_radix(&text[2 * i..2 * i + 2], 16).ok()?;
-                }
-                Some(Self(bytes))
+                Some(Self(u128::from_str_radix(text, 16).ok()?.to_be_bytes()))
             }
             pub const fn bytes(self) -> [u8; 16] {
                 self.0
@@ -160,10 +156,7 @@ macro_rules! id128 {
         }
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                for byte in self.0 {
-                    write!(f, "{byte:02x}")?;
-                }
-                Ok(())
+                write!(f, "{:032x}", u128::from_be_bytes(self.0))
             }
         }
         impl fmt::Debug for $name {
@@ -207,6 +200,9 @@ mod tests {
     fn only_32_hex_digits_parse_as_an_id() {
         let id = ClusterId::from_bytes([0xab; 16]);
         assert_eq!(ClusterId::from_hex(&id.to_string()), Some(id));
+        let counted = ClusterId::from_bytes([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+        assert_eq!(counted.to_string(), "000102030405060708090a0b0c0d0e0f");
+        assert_eq!(ClusterId::from_hex("000102030405060708090A0B0C0D0E0F"), Some(counted));
         for bad in ["", "ab", &"g".repeat(32), &"é".repeat(16), &"+1".repeat(16)] {
             assert_eq!(ClusterId::from_hex(bad).map(|id| id.to_string()), None, "{bad}");
         }

@@ -8,19 +8,21 @@
 //! has not called [`set_metrics_renderer`].
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use axum::extract::Request;
-use axum::http::{StatusCode, header};
-use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::http::{Request, Response, StatusCode, header};
 use axum::routing::get;
-use futures::future::BoxFuture;
-use tonic::Status;
+use futures::future::{BoxFuture, FutureExt};
+use metrics::Histogram;
+use tonic::body::Body;
 use tonic::service::Routes;
+use tonic::{Code, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+use tower::Service;
 
+use crate::access::table::Method;
 use crate::time::Clock;
 
 /// Returns all recorded values as text.
@@ -52,8 +54,11 @@ pub trait Monitored: Send + Sync + 'static {
 }
 
 /// Adds the pages to the gRPC services of a server, and records the time of each call.
-pub fn with_monitoring_pages(services: Routes, clock: Arc<dyn Clock>, server: Arc<dyn Monitored>) -> Routes {
-    let timed = middleware::from_fn(move |request, next| record_call_time(clock.clone(), request, next));
+pub fn with_monitoring_pages(
+    services: Routes,
+    clock: Arc<dyn Clock>,
+    server: Arc<dyn Monitored>,
+) -> MonitoredRoutes {
     let measured = server.clone();
     let metrics = move || {
         let server = measured.clone();
@@ -73,33 +78,63 @@ pub fn with_monitoring_pages(services: Routes, clock: Arc<dyn Clock>, server: Ar
             }
         }
     };
-    let router = services.into_axum_router().route_layer(timed);
-    let router = router
+    let router = services
+        .into_axum_router()
         .route("/metrics", get(metrics))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready));
-    Routes::from(router).add_service(HealthServer::new(HealthService(server))).prepare()
+    let routes = Routes::from(router).add_service(HealthServer::new(HealthService(server))).prepare();
+    MonitoredRoutes { routes, clock, times: Method::ALL.iter().map(|_| OnceLock::new()).collect() }
 }
 
-/// Passes a gRPC call on and records how long its answer took.
-async fn record_call_time(clock: Arc<dyn Clock>, request: Request, next: Next) -> Response {
-    // An example of a path: `/gfs.v1.Master/Stat`.
-    let path = request.uri().path();
-    let name = path.strip_prefix("/gfs.v1.").unwrap_or(path).to_owned();
-    let started = clock.moment();
-    let response = next.run(request).await;
-    let code = Status::from_header_map(response.headers()).map_or(tonic::Code::Ok, |status| status.code());
-    // Don't record calls of unknown methods: callers could invent any number of names, and each recorded name
-    // takes memory.
-    if code != tonic::Code::Unimplemented {
-        let seconds = clock.moment().since(started).as_secs_f64();
-        if code != tonic::Code::Ok {
-            metrics::counter!(REQUEST_ERRORS, "request" => name.clone(), "code" => format!("{code:?}"))
+/// The services and the pages of a server.
+pub struct MonitoredRoutes {
+    routes: Routes,
+    clock: Arc<dyn Clock>,
+    /// The times of each of [`Method::ALL`], from its first call on.
+    times: Box<[OnceLock<Histogram>]>,
+}
+
+impl std::fmt::Debug for MonitoredRoutes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("MonitoredRoutes")
+    }
+}
+
+impl MonitoredRoutes {
+    /// Answers a request that is no call of our services: a page, or a health check.
+    pub(crate) async fn answer_page(&self, request: Request<Body>) -> Response<Body> {
+        let Ok(response) = self.routes.clone().call(request).await;
+        response
+    }
+
+    /// Passes a call to its service, and records how long the answer took.
+    pub(crate) fn answer_call(
+        &self,
+        method: Method,
+        request: Request<Body>,
+    ) -> impl Future<Output = Response<Body>> {
+        let started = self.clock.moment();
+        // Not an `async fn`, which would keep room for the request until the end of the call.
+        self.routes.clone().call(request).map(move |Ok(response)| {
+            self.record(method, self.clock.moment().since(started), &response);
+            response
+        })
+    }
+
+    fn record(&self, method: Method, time: Duration, response: &Response<Body>) {
+        let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
+        if code == Code::Unimplemented {
+            // The call is meant for another kind of server.
+            return;
+        }
+        if code != Code::Ok {
+            metrics::counter!(REQUEST_ERRORS, "request" => method.name(), "code" => format!("{code:?}"))
                 .increment(1);
         }
-        metrics::histogram!(REQUEST_SECONDS, "request" => name).record(seconds);
+        let register = || metrics::histogram!(REQUEST_SECONDS, "request" => method.name());
+        self.times[method as usize].get_or_init(register).record(time);
     }
-    response.into_response()
 }
 
 struct HealthService(Arc<dyn Monitored>);

@@ -231,6 +231,15 @@ impl Node {
     /// Waits until this node has applied the log up to `index`; returns the last applied index. Fails with
     /// [`Error::Unavailable`] after a timeout, or if the node has failed.
     pub async fn until_applied(&self, index: LogIndex) -> Result<LogIndex> {
+        let applied = self.applied_index();
+        if applied >= index {
+            return Ok(applied);
+        }
+        // Boxed, because this future is large, and each lookup would have to move it.
+        Box::pin(self.wait_until_applied(index)).await
+    }
+
+    async fn wait_until_applied(&self, index: LogIndex) -> Result<LogIndex> {
         let mut applied = self.watch_applied_index();
         let reached = applied.wait_for(|applied| *applied >= index);
         tokio::select! {

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::access::{Gate, with_access_check};
-use gfs_proto::id::{LogIndex, RequestId};
+use gfs_proto::id::{ClusterId, LogIndex, RequestId};
 use gfs_proto::leader::CLUSTER_KEY;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Listener, WINDOW_BYTES};
@@ -152,14 +152,15 @@ impl Service {
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
-        let service = self.clone();
-        let check = move |request| service.check_request_cluster(request);
-        let services = Routes::new(InterceptedService::new(master, check.clone()))
-            .add_service(InterceptedService::new(files, check.clone()))
-            .add_service(InterceptedService::new(drafts, check.clone()))
-            .add_service(InterceptedService::new(claims, check.clone()))
-            .add_service(InterceptedService::new(servers, check.clone()))
-            .add_service(InterceptedService::new(access, check.clone()))
+        // The router clones this closure for each call, so it holds no `Service`.
+        let cluster = self.node.cluster();
+        let check = move |request| check_request_cluster(cluster, request);
+        let services = Routes::new(InterceptedService::new(master, check))
+            .add_service(InterceptedService::new(files, check))
+            .add_service(InterceptedService::new(drafts, check))
+            .add_service(InterceptedService::new(claims, check))
+            .add_service(InterceptedService::new(servers, check))
+            .add_service(InterceptedService::new(access, check))
             .add_service(InterceptedService::new(masters, check))
             .add_service(
                 RegistryServer::new(self.clone())
@@ -171,20 +172,20 @@ impl Service {
         let services =
             with_monitoring_pages(services, self.environment.clock.clone(), Arc::new(self.clone()));
         let services = with_access_check(services, Arc::new(self.clone()));
-        let router = tonic::transport::Server::builder()
+        let server = tonic::transport::Server::builder()
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(2 * WINDOW_BYTES)
             .http2_keepalive_interval(Some(Duration::from_secs(10)))
-            .accept_http1(true)
-            .add_routes(services);
+            .accept_http1(true);
         let connections = incoming::accept_connections(
             listener,
             self.access.gate.clone(),
             connections_max,
             incoming::SILENCE_MAX,
         );
-        let serving = router.serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned());
+        let serving =
+            server.serve_with_incoming_shutdown(services, connections, stop.clone().cancelled_owned());
         tokio::select! {
             served = serving => served.map_err(Error::unavailable),
             () = async { stop.cancelled().await; tokio::time::sleep(STOP_PATIENCE).await; } => Ok(()),
@@ -270,11 +271,12 @@ impl Service {
         lookup: impl FnOnce(&ReadView) -> Result<T, Rejected>,
     ) -> Result<(T, u64), Refusal> {
         let view = self.caller_view();
-        audit::note_index(view.applied());
+        let applied = view.applied();
+        audit::note_index(applied);
         let found = lookup(&view);
         view.check()?;
-        let found = found.map_err(|rejected| Refusal::at_rev(rejected, view.applied()))?;
-        Ok((found, view.applied().raw()))
+        let found = found.map_err(|rejected| Refusal::at_rev(rejected, applied))?;
+        Ok((found, applied.raw()))
     }
 
     /// Waits until the state is as fresh as the client wants (promise P8).
@@ -287,6 +289,9 @@ impl Service {
             self.catch_up_with_leader().await?;
         }
         let floor = LogIndex::from_raw(freshness.min_rev);
+        if self.node.applied_index() >= floor {
+            return Ok(());
+        }
         let mut applied = self.node.watch_applied_index();
         let caught_up =
             tokio::time::timeout(CATCH_UP_PATIENCE, applied.wait_for(|applied| *applied >= floor));
@@ -300,14 +305,6 @@ impl Service {
         convert::check_cluster(self.node.cluster(), theirs)
     }
 
-    /// Refuses calls that clients meant for another cluster, which may have used this address before. The session and
-    /// the paths in such a call would mean something else here.
-    fn check_request_cluster(&self, request: Request<()>) -> Result<Request<()>, Status> {
-        let meant = request.metadata().get(CLUSTER_KEY).and_then(|value| value.to_str().ok());
-        self.check_cluster(meant.unwrap_or_default())?;
-        Ok(request)
-    }
-
     /// Checks that this master leads, and that all masters know the commands of this cluster version.
     async fn require_leader_at_level(&self, version: u32) -> Result<()> {
         self.leader.require_leadership()?;
@@ -317,6 +314,14 @@ impl Service {
     fn master_addresses(&self) -> Vec<String> {
         self.node.membership().into_iter().map(|member| member.address).collect()
     }
+}
+
+/// Refuses calls that clients meant for another cluster, which may have used this address before. The session and
+/// the paths in such a call would mean something else here.
+fn check_request_cluster(ours: ClusterId, request: Request<()>) -> Result<Request<()>, Status> {
+    let meant = request.metadata().get(CLUSTER_KEY).and_then(|value| value.to_str().ok());
+    convert::check_cluster(ours, meant.unwrap_or_default())?;
+    Ok(request)
 }
 
 fn parse_request_id(request: Option<pb::RequestId>) -> Result<RequestId> {

@@ -1,19 +1,21 @@
 //! The check in front of all services and pages of a server.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 
-use axum::extract::Request;
-use axum::http::{StatusCode, header};
-use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
-use futures::future::BoxFuture;
+use axum::http::{Request, Response, StatusCode, header};
+use axum::response::IntoResponse;
+use futures::future::{BoxFuture, FutureExt};
 use tonic::Status;
-use tonic::service::Routes;
+use tonic::body::Body;
+use tower::Service;
 
 use super::table::Method;
 use super::{Caller, Credential, Gate, Mode, Token};
+use crate::monitor::MonitoredRoutes;
 use crate::net::Origin;
 use crate::{Error, Result};
 
@@ -63,15 +65,15 @@ pub async fn with_own_notes<F: Future>(part: F) -> (F::Output, Option<Arc<CallNo
 }
 
 /// Passes a call to `record_call` on drop, so that a change is recorded even if its caller disconnects early.
-struct AdmittedCall {
-    server: Arc<dyn Authenticator>,
+struct AdmittedCall<'a> {
+    server: &'a dyn Authenticator,
     call: Call,
     method: Method,
     notes: Arc<CallNotes>,
     outcome: Option<Result<()>>,
 }
 
-impl Drop for AdmittedCall {
+impl Drop for AdmittedCall<'_> {
     fn drop(&mut self) {
         let outcome = self.outcome.take().unwrap_or_else(|| Err(Error::unavailable("the caller has left")));
         self.server.record_call(&self.call, self.method, Some(&self.notes), outcome.err().as_ref());
@@ -104,51 +106,96 @@ pub trait Authenticator: Send + Sync + 'static {
     }
 }
 
-/// Wraps these services and HTTP pages, so that each request passes the access check first.
-pub fn with_access_check(services: Routes, server: Arc<dyn Authenticator>) -> Routes {
-    let check = middleware::from_fn(move |request, next| check_request(server.clone(), request, next));
-    Routes::from(services.into_axum_router().layer(check)).prepare()
+/// Puts the access check in front of these services and HTTP pages.
+pub fn with_access_check(routes: MonitoredRoutes, server: Arc<dyn Authenticator>) -> CheckedRoutes {
+    CheckedRoutes(Arc::new(Front { routes, server }))
 }
 
-async fn check_request(server: Arc<dyn Authenticator>, request: Request, next: Next) -> Response {
-    let mode = server.gate().mode();
-    if mode == Mode::Open {
-        return next.run(request).await;
+/// Answers all requests of a server. It stands in front of the router: a layer inside the router would be cloned, with
+/// all that it wraps, several times for each request.
+#[derive(Clone)]
+pub struct CheckedRoutes(Arc<Front>);
+
+struct Front {
+    routes: MonitoredRoutes,
+    server: Arc<dyn Authenticator>,
+}
+
+impl std::fmt::Debug for CheckedRoutes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("CheckedRoutes")
     }
-    let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
-    let Some(method) = Method::from_path(request.uri().path()) else {
-        // Not an RPC. Only `/metrics` needs a check: the other paths are health pages, or don't exist.
-        if request.uri().path() == "/metrics" && !may_read_metrics(server.gate(), &origin, &request) {
+}
+
+impl Service<Request<Body>> for CheckedRoutes {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let front = self.0.clone();
+        match (Method::from_path(request.uri().path()), front.server.gate().mode()) {
+            (None, _) => Box::pin(async move { Ok(front.check_and_answer_page(request).await) }),
+            (Some(method), Mode::Open) => {
+                Box::pin(async move { Ok(front.routes.answer_call(method, request).await) })
+            }
+            (Some(method), mode) => Box::pin(front.check_and_answer_call(method, mode, request).map(Ok)),
+        }
+    }
+}
+
+impl Front {
+    /// Only `/metrics` needs a check: the other paths are health pages, or don't exist.
+    async fn check_and_answer_page(&self, request: Request<Body>) -> Response<Body> {
+        if request.uri().path() == "/metrics" && !may_read_metrics(self.server.gate(), &request) {
             let text = "this cluster is closed: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n";
-            return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text).into_response();
+            let refusal = (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], text);
+            return refusal.into_response().map(Body::new);
         }
-        return next.run(request).await;
-    };
-    let mut call =
-        Call { caller: Caller::Stranger, address: origin.address, is_encrypted: origin.is_encrypted };
-    let admitted = server.authenticate(&origin.credential).await.and_then(|caller| {
-        if caller == Caller::Stranger && !method.is_only_for_servers() {
-            server.gate().note_stranger(origin.address, method.name());
-        }
-        call.caller = caller;
-        method.check(&call.caller, mode)
-    });
-    if let Err(error) = admitted {
-        server.record_call(&call, method, None, Some(&error));
-        return Status::from(error).into_http();
+        self.routes.answer_page(request).await
     }
-    let mut admitted =
-        AdmittedCall { server, call: call.clone(), method, notes: Arc::default(), outcome: None };
-    let response = call.scope(NOTES.scope(admitted.notes.clone(), next.run(request))).await;
-    let failure =
-        Status::from_header_map(response.headers()).filter(|status| status.code() != tonic::Code::Ok);
-    admitted.outcome = Some(failure.map_or(Ok(()), |status| Err(status.into())));
-    drop(admitted);
-    response
+
+    async fn check_and_answer_call(
+        self: Arc<Self>,
+        method: Method,
+        mode: Mode,
+        request: Request<Body>,
+    ) -> Response<Body> {
+        let server = &*self.server;
+        let origin = request.extensions().get::<Origin>();
+        let address = origin.and_then(|origin| origin.address);
+        let is_encrypted = origin.is_some_and(|origin| origin.is_encrypted);
+        let mut call = Call { caller: Caller::Stranger, address, is_encrypted };
+        let credential = origin.map_or(&Credential::None, |origin| &origin.credential);
+        let admitted = server.authenticate(credential).await.and_then(|caller| {
+            if caller == Caller::Stranger && !method.is_only_for_servers() {
+                server.gate().note_stranger(address, method.name());
+            }
+            call.caller = caller;
+            method.check(&call.caller, mode)
+        });
+        if let Err(error) = admitted {
+            server.record_call(&call, method, None, Some(&error));
+            return Status::from(error).into_http();
+        }
+        let mut admitted =
+            AdmittedCall { server, call: call.clone(), method, notes: Arc::default(), outcome: None };
+        let response =
+            call.scope(NOTES.scope(admitted.notes.clone(), self.routes.answer_call(method, request))).await;
+        let failure =
+            Status::from_header_map(response.headers()).filter(|status| status.code() != tonic::Code::Ok);
+        admitted.outcome = Some(failure.map_or(Ok(()), |status| Err(status.into())));
+        response
+    }
 }
 
-fn may_read_metrics(gate: &Gate, origin: &Origin, request: &Request) -> bool {
+fn may_read_metrics(gate: &Gate, request: &Request<Body>) -> bool {
     let policy = gate.policy();
+    let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
     let is_local = origin.address.is_some_and(|address| address.ip().to_canonical().is_loopback());
     let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = bearer.and_then(|value| Token::parse(value.split_once(' ')?.1).ok());

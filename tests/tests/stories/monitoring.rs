@@ -60,6 +60,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 async fn servers_answer_monitoring_systems() {
     let mut cluster = Cluster::start(Shape { shadows: 1, ..Shape::default() }).await.unwrap();
     cluster.client().await.unwrap().create("/log", 3).await.unwrap().append("record".into()).await.unwrap();
+    cluster.client().await.unwrap().create("/log", 3).await.unwrap_err();
     let all: Vec<String> = [Role::Master, Role::Shadow, Role::Chunkserver]
         .into_iter()
         .flat_map(|role| cluster.names(role))
@@ -81,6 +82,7 @@ async fn servers_answer_monitoring_systems() {
     for request in ["Master/Create", "apply"] {
         assert!(shown.contains(&format!("gfs_request_seconds_count{{request=\"{request}\"}}")), "{shown}");
     }
+    assert!(shown.contains("gfs_request_errors_total{request=\"Master/Create\",code="), "{shown}");
     shown.push_str(&metrics_of_a_gateway(&cluster).await);
     let used = std::fs::read_to_string(alerts()).unwrap();
     let missing: Vec<&str> = names(&used).difference(&names(&shown)).copied().collect();
