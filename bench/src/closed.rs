@@ -1,14 +1,17 @@
-//! Measures an open cluster beside two closed ones, with TLS and with plain data. They take turns for each workload.
+//! Measures an open cluster beside closed ones, with TLS and with plain data. They take turns for each workload. A
+//! prepared cluster runs with them, to tell the cost of tokens and passes from that of TLS between servers.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use gfs_client::Client;
-use gfs_tests::{Cluster, Shape};
+use gfs_tests::{Cluster, Shape, eventually};
 
 use crate::machine::used_by_ended_children;
 use crate::measure::{Rate, TURN, closed_loop, in_turns, median, range_of_median, rate, turns_in};
+use crate::s3::START_PATIENCE;
 use crate::table::{Round, Table};
 use crate::{Arguments, Bench, announce_round, limit, stream};
 
@@ -46,16 +49,22 @@ const WORKS: [(Work, &str, &str); 7] = [
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Open,
+    /// Servers use TLS among themselves and keep an audit log. The client has no token, and gets no passes.
+    Prepared,
     Closed,
     PlainData,
 }
 
-const KINDS: [Kind; 3] = [Kind::Open, Kind::Closed, Kind::PlainData];
+const KINDS: [Kind; 4] = [Kind::Open, Kind::Prepared, Kind::Closed, Kind::PlainData];
+/// The processor time of the first kind is shown beside that of the second.
+const COMPARED: [(Kind, Kind); 3] =
+    [(Kind::Closed, Kind::Open), (Kind::PlainData, Kind::Open), (Kind::PlainData, Kind::Prepared)];
 
 impl Kind {
     fn name(self) -> &'static str {
         match self {
             Self::Open => "open",
+            Self::Prepared => "prepared",
             Self::Closed => "closed",
             Self::PlainData => "closed, plain data",
         }
@@ -71,8 +80,8 @@ struct Contender {
 
 /// Each round has new clusters: two clusters of the same kind differ by a few percent as long as they run.
 pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
-    // For each kind of cluster and each workload, the processor time of each turn divided by that of the open cluster.
-    let mut cost_ratios: [[Vec<f64>; WORKS.len()]; KINDS.len()] = Default::default();
+    // For each workload and each turn, the processor time of each kind of cluster.
+    let mut costs: [Vec<Vec<f64>>; WORKS.len()] = Default::default();
     let rounds = arguments.rounds.max(1);
     for round in 0..rounds {
         announce_round(round, rounds)?;
@@ -85,21 +94,25 @@ pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
             let is_stream = matches!(work, Work::WriteStream | Work::ReadStream);
             for turn in 0..if is_stream { 1 } else { turns_in(arguments.duration()) } {
                 let results = in_turns(&all, round + turn, async |one| one.measure(work, turn).await).await?;
-                let Round { ours: open_speed, cost: open_cost, .. } = results[0];
-                for ((kind, ratios), result) in KINDS.iter().zip(&mut cost_ratios).zip(results) {
-                    ratios[number].push(result.cost / open_cost);
+                costs[number].push(results.iter().map(|result| result.cost).collect());
+                let open_speed = results[Kind::Open as usize].ours;
+                for (kind, result) in KINDS.iter().zip(results) {
                     let result = Round { limit: open_speed, ..result };
                     table.add(format!("{name}: {}", kind.name()), unit, "the open cluster", result);
                 }
             }
         }
     }
-    for (kind, ratios) in KINDS.iter().zip(&cost_ratios).skip(1) {
-        let works = WORKS.iter().zip(ratios);
-        let changes: Vec<_> =
-            works.map(|((_, name, _), ratios)| format!("{name} {}", describe_change(ratios))).collect();
+    for (kind, beside) in COMPARED {
+        let change = |((_, name, _), turns): (&(_, &str, _), &Vec<Vec<f64>>)| {
+            let ratios: Vec<_> =
+                turns.iter().map(|costs| costs[kind as usize] / costs[beside as usize]).collect();
+            format!("{name} {}", describe_change(&ratios))
+        };
+        let changes: Vec<_> = WORKS.iter().zip(&costs).map(change).collect();
         table.note(format!(
-            "Processor time beside the open cluster ({}): {}.",
+            "Processor time beside the {} cluster ({}): {}.",
+            beside.name(),
             kind.name(),
             changes.join("; ")
         ));
@@ -114,12 +127,39 @@ fn describe_change(ratios: &[f64]) -> String {
     format!("{} %{}", percent(median(ratios)), range.unwrap_or_default())
 }
 
+/// Prepares an open cluster, and waits until all its servers have certificates.
+async fn prepare(cluster: &Cluster) -> Result<()> {
+    // The cluster's own clients don't look for a token in this file.
+    let token = cluster.directory().join("operator-token");
+    let mut prepare = cluster.gfs(&["access", "prepare", "--yes", "--data"])?;
+    prepare.arg(cluster.data_of("master-1")).arg("--token-file").arg(&token);
+    eventually("the cluster is prepared", START_PATIENCE, async || run_command(&mut prepare)).await?;
+    eventually("all servers have certificates", START_PATIENCE, async || {
+        let status =
+            run_command(cluster.gfs(&["--json", "access", "status"])?.env("GFS_TOKEN_FILE", &token))?;
+        let status: serde_json::Value = serde_json::from_slice(&status)?;
+        let servers = status["servers"].as_array().context("the status lists no servers")?;
+        ensure!(servers.iter().all(|server| server["problem"].is_null()), "{status}");
+        Ok(())
+    })
+    .await
+}
+
+/// Returns the output of a command that must succeed.
+fn run_command(command: &mut Command) -> Result<Vec<u8>> {
+    let output = command.output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(output.stdout)
+}
+
 impl Contender {
     async fn start(kind: Kind, arguments: &Arguments) -> Result<Self> {
-        let cluster = Cluster::start(Shape { closed: kind != Kind::Open, ..arguments.shape() }).await?;
-        if kind == Kind::PlainData {
-            let output = cluster.run_gfs(&["access", "data", "plain"])?;
-            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let closed = matches!(kind, Kind::Closed | Kind::PlainData);
+        let cluster = Cluster::start(Shape { closed, ..arguments.shape() }).await?;
+        match kind {
+            Kind::Open | Kind::Closed => {}
+            Kind::Prepared => prepare(&cluster).await?,
+            Kind::PlainData => drop(run_command(&mut cluster.gfs(&["access", "data", "plain"])?)?),
         }
         let bench = Bench { duration: TURN, ..Bench::new(arguments, Some(&cluster)) };
         Ok(Self { client: cluster.client().await?, bench, cluster })
@@ -191,8 +231,7 @@ impl Contender {
         let (started, mut times) = (Instant::now(), Vec::new());
         while started.elapsed() < self.bench.duration {
             let begun = Instant::now();
-            let output = self.cluster.run_gfs(&["ls", "/"])?;
-            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            run_command(&mut self.cluster.gfs(&["ls", "/"])?)?;
             times.push(begun.elapsed());
         }
         Ok(rate(times, started.elapsed()))
