@@ -12,8 +12,7 @@ use crate::table::{Round, Table};
 use crate::{Arguments, Bench, Workload, announce_round, names, small};
 
 const OTHER: &str = "the other program";
-/// Both programs get new clusters after this many rounds: two clusters of the same program differ by a few percent as
-/// long as they run.
+/// Both programs get new clusters after this many rounds, so that one lucky cluster doesn't decide the result.
 const ROUNDS_PER_CLUSTER: usize = 4;
 
 struct Contender {

@@ -78,7 +78,7 @@ struct Contender {
     cluster: Cluster,
 }
 
-/// Each round has new clusters: two clusters of the same kind differ by a few percent as long as they run.
+/// Each round has new clusters, so that one lucky cluster doesn't decide the result.
 pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> {
     // For each workload and each turn, the processor time of each kind of cluster.
     let mut costs: [Vec<Vec<f64>>; WORKS.len()] = Default::default();
