@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use gfs_tests::{Cluster, gfs_binary};
 
-use crate::measure::{TURN, in_turns, turns_in};
+use crate::measure::{TURN, count_turns_for, in_turns};
 use crate::step::Step;
 use crate::table::{Round, Table};
 use crate::{Arguments, Bench, Workload, announce_round, names, small};
@@ -41,7 +41,7 @@ pub(crate) async fn run(arguments: &Arguments, other: &Path, table: &mut Table) 
         }
     }
     if arguments.wants(Workload::Names) {
-        let turns = rounds * turns_in(arguments.duration());
+        let turns = rounds * count_turns_for(arguments.duration());
         names::run_beside(&programs[1], OTHER, arguments.files, turns, table).await?;
     }
     Ok(())
@@ -62,7 +62,7 @@ async fn compare(
     }
     for (ours, theirs) in calls[0].iter().zip(&calls[1]) {
         let pair = [(&both[0].bench, ours), (&both[1].bench, theirs)];
-        for turn in round..round + turns_in(arguments.duration()) {
+        for turn in round..round + count_turns_for(arguments.duration()) {
             let rounds = in_turns(&pair, turn, async |(bench, calls)| {
                 bench.operations(0.0, calls.repeat_for(TURN)).await
             })

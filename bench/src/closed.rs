@@ -1,7 +1,6 @@
 //! Measures an open cluster beside closed ones, with TLS and with plain data. They take turns for each workload. A
 //! prepared cluster runs with them, to tell the cost of tokens and passes from that of TLS between servers.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -10,10 +9,10 @@ use gfs_client::Client;
 use gfs_tests::{Cluster, Shape, eventually};
 
 use crate::machine::used_by_ended_children;
-use crate::measure::{Rate, TURN, closed_loop, in_turns, median, range_of_median, rate, turns_in};
+use crate::measure::{Rate, TURN, closed_loop, count_turns_for, in_turns, median, range_of_median, rate};
 use crate::s3::START_PATIENCE;
 use crate::table::{Round, Table};
-use crate::{Arguments, Bench, announce_round, limit, stream};
+use crate::{Arguments, Bench, announce_round, limit, run_command, stream};
 
 const RECORD_BYTES: usize = 4096;
 const SMALL_FILE_BYTES: usize = 12 << 10;
@@ -92,7 +91,7 @@ pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
         }
         for (number, (work, name, unit)) in WORKS.into_iter().enumerate() {
             let is_stream = matches!(work, Work::WriteStream | Work::ReadStream);
-            for turn in 0..if is_stream { 1 } else { turns_in(arguments.duration()) } {
+            for turn in 0..if is_stream { 1 } else { count_turns_for(arguments.duration()) } {
                 let results = in_turns(&all, round + turn, async |one| one.measure(work, turn).await).await?;
                 costs[number].push(results.iter().map(|result| result.cost).collect());
                 let open_speed = results[Kind::Open as usize].ours;
@@ -107,7 +106,7 @@ pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
         let change = |((_, name, _), turns): (&(_, &str, _), &Vec<Vec<f64>>)| {
             let ratios: Vec<_> =
                 turns.iter().map(|costs| costs[kind as usize] / costs[beside as usize]).collect();
-            format!("{name} {}", describe_change(&ratios))
+            format!("{name} {}", format_as_percent_change(&ratios))
         };
         let changes: Vec<_> = WORKS.iter().zip(&costs).map(change).collect();
         table.note(format!(
@@ -120,16 +119,16 @@ pub(crate) async fn run(arguments: &Arguments, table: &mut Table) -> Result<()> 
     Ok(())
 }
 
-fn describe_change(ratios: &[f64]) -> String {
+fn format_as_percent_change(ratios: &[f64]) -> String {
     let percent = |ratio: f64| format!("{:+.1}", 100.0 * (ratio - 1.0));
     let range =
         range_of_median(ratios).map(|[low, high]| format!(" ({} to {})", percent(low), percent(high)));
     format!("{} %{}", percent(median(ratios)), range.unwrap_or_default())
 }
 
-/// Prepares an open cluster, and waits until all its servers have certificates.
-async fn prepare(cluster: &Cluster) -> Result<()> {
-    // The cluster's own clients don't look for a token in this file.
+/// Runs `gfs access prepare` on an open cluster, and waits until all its servers have certificates.
+async fn run_access_prepare(cluster: &Cluster) -> Result<()> {
+    // Not `Cluster::token_file`: the measured client would use that token, and it must have none.
     let token = cluster.directory().join("operator-token");
     let mut prepare = cluster.gfs(&["access", "prepare", "--yes", "--data"])?;
     prepare.arg(cluster.data_of("master-1")).arg("--token-file").arg(&token);
@@ -145,20 +144,13 @@ async fn prepare(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// Returns the output of a command that must succeed.
-fn run_command(command: &mut Command) -> Result<Vec<u8>> {
-    let output = command.output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(output.stdout)
-}
-
 impl Contender {
     async fn start(kind: Kind, arguments: &Arguments) -> Result<Self> {
         let closed = matches!(kind, Kind::Closed | Kind::PlainData);
         let cluster = Cluster::start(Shape { closed, ..arguments.shape() }).await?;
         match kind {
             Kind::Open | Kind::Closed => {}
-            Kind::Prepared => prepare(&cluster).await?,
+            Kind::Prepared => run_access_prepare(&cluster).await?,
             Kind::PlainData => drop(run_command(&mut cluster.gfs(&["access", "data", "plain"])?)?),
         }
         let bench = Bench { duration: TURN, ..Bench::new(arguments, Some(&cluster)) };

@@ -29,9 +29,10 @@ mod table;
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use gfs_client::{Client, Options};
 use gfs_tests::{Cluster, Role, Shape};
@@ -74,8 +75,8 @@ struct Arguments {
     /// Compares the mount with MooseFS (needs root), and small objects with SeaweedFS and MinIO, if they are installed.
     #[arg(long)]
     rivals: bool,
-    /// Measures in turns with this other gfs program, such as an earlier release, and shows its speed as the limit. Leaves
-    /// out small-objects, sdk and closed.
+    /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
+    /// speed. The workloads small-objects, sdk and closed are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -204,7 +205,7 @@ async fn main() -> Result<()> {
     let mut table = Table::default();
     match &arguments.beside {
         Some(other) => beside::run(&arguments, other, &mut table).await?,
-        None => run_beside_limits(&arguments, &mut table).await?,
+        None => compare_with_machine_limits(&arguments, &mut table).await?,
     }
     let directory = if arguments.masters.is_empty() { std::env::temp_dir() } else { arguments.directory };
     let machine = machine::describe(&directory);
@@ -213,7 +214,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn run_beside_limits(arguments: &Arguments, table: &mut Table) -> Result<()> {
+async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -> Result<()> {
     let rounds = arguments.rounds.max(1);
     let cluster =
         if arguments.masters.is_empty() { Some(Cluster::start(arguments.shape()).await?) } else { None };
@@ -243,6 +244,13 @@ async fn run_beside_limits(arguments: &Arguments, table: &mut Table) -> Result<(
         closed::run(arguments, table).await?;
     }
     Ok(())
+}
+
+/// Returns the output of a command that must succeed.
+fn run_command(command: &mut Command) -> Result<Vec<u8>> {
+    let output = command.output()?;
+    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(output.stdout)
 }
 
 /// `round` counts from 0.

@@ -12,7 +12,7 @@ pub(crate) const TURN: Duration = Duration::from_millis(50);
 
 /// Calls of one kind by parallel callers. They can be measured more than once.
 pub(crate) struct Calls {
-    /// The row in the table.
+    /// The name of their row in the table of results.
     pub(crate) name: String,
     callers: usize,
     call: Box<dyn Fn(usize, u64) -> BoxFuture<'static, Result<()>> + Send + Sync>,
@@ -44,7 +44,7 @@ impl Calls {
 }
 
 /// How many turns each cluster gets to work for this long.
-pub(crate) fn turns_in(duration: Duration) -> usize {
+pub(crate) fn count_turns_for(duration: Duration) -> usize {
     usize::try_from(duration.as_millis() / TURN.as_millis()).unwrap_or(usize::MAX).max(1)
 }
 
@@ -129,8 +129,8 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// The range in which the median of very many more values would lie, with a chance of about 95 %. `None` for fewer than six
-/// values. The number of values below that median is binomial: half of them, give or take the root of their number.
+/// A confidence interval of about 95 % for the median; `None` for fewer than six values. Of n sorted values, it spans
+/// those with ranks n/2 ± √n, which needs no assumption about their distribution.
 pub(crate) fn range_of_median(values: &[f64]) -> Option<[f64; 2]> {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);

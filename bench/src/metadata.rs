@@ -23,12 +23,12 @@ pub(crate) async fn run(
     let echo = limit::echo(&bench.masters, count, bench.duration / 2).await?.per_second;
     if is_wanted(Workload::Mutation) {
         let synced = limit::synced_log(&bench.directory, COMMAND_BYTES, count, bench.duration / 2)?;
-        let creates = callers.creates();
+        let creates = callers.create_calls();
         let round = bench.operations(echo.min(synced), creates.repeat_for(bench.duration)).await?;
         table.add(creates.name, "ops/s", "the lower of gRPC echo and 3 synced logs", round);
     }
     if is_wanted(Workload::Lookup) {
-        let lookups = callers.lookups();
+        let lookups = callers.lookup_calls();
         let round = bench.operations(echo, lookups.repeat_for(bench.duration)).await?;
         table.add(lookups.name, "ops/s", "gRPC echo", round);
     }
@@ -65,7 +65,7 @@ impl Callers {
         format!("{}/{caller}", self.directory)
     }
 
-    pub(crate) fn creates(&self) -> Calls {
+    pub(crate) fn create_calls(&self) -> Calls {
         let callers = self.clone();
         Calls::new("create", self.count, move |caller, number| {
             let (client, path) =
@@ -74,7 +74,7 @@ impl Callers {
         })
     }
 
-    pub(crate) fn lookups(&self) -> Calls {
+    pub(crate) fn lookup_calls(&self) -> Calls {
         let callers = self.clone();
         Calls::new("lookup", self.count, move |caller, _| {
             let (client, path) = (callers.client(caller), callers.directory_of(caller));

@@ -15,17 +15,17 @@ use tokio::task::block_in_place;
 
 use crate::small::{FILES, write_tree};
 use crate::table::{Round, Table};
-use crate::{Bench, bare, limit, stream};
+use crate::{Bench, bare, limit, run_command, stream};
 
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The speeds with a large file, in GB/s.
+/// How fast one large file is written and read, in GB/s.
 struct StreamSpeeds {
     write: f64,
     read: f64,
 }
 
-/// The speeds with a tree of small files, in files per second.
+/// How fast `cp -r`, `ls -lR` and `git status` handle a tree of small files, in files per second.
 struct TreeSpeeds {
     copy: f64,
     list: f64,
@@ -163,8 +163,7 @@ fn read_once(path: &Path, bytes: u64) -> Result<f64> {
 /// Runs a command that handles all files of the tree.
 fn files_per_second(command: &mut Command) -> Result<f64> {
     let started = Instant::now();
-    let output = command.output()?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    run_command(command)?;
     #[expect(clippy::cast_precision_loss, reason = "a small number")]
     let files = FILES as f64;
     Ok(files / started.elapsed().as_secs_f64())

@@ -10,7 +10,7 @@ use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::Bench;
+use crate::{Bench, run_command};
 
 pub(crate) const BUCKET: &str = "bench-objects";
 /// Validity of a signed URL.
@@ -108,7 +108,7 @@ impl Connection {
     }
 }
 
-/// Starts a gateway for the measured cluster, and makes a key.
+/// Starts a gateway for the measured cluster, and creates an S3 access key.
 pub(crate) async fn start_gateway(bench: &Bench) -> Result<(Process, Endpoint)> {
     let address = Loopback.address("gateway")?;
     let gfs = || {
@@ -117,9 +117,8 @@ pub(crate) async fn start_gateway(bench: &Bench) -> Result<(Process, Endpoint)> 
         anyhow::Ok(command)
     };
     let process = Process(gfs()?.args(["gateway", "--s3", &address]).stdout(Stdio::null()).spawn()?);
-    let key = gfs()?.args(["--json", "key", "create"]).output()?;
-    ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
-    let key: serde_json::Value = serde_json::from_slice(&key.stdout)?;
+    let key = run_command(gfs()?.args(["--json", "key", "create"]))?;
+    let key: serde_json::Value = serde_json::from_slice(&key)?;
     let text = |field: &str| {
         key[field].as_str().map(str::to_owned).context("`gfs key create` printed an incomplete key")
     };

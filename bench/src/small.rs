@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use gfs_tests::{Cluster, OldProgram, Shape, gfs_binary, write_noise};
 use tempfile::TempDir;
 
 use crate::machine::{Processors, used_by_ended_children};
 use crate::measure::in_turns;
-use crate::processes;
 use crate::table::{Round, Table};
+use crate::{processes, run_command};
 
 pub(crate) const FILES: u64 = 5000;
 const FILE_BYTES: u64 = 12 << 10;
@@ -58,10 +58,9 @@ async fn put(program: &Path, source: &Path) -> Result<Round> {
 
     let used = processors.used() + used_by_ended_children();
     let started = Instant::now();
-    let output = command.output()?;
+    run_command(&mut command)?;
     let elapsed = started.elapsed();
     let used = (processors.used() + used_by_ended_children()).saturating_sub(used);
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     #[expect(clippy::cast_precision_loss, reason = "a small number")]
     let files = FILES as f64;
     Ok(Round {

@@ -42,18 +42,20 @@ impl Step {
     /// The calls that this step measures; none if it measures streams.
     pub(crate) async fn prepare_calls(self, arguments: &Arguments, bench: &Bench) -> Result<Vec<Calls>> {
         Ok(match self {
-            Self::Append { appenders, files } => vec![append::prepare(bench, appenders, files).await?],
+            Self::Append { appenders, files } => {
+                vec![append::prepare_appends(bench, appenders, files).await?]
+            }
             Self::Metadata { callers } => {
                 let callers = metadata::Callers::prepare(bench, callers).await?;
-                let creates = arguments.wants(Workload::Mutation).then(|| callers.creates());
-                let lookups = arguments.wants(Workload::Lookup).then(|| callers.lookups());
+                let creates = arguments.wants(Workload::Mutation).then(|| callers.create_calls());
+                let lookups = arguments.wants(Workload::Lookup).then(|| callers.lookup_calls());
                 creates.into_iter().chain(lookups).collect()
             }
             Self::Streams { .. } | Self::Sdk | Self::Objects { .. } | Self::Mount => Vec::new(),
         })
     }
 
-    /// `cluster` is `None` for a cluster that was not started here. Such a cluster is not mounted.
+    /// `cluster` is `None` if the user gave `--masters`. The step `Mount` is then skipped.
     pub(crate) async fn run(
         self,
         arguments: &Arguments,
