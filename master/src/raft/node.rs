@@ -235,7 +235,7 @@ impl Node {
         if applied >= index {
             return Ok(applied);
         }
-        // Boxed, because this future is large, and each lookup would have to move it.
+        // Box the rare wait: unboxed, it would enlarge the future of every lookup, which is copied several times.
         Box::pin(self.wait_until_applied(index)).await
     }
 

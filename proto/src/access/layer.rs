@@ -111,8 +111,8 @@ pub fn with_access_check(routes: MonitoredRoutes, server: Arc<dyn Authenticator>
     CheckedRoutes(Arc::new(Front { routes, server }))
 }
 
-/// Answers all requests of a server. It stands in front of the router: a layer inside the router would be cloned, with
-/// all that it wraps, several times for each request.
+/// Checks the access of each request, then passes it to the router. This is no axum layer, because axum clones each
+/// layer and the services below it several times per request.
 #[derive(Clone)]
 pub struct CheckedRoutes(Arc<Front>);
 

@@ -43,7 +43,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// call for every 4 KiB.
 const READ_AHEAD_BYTES: usize = 64 * 1024;
 
-/// The connection below TLS.
+/// The buffered connection that carries the encrypted bytes.
 type Transport = BufReader<Connection>;
 
 impl Stream for TlsStream<Transport> {
