@@ -29,8 +29,9 @@ use crate::state::walk::Address;
 /// - 5: tag 80. From this level on, files get the date of the command, not the state's clock
 /// - 6: tag 81
 /// - 7: tags 82 to 85
-/// - 8: tags from 86 on
-pub const LEVEL: u32 = 8;
+/// - 8: tag 86
+/// - 9: tags from 87 on
+pub const LEVEL: u32 = 9;
 /// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
 pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a cluster can have keys and users.
