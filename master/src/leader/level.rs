@@ -15,15 +15,6 @@ pub(super) fn check_level(log: &dyn Log, version: u32) -> Result<()> {
     }
 }
 
-/// Like [`check_level`], but first raises the cluster version if all masters allow that. Right
-/// after the start of a cluster, the version may not have been raised yet.
-pub(super) async fn raise_and_check_level(log: &dyn Log, version: u32) -> Result<()> {
-    if read::cluster_level(&*log.view())? < version {
-        raise_level(log).await?;
-    }
-    check_level(log, version)
-}
-
 /// Raises the cluster version to the highest one that every master allows, as after an upgrade.
 pub(super) async fn raise_level(log: &dyn Log) -> Result<()> {
     let level = log.common_level();

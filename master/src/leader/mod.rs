@@ -105,11 +105,6 @@ impl Leader {
         level::check_level(&*self.parts.context.log, version)
     }
 
-    /// Like [`Self::check_level`], but first raises the cluster version if all masters allow that.
-    pub(crate) async fn raise_and_check_level(&self, version: u32) -> Result<()> {
-        level::raise_and_check_level(&*self.parts.context.log, version).await
-    }
-
     /// Sets the reign without starting its background work.
     #[cfg(test)]
     pub(crate) fn set_reign_without_work(&self, reign: Reign) {

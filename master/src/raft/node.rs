@@ -32,7 +32,7 @@ use super::succession::Succession;
 use super::types::{EncodedProposal, Metrics, Raft, TypeConfig};
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
 use crate::identity::DataDir;
-use crate::state::{Applied, Proposal, Rejected, read};
+use crate::state::{Applied, Command, Proposal, Rejected, read};
 
 /// Maximum size of an encoded proposal: a larger log entry would delay all others (GFS §2.6.3).
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;
@@ -198,7 +198,38 @@ impl Node {
             self.check_room_to_grow()?;
         }
         self.check_ids_are_safe()?;
+        // Guard level: a master stops at a command that it doesn't know, so none may enter the log too early.
+        self.require_level(proposal.command.required_level()).await?;
         propose(&self.inner.raft, &proposal).await
+    }
+
+    /// Checks that the cluster version is at least `level`. Raises it first if all masters allow that, as they do right
+    /// after the start of a cluster.
+    ///
+    /// # Errors
+    /// [`Error::NotUpgraded`] names what keeps the version lower.
+    pub async fn require_level(&self, level: u32) -> Result<()> {
+        if level == 0 || read::cluster_level(&self.view())? >= level {
+            return Ok(());
+        }
+        Box::pin(self.raise_level_to(level)).await
+    }
+
+    async fn raise_level_to(&self, level: u32) -> Result<()> {
+        // After `NotUpgraded` a client tries an older call with a new request id. That is safe only if no earlier
+        // leader has applied the command. So only the leader refuses, and only with the newest state.
+        let leadership = self.inner.leadership.borrow().clone();
+        if !leadership.leading {
+            return Err(Error::NotLeader { leader: leadership.leader.map(|(_, address)| address) });
+        }
+        self.read_index().await?;
+        let (present, common) = (read::cluster_level(&self.view())?, self.common_level());
+        if present < level && common > present {
+            let raise = Proposal::internal(self.date().await, Command::RaiseLevel { level: common });
+            propose(&self.inner.raft, &raise).await?.1?;
+            tracing::info!(version = common, "raised the cluster version: all masters support it");
+        }
+        if present.max(common) >= level { Ok(()) } else { Err(self.version_too_low_error(level)) }
     }
 
     /// Refuses to give out new ids until this leader has skipped those that may be in use already

@@ -13,7 +13,6 @@ use tonic::{Request, Response};
 
 use super::refusal::Refusal;
 use super::{Answer, Service, parse_request_id};
-use crate::state::command::CLAIMS_LEVEL;
 use crate::state::{Applied, Command, Rejected, claim, read};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
@@ -111,7 +110,7 @@ impl Drop for RecallGuard<'_> {
 impl pb::claims_server::Claims for Service {
     async fn claim(&self, request: Request<pb::ClaimRequest>) -> Answer<pb::ClaimReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(CLAIMS_LEVEL).await?;
+        self.leader.require_leadership()?;
         let _permit = self.acquire_call_permit()?;
         let id = parse_request_id(request.request)?;
         let directory = EntryId::from_raw(request.directory);

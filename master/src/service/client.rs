@@ -16,7 +16,6 @@ use crate::leader::{ChunkPosition, ClientLease, busy_error};
 use crate::plan;
 use crate::plan::placement::Urgency;
 use crate::raft::ReadView;
-use crate::raft::level::BEFORE_FILES;
 use crate::state::rights::{self, DataUse};
 use crate::state::walk::Address;
 use crate::state::{Applied, Chunk, Command, check_quotas_for_growth, reach, read};
@@ -314,7 +313,7 @@ impl pb::master_server::Master for Service {
     }
 
     async fn release_orphans(&self, request: Request<pb::ReleaseOrphansRequest>) -> Answer<pb::RevReply> {
-        self.require_leader_at_level(BEFORE_FILES).await?;
+        self.leader.require_leadership()?;
         let rev = self.propose_mutation(request.into_inner().request, Command::ReleaseSkipped {}).await?.rev;
         tracing::warn!("an operator let chunkservers delete all orphans");
         Ok(Response::new(pb::RevReply { rev }))
@@ -340,7 +339,6 @@ impl pb::master_server::Master for Service {
             ))
             .into());
         }
-        self.leader.raise_and_check_level(BEFORE_FILES).await?;
         let rev = self.propose_mutation(request.request, Command::SetMinReplicas { replicas }).await?.rev;
         tracing::info!(replicas, "an operator changed the number of live replicas that a write needs");
         Ok(Response::new(pb::RevReply { rev }))

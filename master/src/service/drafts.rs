@@ -6,7 +6,7 @@ use tonic::{Request, Response};
 
 use super::convert::{self, check_group_size};
 use super::{Answer, CommittedCommand, Service, attributes};
-use crate::state::command::{ATTRIBUTES_LEVEL, GROUPS_LEVEL};
+use crate::state::command::ATTRIBUTES_LEVEL;
 use crate::state::{Applied, Command, Entry, Framed, SmallFile, draft};
 
 /// Maximum number of drafts in one answer.
@@ -44,13 +44,7 @@ impl pb::drafts_server::Drafts for Service {
     async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
         let request = request.into_inner();
         check_group_size(request.files.len())?;
-        if self.require_leader_at_level(GROUPS_LEVEL).await.is_err() {
-            // `NotUpgraded` makes the client send each file again with a new request id. That is safe only if no
-            // earlier leader has applied this group, so check the level again on the newest state.
-            self.leader.require_leadership()?;
-            self.catch_up_with_leader().await?;
-            self.leader.check_level(GROUPS_LEVEL)?;
-        }
+        self.leader.require_leadership()?;
         let files =
             request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;
         let command = Command::PublishAll { files: files.iter().cloned().map(Framed).collect() };
@@ -76,7 +70,7 @@ impl pb::drafts_server::Drafts for Service {
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::FileReply> {
         let request = request.into_inner();
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.leader.require_leadership()?;
         let at = attributes::parse_address(request.target.as_ref())?;
         let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
         let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
@@ -118,7 +112,6 @@ impl pb::drafts_server::Drafts for Service {
             handle,
             members: members.clone(),
         };
-        self.leader.raise_and_check_level(command.required_level()).await?;
         let published = self.propose_mutation(request.request, command).await?;
         self.parts.drafts.record_published([(handle, &*members)]);
         self.file_reply(published)

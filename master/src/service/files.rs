@@ -287,7 +287,7 @@ impl Service {
         let changes = attributes::parse_changes(request.changes);
         let mut _no_leases = None;
         let command = if let Some(source_condition) = source_condition {
-            self.leader.raise_and_check_level(MOVE_IF_LEVEL).await?;
+            self.node.require_level(MOVE_IF_LEVEL).await?;
             // End the leases, so that no write is acknowledged between the check of the condition and the move.
             let file = self.file_with_undecided_condition(request.request, &source, source_condition).await?;
             let command =
@@ -314,7 +314,7 @@ impl Service {
         request: Option<pb::RequestId>,
         command: Command,
     ) -> Result<CommittedCommand, Refusal> {
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.leader.require_leadership()?;
         self.propose_mutation(request, command).await
     }
 

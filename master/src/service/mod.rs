@@ -305,10 +305,11 @@ impl Service {
         convert::check_cluster(self.node.cluster(), theirs)
     }
 
-    /// Checks that this master leads, and that all masters know the commands of this cluster version.
+    /// Checks that this master leads, and that the cluster has this version. Each proposal checks its own level, so
+    /// this is only for calls that do other work first.
     async fn require_leader_at_level(&self, version: u32) -> Result<()> {
         self.leader.require_leadership()?;
-        self.leader.raise_and_check_level(version).await
+        self.node.require_level(version).await
     }
 
     fn master_addresses(&self) -> Vec<String> {

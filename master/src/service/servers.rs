@@ -12,7 +12,6 @@ use super::{Answer, Service};
 use crate::cluster::{Cluster, DrainProgress};
 use crate::leader::busy_error;
 use crate::plan::room::FreeSpace;
-use crate::state::command::ATTRIBUTES_LEVEL;
 use crate::state::{Chunk, Command, Rejected, Server, View, read};
 
 /// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
@@ -56,7 +55,7 @@ impl pb::servers_server::Servers for Service {
 
     async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::RevReply> {
         let pb::DrainRequest { server, cancel } = request.into_inner();
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.leader.require_leadership()?;
         let server = ServerId::from_raw(server);
         let known = self.require_server(server).await?;
         if !cancel && !known.plans.drains {
@@ -79,7 +78,7 @@ impl pb::servers_server::Servers for Service {
         if duration > MAINTENANCE_MAX {
             return Err(Error::bad_argument("maintenance can last 30 days at most").into());
         }
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.leader.require_leadership()?;
         let server = ServerId::from_raw(server);
         self.require_server(server).await?;
         let until =
@@ -102,7 +101,7 @@ impl pb::servers_server::Servers for Service {
             )
             .into());
         }
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.leader.require_leadership()?;
         let rev = self.propose(None, 0, Command::SetLostAfter { lost_after_ms }).await?.rev;
         tracing::info!(lost_after_ms, "an operator set when a silent chunkserver counts as lost");
         Ok(Response::new(pb::RevReply { rev }))
@@ -113,7 +112,7 @@ impl pb::servers_server::Servers for Service {
         if bytes_per_second < REPAIR_RATE_MIN {
             return Err(Error::bad_argument("the repair rate must be at least 1 MB per second").into());
         }
-        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.leader.require_leadership()?;
         let rev = self.propose(None, 0, Command::SetRepairRate { bytes_per_second }).await?.rev;
         tracing::info!(bytes_per_second, "an operator set the speed of repairs");
         Ok(Response::new(pb::RevReply { rev }))

@@ -552,6 +552,23 @@ async fn misdirected_messages_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn command_above_the_cluster_version_never_enters_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("held-version"), "1").unwrap();
+    let master = [start_at(dir, "127.0.0.1:0", bootstrap()).await];
+    let node = &master[0].node;
+    make(&master, "first").await;
+    node.require_level(1).await.unwrap();
+    let before = node.applied_index();
+    let newer = Proposal { command: Command::SetLostAfter { lost_after_ms: 9000 }, ..mkdir("unused") };
+    let refused = node.propose(newer.clone()).await;
+    assert!(matches!(refused, Err(Error::NotUpgraded { .. })), "{refused:?}");
+    assert_eq!(node.applied_index(), before);
+    node.hold_version(false).await.unwrap();
+    node.propose(newer).await.unwrap().1.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn repeated_request_gets_the_first_answer() {
     let group = vec![start(bootstrap()).await];
     let clock = UnixMs::from_raw(1);
