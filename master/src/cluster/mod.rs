@@ -27,7 +27,7 @@ use reach::Reachability;
 pub(crate) use admission::Admission;
 pub(crate) use check::{KnownReplica, chunk_health};
 pub(crate) use drain::{Drain, DrainProgress};
-pub(crate) use fence::{Reign, fence_end};
+pub(crate) use fence::{FENCE, Reign, fence_end};
 pub(crate) use pace::Pace;
 pub(crate) use server::{Disk, DiskSpace, Registration, Report, ReportPart, ReportedReplica, Server};
 pub(crate) use weak::is_only_in_trash;

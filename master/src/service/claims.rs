@@ -13,13 +13,14 @@ use tonic::{Request, Response};
 
 use super::refusal::Refusal;
 use super::{Answer, Service, parse_request_id};
+use crate::cluster::FENCE;
 use crate::state::{Applied, Command, Rejected, claim, read};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
-/// A client has certainly stopped using its claims after this time without an answer to `Watch`: it trusts an
-/// answer for 3 s (`VALIDITY`), and a tenth is added for slow clocks.
-const SILENCE: Duration = Duration::from_millis(3300);
+/// A client has certainly stopped using its claims after this time without an answer to `Watch`. It trusts an answer
+/// for as long as a chunkserver trusts a validation, so the same margin for slow clocks applies.
+const SILENCE: Duration = FENCE;
 /// How long a call waits for a live client to give a directory back. After that, the caller has to try again.
 const PATIENCE: Duration = Duration::from_millis(1500);
 /// If more clients than this are tracked, the silent ones are forgotten.
