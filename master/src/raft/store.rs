@@ -9,6 +9,7 @@
 //! A crash loses the newest writes. Their entries are still in the log and are applied again.
 
 mod checkpoint;
+mod flush;
 mod install;
 mod rows;
 mod view;
@@ -34,6 +35,7 @@ pub(crate) use checkpoint::{
     CheckpointFile, CheckpointHandle, FILES_MAX, check_file_name, delete_leftover_directories,
 };
 pub(crate) use checkpoint::{clean_up_and_open_checkpoint, open_checkpoint};
+use flush::BackgroundFlush;
 use rows::RowCache;
 pub(crate) use view::DirectView;
 pub use view::ReadView;
@@ -87,6 +89,7 @@ pub(crate) struct StateStore {
     /// threads that may block.
     building: Mutex<()>,
     serial: AtomicU64,
+    flush: BackgroundFlush,
     pub(crate) poison: Arc<Poison>,
 }
 
@@ -120,15 +123,6 @@ pub(crate) struct LiveDatabase {
 impl LiveDatabase {
     fn new(db: DB, dir: DeletableDir) -> Self {
         Self { db, rows: Mutex::default(), dir }
-    }
-
-    /// Starts a background flush of all tables at once, so that the data on disk is the state at a single log index.
-    fn begin_flush(&self) -> io::Result<()> {
-        let names = Table::ALL.iter().map(|table| table.name()).chain([RAFT]);
-        let tables = names.map(|name| column_family(&self.db, name)).collect::<io::Result<Vec<_>>>()?;
-        let mut options = rocksdb::FlushOptions::default();
-        options.set_wait(false);
-        self.db.flush_cfs_opt(&tables, &options).map_err(io::Error::other)
     }
 }
 
@@ -299,6 +293,7 @@ impl StateStore {
             checkpoint: Mutex::new(checkpoint),
             building: Mutex::new(()),
             serial: AtomicU64::new(serial + 1),
+            flush: BackgroundFlush::default(),
             poison: Arc::new(Poison::new()),
         })
     }
@@ -359,7 +354,7 @@ impl StateStore {
         if before / FLUSH_ENTRIES != last.index / FLUSH_ENTRIES
             && Compaction::for_workers(&self.workers) == Compaction::Automatic
         {
-            self.poison.record_if_error(live.begin_flush())?;
+            self.poison.record_if_error(self.flush.begin(live, self.poison.clone()))?;
         }
         let mut applied = self.applied.write();
         applied.0 = Some(last);
@@ -482,6 +477,7 @@ mod tests {
             store
                 .write(&Writes::default(), LogId::new(crate::raft::types::LogLeader::new(1), index), None)
                 .unwrap();
+            store.flush.wait_until_begun();
             live.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
             live.db.live_files().unwrap().len()
         };
