@@ -75,7 +75,7 @@ struct KnownMasters {
     next: usize,
     /// Round-robin position of the calls that any master can answer.
     turn: usize,
-    /// Whether a master is being asked for the next leader.
+    /// Whether masters are being asked for the next leader.
     is_searching: bool,
 }
 
@@ -167,7 +167,12 @@ impl MasterChannel {
         // How many names and chunks the snapshot that blocks this call had copied at the last attempt.
         let mut snapshot_progress = None;
         loop {
-            let (address, master) = self.shared.lock().pick_leader_or_next(self.environment.clock.moment());
+            let now = self.environment.clock.moment();
+            let ((address, master), lost) = {
+                let shared = self.shared.lock();
+                let lost = shared.avoided(now).filter(|_| shared.leader.is_none()).map(str::to_owned);
+                (shared.pick_leader_or_next(now), lost)
+            };
             let budget = backoff.remaining().min(REQUEST_TIMEOUT);
             let asked = call(master);
             let asked = async {
@@ -178,7 +183,7 @@ impl MasterChannel {
             let answered = tokio::select! {
                 biased;
                 answered = tokio::time::timeout(budget, asked) => answered,
-                () = self.until_overtaken(&address) => {
+                () = self.until_overtaken(&address, lost.as_deref()) => {
                     last = Some(Error::unavailable(format!("{address} did not answer")));
                     continue;
                 }
@@ -244,9 +249,17 @@ impl MasterChannel {
         }
     }
 
-    /// Waits until a call to `address` has taken unusually long, and another master leads.
-    async fn until_overtaken(&self, address: &str) {
-        tokio::time::sleep(DOUBT_AFTER).await;
+    /// Waits until a call to `address` has taken unusually long, and another master leads. If the leader was just `lost`,
+    /// `address` is only a guess, and may be silent: then the wait ends as soon as another successor is known.
+    async fn until_overtaken(&self, address: &str, lost: Option<&str>) {
+        let doubt_at = tokio::time::Instant::now() + DOUBT_AFTER;
+        if let Some(lost) = lost
+            && tokio::time::timeout_at(doubt_at, Box::pin(self.until_another_leads(lost))).await.is_ok()
+            && self.leader().is_some_and(|leader| leader != address)
+        {
+            return;
+        }
+        tokio::time::sleep_until(doubt_at).await;
         Box::pin(self.until_another_leads(address)).await;
     }
 

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt};
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use openraft::RaftNetworkV2;
@@ -221,9 +222,8 @@ impl Succession {
             let reply = timeout(patience, connection.ask_if_gone(vote)).await.ok()?.ok()?;
             reply.is_gone.then(|| (voter, reply.last_log_id()))
         });
-        let mut agreed: BTreeMap<u64, Option<LogId>> =
-            join_all(answers).await.into_iter().flatten().collect();
-        agreed.insert(own_id, self.last_log_id());
+        let own = (own_id, self.last_log_id());
+        let agreed = collect_agreement(own, answers.collect::<FuturesUnordered<_>>(), membership).await;
         let Some(successor) = choose_successor(&agreed, membership) else { return };
         if *self.verdict.borrow() != Some(vote) {
             return;
@@ -256,6 +256,23 @@ fn shows_leader_is_gone(answer: &Result<GoneReply>) -> bool {
             )
         }
     }
+}
+
+/// The voters that take the leader for gone, with the ends of their logs. Once they are a majority, the others get only
+/// the time that a running voter needs: a silent one must not delay the election.
+async fn collect_agreement(
+    own: (u64, Option<LogId>),
+    mut answers: impl Stream<Item = Option<(u64, Option<LogId>)>> + Unpin,
+    membership: &Membership,
+) -> BTreeMap<u64, Option<LogId>> {
+    let mut agreed = BTreeMap::from([own]);
+    while choose_successor(&agreed, membership).is_none() {
+        let Some(answer) = answers.next().await else { return agreed };
+        agreed.extend(answer);
+    }
+    let late: Vec<_> = answers.take_until(sleep(VERDICT_PATIENCE)).collect().await;
+    agreed.extend(late.into_iter().flatten());
+    agreed
 }
 
 /// The voter with the longest log, then the lowest id. `None` unless these voters are a majority.
@@ -306,6 +323,21 @@ mod tests {
             heard.gap.silence_max(Timers::default()).as_millis()
         };
         assert_eq!([5000, 5900, 7000, 7100, 7400].map(&mut limit_after), [400, 400, 400, 400, 1200]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_voter_does_not_delay_a_majority() {
+        let membership = Membership::new_with_defaults(vec![(1..=7).collect()], []);
+        let answer = async |(voter, after_ms)| {
+            sleep(Duration::from_millis(after_ms)).await;
+            Some((voter, None))
+        };
+        let answers: FuturesUnordered<_> =
+            [(3, 1), (4, 2), (5, 50), (6, 55), (7, 200)].into_iter().map(answer).collect();
+        let began = tokio::time::Instant::now();
+        let agreed = collect_agreement((2, None), answers, &membership).await;
+        assert_eq!(agreed.into_keys().collect::<Vec<_>>(), [2, 3, 4, 5, 6]);
+        assert_eq!(began.elapsed(), Duration::from_millis(50) + VERDICT_PATIENCE);
     }
 
     #[test]

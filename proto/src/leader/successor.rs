@@ -9,10 +9,12 @@ use crate::pb;
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause after a failed question. Masters of older releases refuse it at once.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Number of masters that are asked at once. One of them answers even if two more are silent.
+const ASKED_MAX: usize = 3;
 
 impl MasterChannel {
     /// Waits until a master confirms that another one than `suspect` leads. That one then gets the next call. All
-    /// waiting calls share one question at a time.
+    /// waiting calls share one search at a time.
     pub(super) async fn until_another_leads(&self, suspect: &str) {
         loop {
             let mut found = self.successor.subscribe();
@@ -25,7 +27,7 @@ impl MasterChannel {
         }
     }
 
-    /// Asks the next master, unless a question is under way. Returns false if there is none to ask.
+    /// Asks the next masters, unless a search is under way. Returns false if there is none to ask.
     fn begin_search(&self, suspect: &str) -> bool {
         let mut shared = self.shared.lock();
         // The masters may know the suspect by another name, and would then name it as its own successor.
@@ -37,19 +39,27 @@ impl MasterChannel {
         }
         shared.turn = shared.turn.wrapping_add(1);
         let others: Vec<&String> = shared.members.iter().filter(|member| *member != suspect).collect();
-        let next = shared.turn.checked_rem(others.len()).and_then(|at| shared.master(others[at]));
-        let Some(master) = next else { return false };
+        let in_turn = others.iter().cycle().skip(shared.turn.checked_rem(others.len()).unwrap_or(0));
+        let asked: Vec<Master> =
+            in_turn.take(others.len().min(ASKED_MAX)).filter_map(|other| shared.master(other)).collect();
+        if asked.is_empty() {
+            return false;
+        }
         shared.is_searching = true;
         // A task of its own: the calls that wait for the answer come and go.
-        tokio::spawn(self.clone().search(master, suspect.to_owned()));
+        tokio::spawn(self.clone().search(asked, suspect.to_owned()));
         true
     }
 
-    async fn search(self, master: Master, instead_of: String) {
-        let mut masters = master.masters();
-        let question = masters.next_leader(pb::NextLeaderRequest { instead_of });
-        let leader = match tokio::time::timeout(QUESTION_TIMEOUT, question).await {
-            Ok(Ok(reply)) => Some(reply.into_inner().leader).filter(|leader| !leader.is_empty()),
+    /// Ends with the first answer. `asked` must not be empty.
+    async fn search(self, asked: Vec<Master>, instead_of: String) {
+        let ask = |master: Master| {
+            let request = pb::NextLeaderRequest { instead_of: instead_of.clone() };
+            Box::pin(async move { master.masters().next_leader(request).await })
+        };
+        let first_answer = futures::future::select_ok(asked.into_iter().map(ask));
+        let leader = match tokio::time::timeout(QUESTION_TIMEOUT, first_answer).await {
+            Ok(Ok((reply, _))) => Some(reply.into_inner().leader).filter(|leader| !leader.is_empty()),
             Ok(Err(_)) | Err(_) => {
                 tokio::time::sleep(PAUSE).await;
                 None

@@ -57,6 +57,27 @@ async fn short_deadline_does_not_mark_a_master_silent() {
     assert_eq!((channel.picked(), channel.shared.lock().silent.is_none()), (masters[1].clone(), true));
 }
 
+#[tokio::test(start_paused = true)]
+async fn call_to_a_silent_guess_ends_once_a_successor_is_known() {
+    let (channel, masters) = channel(5);
+    channel.remember_members(&masters);
+    channel.note_failure_and_take_hint(&masters[0], &Error::unavailable("refused"));
+    // The test plays the search.
+    channel.shared.lock().is_searching = true;
+    let (began, election) = (tokio::time::Instant::now(), Duration::from_millis(100));
+    let search = async {
+        tokio::time::sleep(election).await;
+        channel.shared.lock().leader = Some(masters[3].clone());
+        channel.successor.send_replace(Some(masters[3].clone()));
+    };
+    let answer_of_leader = |_| {
+        let is_leader = channel.picked() == masters[3];
+        async move { if is_leader { Ok(()) } else { std::future::pending().await } }
+    };
+    tokio::join!(channel.call(Duration::from_secs(10), answer_of_leader), search).0.unwrap();
+    assert_eq!(began.elapsed(), election);
+}
+
 #[tokio::test]
 async fn busy_leader_is_asked_again() {
     let (channel, masters) = channel(3);
