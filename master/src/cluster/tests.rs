@@ -519,12 +519,8 @@ fn chunks_take_few_bytes_also_if_a_server_is_silent() {
     let at_rest: usize = cluster.servers.values().map(|server| server.replicas.packed_bytes()).sum();
     assert!(at_rest < 10 * 20_000, "{at_rest}");
     for raw in 0..20_000 {
-        // Each step of the examination has its own time.
-        cluster.update_chunk(
-            handle(raw),
-            Some(&Chunk { handle: handle(raw), ..chunk() }),
-            at(10_000 + raw / 2000),
-        );
+        // Files that are written one after the other each have their own time.
+        cluster.update_chunk(handle(raw), Some(&Chunk { handle: handle(raw), ..chunk() }), at(10_000 + raw));
     }
     assert_eq!(cluster.weak_chunks().len(), 20_000);
     assert!(cluster.weak_chunks().packed_bytes() < 2 * 20_000, "{}", cluster.weak_chunks().packed_bytes());

@@ -11,6 +11,9 @@ use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
 use crate::state::{Chunk, View, read};
 
+/// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
+const SINCE_STEP: Duration = Duration::from_secs(1);
+
 /// A chunk's lack of replicas: how many it has, and how many are wanted (`goal`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Weakness {
@@ -19,7 +22,7 @@ pub(crate) struct Weakness {
     pub(crate) goal: u32,
     /// Number of current replicas on silent servers in maintenance.
     pub(crate) in_maintenance: u32,
-    /// Since when the chunk has had too few replicas.
+    /// Since when the chunk has had too few replicas; up to [`SINCE_STEP`] too early.
     pub(crate) since: Moment,
     /// End of the chunk's lease, if it has one. Until then a client may be waiting for a working primary.
     pub(crate) leased_until: Option<UnixMs>,
@@ -64,6 +67,8 @@ pub(super) struct MiscountedChunks {
     unreadable: PackedSet,
     /// Chunks with more live current replicas than wanted.
     surplus: BTreeSet<ChunkHandle>,
+    /// The `since` of the chunk that became weak last.
+    newest_since: Option<Moment>,
 }
 
 /// Whether a chunk belongs only to a deleted file.
@@ -73,6 +78,15 @@ pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
 }
 
 impl MiscountedChunks {
+    /// Since when a chunk counts as weak that is weak now.
+    fn weak_since(&mut self, handle: ChunkHandle, now: Moment) -> Moment {
+        if let Some(weakness) = self.weak.get(handle) {
+            return weakness.since;
+        }
+        let shared = self.newest_since.filter(|newest| now.since(*newest) < SINCE_STEP);
+        *self.newest_since.insert(shared.unwrap_or(now))
+    }
+
     fn set_weakness(&mut self, handle: ChunkHandle, weakness: Option<Weakness>) {
         let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, weakness.since));
         let before = self.weak.set(handle, weakness).and_then(place);
@@ -203,7 +217,7 @@ impl Cluster {
             live,
             goal: chunk.goal,
             in_maintenance: self.count_replicas_in_maintenance(chunk, now),
-            since: self.counted.weak.get(handle).map_or(now, |weakness| weakness.since),
+            since: self.counted.weak_since(handle, now),
             leased_until: chunk.lease.as_ref().map(|lease| lease.expires_at),
             deleted: self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted),
         });
