@@ -22,27 +22,49 @@ const BYTES_MAX: usize = 48 * 1024;
 /// Lets the next group go when it is dropped. `None` for a call that goes out of turn.
 pub(crate) type Turn = Option<OwnedSemaphorePermit>;
 
+/// Where the answer for a member goes. `None` says that its request had no effect.
+pub(crate) type Caller<Answer> = oneshot::Sender<Option<Answer>>;
+
 /// The requests of a group, and where their answers go.
 pub(crate) struct Group<Request, Answer> {
     pub(crate) requests: Vec<Request>,
-    pub(crate) callers: Vec<oneshot::Sender<Answer>>,
+    pub(crate) callers: Vec<Caller<Answer>>,
     pub(crate) turn: Turn,
 }
 
 pub(crate) enum Joined<Answer> {
     /// The caller sends its request itself.
     Alone(Turn),
-    /// The answer of the group. If none comes, the request had no effect, and the caller sends it itself.
-    InGroup(oneshot::Receiver<Answer>),
+    /// The answer of the group. After `None` the caller sends its request itself. If the channel closes, the group's
+    /// task has ended with its runtime, and the request may have had its effect.
+    InGroup(oneshot::Receiver<Option<Answer>>),
 }
 
 /// The calls that wait for one turn. Locked briefly, never across `.await`.
 type Waiting<Request, Answer> = Arc<Mutex<Forming<Request, Answer>>>;
 
 struct Forming<Request, Answer> {
-    members: Vec<(Request, oneshot::Sender<Answer>)>,
+    members: Vec<(Request, Caller<Answer>)>,
     bytes: usize,
     has_left: bool,
+}
+
+/// A group that waits for its turn, owned by the task that will send it.
+struct Unsent<Request, Answer>(Waiting<Request, Answer>);
+
+impl<Request, Answer> Unsent<Request, Answer> {
+    fn take_members(&self) -> Vec<(Request, Caller<Answer>)> {
+        let mut group = self.0.lock();
+        group.has_left = true;
+        std::mem::take(&mut group.members)
+    }
+}
+
+impl<Request, Answer> Drop for Unsent<Request, Answer> {
+    /// The task can end with its runtime. Members from other runtimes then go alone.
+    fn drop(&mut self) {
+        self.take_members().into_iter().for_each(|(_, caller)| drop(caller.send(None)));
+    }
 }
 
 pub(crate) struct Groups<Request, Answer> {
@@ -88,16 +110,12 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
         }
         let waiting = Arc::new(Mutex::new(Forming { members: vec![member], bytes, has_left: false }));
         *newest = Some(waiting.clone());
-        let turn = self.turns.clone().acquire_many_owned(TURNS.into());
+        drop(newest);
+        let (unsent, turn) = (Unsent(waiting), self.turns.clone().acquire_many_owned(TURNS.into()));
         tokio::spawn(async move {
             let turn = tokio::time::timeout(WAIT_MAX, turn).await.ok().and_then(Result::ok);
-            let members = {
-                let mut group = waiting.lock();
-                group.has_left = true;
-                std::mem::take(&mut group.members)
-            };
             let (requests, callers): (Vec<_>, _) =
-                members.into_iter().filter(|(_, caller)| !caller.is_closed()).unzip();
+                unsent.take_members().into_iter().filter(|(_, caller)| !caller.is_closed()).unzip();
             if !requests.is_empty() {
                 send(Group { requests, callers, turn }).await;
             }
@@ -124,19 +142,19 @@ impl GroupFailure {
     }
 }
 
-/// Runs the call of a group, and gives each caller its part of the answer. One whose part is `None` gets no answer.
+/// Runs the call of a group, and gives each caller its part of the answer. One without a part goes alone.
 pub(crate) async fn answer_callers<T>(
-    callers: Vec<oneshot::Sender<GroupAnswer<T>>>,
+    callers: Vec<Caller<GroupAnswer<T>>>,
     call: impl Future<Output = Result<Vec<Option<Result<T>>>>>,
 ) {
     let watch = Watch::default();
     let parts = watch.observe(call).await;
     let parts = parts.unwrap_or_else(|error| callers.iter().map(|_| Some(Err(error.clone()))).collect());
-    for (caller, part) in callers.into_iter().zip(parts) {
-        if let Some(part) = part {
-            // This fails only if the caller no longer waits.
-            caller.send(part.map_err(|error| GroupFailure(error, watch.clone()))).ok();
-        }
+    let mut parts = parts.into_iter();
+    for caller in callers {
+        let part = parts.next().flatten();
+        // This fails only if the caller no longer waits.
+        caller.send(part.map(|part| part.map_err(|error| GroupFailure(error, watch.clone())))).ok();
     }
 }
 
@@ -180,6 +198,30 @@ mod tests {
         stage.turns.clear();
         assert_eq!(groups.recv().await, Some(vec![1, 3]), "a call that was dropped is not sent");
         assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[test]
+    fn members_learn_whether_a_group_that_lost_its_runtime_was_sent() {
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        for was_sent in [false, true] {
+            let (first, second) = (runtime(), runtime());
+            let (stage, mut groups) = first.block_on(async { Stage::busy() });
+            let (sending, is_sending) = oneshot::channel();
+            let never_ends = async move |_group| {
+                sending.send(()).unwrap();
+                std::future::pending().await
+            };
+            let _founder = first.block_on(async { stage.groups.join(&1, 1, never_ends) });
+            let Joined::InGroup(mut answer) = stage.join(2, 1) else { panic!("all turns are taken") };
+            if was_sent {
+                first.block_on(is_sending).unwrap();
+            }
+            drop(first);
+            let closed = Err(oneshot::error::TryRecvError::Closed);
+            assert_eq!(answer.try_recv(), if was_sent { closed } else { Ok(None) });
+            let _later = second.block_on(async { stage.join(3, 1) });
+            assert_eq!(second.block_on(groups.recv()), Some(vec![3]), "later calls begin a new group");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gfs_proto::leader::Master;
+use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 use prost::Message;
@@ -25,11 +26,11 @@ impl Core {
     pub(crate) async fn wait_for_turn_to_send_draft(&self) -> Option<Arc<Turn>> {
         let release = async |group: Group<(), Arc<Turn>>| {
             let turn = Arc::new(group.turn);
-            group.callers.into_iter().for_each(|caller| drop(caller.send(turn.clone())));
+            group.callers.into_iter().for_each(|caller| drop(caller.send(Some(turn.clone()))));
         };
         match self.draft_groups.join(&(), 0, release) {
             Joined::Alone(turn) => Some(Arc::new(turn)),
-            Joined::InGroup(turn) => turn.await.ok(),
+            Joined::InGroup(turn) => turn.await.ok().flatten(),
         }
     }
 
@@ -55,7 +56,11 @@ impl Core {
             };
             answer_callers(callers, published).await;
         };
-        await_answer(self.publish_groups.join(file, file.encoded_len(), send)).await
+        await_answer(self.publish_groups.join(file, file.encoded_len(), send)).await.unwrap_or_else(|| {
+            mark_in_doubt();
+            let what = "the runtime that sent this call has shut down: the outcome is unknown";
+            Grouped::Answered(Err(Error::unavailable(what)))
+        })
     }
 
     /// Looks up an entry together with others, if others wait.
@@ -91,7 +96,9 @@ impl Core {
             };
             answer_callers(callers, looked).await;
         };
-        await_answer(self.look_groups.join(lookup, lookup.encoded_len(), send)).await
+        await_answer(self.look_groups.join(lookup, lookup.encoded_len(), send))
+            .await
+            .unwrap_or(Grouped::Alone(None))
     }
 }
 
@@ -107,12 +114,13 @@ fn alone_if_refused(parts: Result<Parts>, support: &UnsupportedCallMemo, now: Mo
     }
 }
 
-async fn await_answer(joined: Joined<GroupAnswer<pb::FileReply>>) -> Grouped {
-    match joined {
+/// `None` if the group was sent, but its task ended without an answer.
+async fn await_answer(joined: Joined<GroupAnswer<pb::FileReply>>) -> Option<Grouped> {
+    Some(match joined {
         Joined::Alone(turn) => Grouped::Alone(turn),
-        Joined::InGroup(answer) => match answer.await {
-            Ok(answer) => Grouped::Answered(answer.map_err(GroupFailure::into_own_error)),
-            Err(_) => Grouped::Alone(None),
+        Joined::InGroup(answer) => match answer.await.ok()? {
+            Some(answer) => Grouped::Answered(answer.map_err(GroupFailure::into_own_error)),
+            None => Grouped::Alone(None),
         },
-    }
+    })
 }
