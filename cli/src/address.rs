@@ -1,5 +1,7 @@
 //! Addresses of servers, `host:port`, in flags, variables and settings files.
 
+use std::net::IpAddr;
+
 use anyhow::Result;
 
 use crate::exit::usage_error;
@@ -36,6 +38,41 @@ pub(crate) fn parse(flag: &str, text: &str) -> Result<String> {
     Ok(address.to_owned())
 }
 
+/// Parses an address that other servers will connect to.
+pub(crate) fn parse_reachable(flag: &str, text: &str) -> Result<String> {
+    let address = parse(flag, text)?;
+    let has_no_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse() == Ok(0_u16));
+    if is_wildcard(&address) || has_no_port {
+        return Err(usage_error(format!(
+            "{flag} {address}: other servers can't connect to this address; give the HOST:PORT of this server"
+        )));
+    }
+    Ok(address)
+}
+
+/// For a server without `--advertise`: refuses `listen` if the address that it stands for, `bound`, is the wildcard.
+pub(crate) fn require_advertise_if_wildcard(listen: &str, bound: &str) -> Result<()> {
+    if is_wildcard(bound) {
+        return Err(usage_error(format!(
+            "--listen {listen} means every address of this machine: add --advertise HOST:PORT with the one that other \
+             servers connect to"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether this is the wildcard address, which one can listen on but not connect to. The system also reads `0`, `0.0`
+/// and `0x0` as `0.0.0.0`.
+fn is_wildcard(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let host = host.split_once('%').map_or(host, |(host, _interface)| host).to_ascii_lowercase();
+    let is_zero = |part: &str| {
+        let digits = part.strip_prefix("0x").unwrap_or(part);
+        !digits.is_empty() && digits.bytes().all(|digit| digit == b'0')
+    };
+    host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified()) || host.split('.').all(is_zero)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -52,6 +89,19 @@ mod tests {
         }
         let error = parsed(&["a:1", ""]).unwrap_err().to_string();
         assert!(error.contains("without spaces"), "{error}");
+    }
+
+    #[test]
+    fn every_spelling_of_the_wildcard_is_refused() {
+        for host in ["0.0.0.0", "0", "0.0", "00.0.0.000", "0X0", "::", "[::]", "[0::0%1]", "[::ffff:0.0.0.0]"]
+        {
+            let address = format!("{host}:7100");
+            assert!(parse_reachable("--advertise", &address).is_err(), "{address}");
+            assert!(require_advertise_if_wildcard("name:7100", &address).is_err(), "{address}");
+        }
+        for address in ["10.0.0.0:1", "[::1]:1", "0.example:1", "0x:1"] {
+            parse_reachable("--advertise", address).unwrap();
+        }
     }
 
     #[test]

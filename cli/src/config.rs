@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -503,27 +502,10 @@ pub(crate) fn parse_chunk_size(bytes: u64) -> Result<ChunkBytes> {
 fn parse_listen_and_advertise(listen: &str, advertise: Option<&str>) -> Result<(String, Option<String>)> {
     let listen = address::parse("--listen", listen)?;
     let Some(advertise) = advertise else {
-        if is_wildcard_address(&listen) {
-            return Err(usage_error(format!(
-                "--listen {listen} means every address of this machine: add --advertise HOST:PORT with the one that other \
-                 servers connect to"
-            )));
-        }
+        address::require_advertise_if_wildcard(&listen, &listen)?;
         return Ok((listen, None));
     };
-    let advertise = address::parse("--advertise", advertise)?;
-    let no_port = advertise.rsplit_once(':').is_some_and(|(_, port)| port.parse() == Ok(0_u16));
-    if is_wildcard_address(&advertise) || no_port {
-        return Err(usage_error(format!(
-            "--advertise {advertise}: other servers can't connect to this address; give the HOST:PORT of this server"
-        )));
-    }
-    Ok((listen, Some(advertise)))
-}
-
-/// Whether this is the wildcard address, which one can listen on but not connect to.
-fn is_wildcard_address(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
+    Ok((listen, Some(address::parse_reachable("--advertise", advertise)?)))
 }
 
 #[cfg(test)]

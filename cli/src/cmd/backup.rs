@@ -150,7 +150,7 @@ fn open_backup(
 
 /// Makes the data directory of a new group's first master from a backup.
 pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
-    let listen = address::parse("--listen", &args.listen)?;
+    let listen = address::parse_reachable("--listen", &args.listen)?;
     let data = local_path::resolve_directory(&args.data)?;
     let source: Box<dyn Read + Send> = if args.file == Path::new("-") {
         Box::new(std::io::stdin())

@@ -56,7 +56,7 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
     let (config, listen) = config::master_settings(top, flags)?;
     let (data, is_closed) = (config.data.clone(), config.access.closed);
     let environment = Environment::real();
-    let listener = server::bind_listener(&environment, &listen).await?;
+    let listener = server::bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
     let cluster = gfs_master::create(config, environment, listener).await?;
     if json || top.json {
         return print_json(&json!({"cluster": cluster.to_string()}));

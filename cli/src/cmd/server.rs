@@ -22,7 +22,7 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
     create_data_directory(&config.data)?;
     check_directory_access(&config.data)?;
     let environment = Environment::real();
-    let listener = bind_listener(&environment, &listen).await?;
+    let listener = bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
     gfs_master::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
@@ -37,7 +37,7 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
     config.watcher = vec![program.into(), "watch-chunkserver".into(), "--".into()];
     config.watcher.extend(config.data.iter().map(Into::into));
     let environment = Environment::real();
-    let listener = bind_listener(&environment, &listen).await?;
+    let listener = bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
     gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
@@ -78,7 +78,11 @@ fn check_directory_access(directory: &Path) -> Result<()> {
     )))
 }
 
-pub(crate) async fn bind_listener(environment: &Environment, listen: &str) -> Result<Box<dyn Listener>> {
+pub(crate) async fn bind_listener(
+    environment: &Environment,
+    listen: &str,
+    advertise: Option<&str>,
+) -> Result<Box<dyn Listener>> {
     let listener = environment.net.listen(listen).await.map_err(|error| {
         let why = if error.kind() == ErrorKind::AddrInUse {
             ": this server runs already, or another program uses the port"
@@ -90,7 +94,12 @@ pub(crate) async fn bind_listener(environment: &Environment, listen: &str) -> Re
         };
         anyhow::Error::from(error).context(format!("can't listen on {listen}{why}"))
     })?;
-    tracing::info!(address = %listener.local_address()?, version = args::version(), "listening");
+    let bound = listener.local_address()?;
+    if advertise.is_none() {
+        // A name, too, can stand for the wildcard.
+        crate::address::require_advertise_if_wildcard(listen, &bound.to_string())?;
+    }
+    tracing::info!(address = %bound, version = args::version(), "listening");
     Ok(listener)
 }
 
