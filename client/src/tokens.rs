@@ -1,6 +1,7 @@
 //! Token files: where a client finds its token, and how it saves one.
 //!
-//! A file has one token a line, for any number of clusters. Empty lines and everything behind `#` are ignored.
+//! A file has tokens for any number of clusters, each beginning on a new line. Empty lines and everything behind `#` are
+//! ignored.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -8,7 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gfs_proto::access::{Token, TokenNet, token_net};
+use gfs_proto::access::{SavedPart, Token, TokenNet, decode_saved_text, split_saved_text, token_net};
 use gfs_proto::files::replace_private_file;
 use gfs_proto::net::Net;
 use gfs_proto::{Error, Result};
@@ -136,23 +137,26 @@ fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other("it is too large for a token file"));
     }
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+    Ok(decode_saved_text(&bytes))
 }
 
-/// The token of a line; `None` if the line is empty or a comment.
-fn parse_line(line: &str) -> Option<Result<Token>> {
-    let text = line.split('#').next().unwrap_or_default().trim();
-    (!text.is_empty()).then(|| Token::parse(text))
+/// The token of some lines; `None` for an empty line or a comment.
+fn parse_part(part: &SavedPart<'_>) -> Option<Result<Token>> {
+    part.secret.as_deref().map(Token::parse)
+}
+
+fn join_lines(part: &SavedPart<'_>) -> String {
+    part.lines.join("\n") + "\n"
 }
 
 /// Parses a token file. Reports the first invalid line in `problems`, but not its text, which may be most of a secret.
 fn parse_tokens(path: &Path, text: &str, problems: &mut Vec<String>) -> Vec<FoundToken> {
     let mut tokens = Vec::new();
     let mut damaged = None;
-    for (number, line) in (1..).zip(text.lines()) {
-        match parse_line(line) {
+    for part in split_saved_text(text) {
+        match parse_part(&part) {
             Some(Ok(token)) => tokens.push(FoundToken { token, file: Some(path.to_owned()) }),
-            Some(Err(error)) => damaged = damaged.or(Some(format!("line {number}: {error}"))),
+            Some(Err(error)) => damaged = damaged.or(Some(format!("line {}: {error}", part.line))),
             None => {}
         }
     }
@@ -173,7 +177,7 @@ pub fn save(path: &Path, token: &Token) -> io::Result<()> {
         read => read?,
     };
     let is_of_cluster = |other: &Token| other.authorities.iter().any(|one| token.authorities.contains(one));
-    let others = lines_without(&old, is_of_cluster);
+    let (others, _) = lines_without(&old, is_of_cluster);
     write_private(path, &format!("{}\n{others}", token.to_text()))
 }
 
@@ -186,8 +190,7 @@ pub fn remove(path: &Path, is_unwanted: impl Fn(&Token) -> bool) -> io::Result<u
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         read => read?,
     };
-    let left = lines_without(&old, is_unwanted);
-    let count = old.lines().count() - left.lines().count();
+    let (left, count) = lines_without(&old, is_unwanted);
     match count {
         0 => {}
         _ if left.is_empty() && !path.is_symlink() => fs::remove_file(path)?,
@@ -200,20 +203,28 @@ pub fn remove(path: &Path, is_unwanted: impl Fn(&Token) -> bool) -> io::Result<u
 pub(crate) fn update(path: &Path, token: &Token) -> io::Result<()> {
     require_regular_file(&fs::metadata(path)?)?;
     let old = read_text(path)?;
-    let renew = |line: &str| match parse_line(line) {
-        Some(Ok(other)) if other.hash() == token.hash() => {
-            let comment = line.split_once('#').map(|(_, comment)| format!(" #{comment}"));
-            format!("{}{}\n", token.to_text(), comment.unwrap_or_default())
+    let parts = split_saved_text(&old);
+    let is_outdated = |part: &SavedPart<'_>| matches!(parse_part(part), Some(Ok(other)) if other.hash() == token.hash() && other != *token);
+    if !parts.iter().any(is_outdated) {
+        return Ok(());
+    }
+    let renew = |part: &SavedPart<'_>| {
+        if !is_outdated(part) {
+            return join_lines(part);
         }
-        Some(_) | None => format!("{line}\n"),
+        let comments = part.lines.iter().filter_map(|line| line.split_once('#'));
+        let comments: String = comments.flat_map(|(_, comment)| [" #", comment]).collect();
+        format!("{}{comments}\n", token.to_text())
     };
-    let new: String = old.lines().map(renew).collect();
-    if new == old { Ok(()) } else { write_private(path, &new) }
+    write_private(path, &parts.iter().map(renew).collect::<String>())
 }
 
-fn lines_without(text: &str, is_unwanted: impl Fn(&Token) -> bool) -> String {
-    let is_kept = |line: &&str| !matches!(parse_line(line), Some(Ok(token)) if is_unwanted(&token));
-    text.lines().filter(is_kept).flat_map(|line| [line, "\n"]).collect()
+/// The text without the unwanted tokens, and their number.
+fn lines_without(text: &str, is_unwanted: impl Fn(&Token) -> bool) -> (String, usize) {
+    let is_removed =
+        |part: &SavedPart<'_>| matches!(parse_part(part), Some(Ok(token)) if is_unwanted(&token));
+    let (removed, kept): (Vec<_>, Vec<_>) = split_saved_text(text).into_iter().partition(is_removed);
+    (kept.iter().map(join_lines).collect(), removed.len())
 }
 
 fn require_regular_file(found: &fs::Metadata) -> io::Result<()> {
@@ -288,6 +299,23 @@ mod tests {
         assert_eq!(remove(&path, |token| token.masters == ["b:1"]).unwrap(), 1);
         assert_eq!(remove(&path, |_| true).unwrap(), 1);
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn wrapped_token_in_utf16_is_read_renewed_and_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("token");
+        let old = token("a:1", 1);
+        let text = format!("\u{feff}# für Ann\r\n{}\r\n{}\r\n", &old.to_text()[..72], &old.to_text()[72..]);
+        let write = || fs::write(&path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+        write().unwrap();
+        assert_eq!(texts(&TokenSource::File(path.clone()).candidates(&[]).unwrap()), [old.to_text()]);
+        let new = old.with_contact(&contact("a:1", 3));
+        update(&path, &new).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), format!("# für Ann\n{}\n", new.to_text()));
+        write().unwrap();
+        assert_eq!(remove(&path, |_| true).unwrap(), 1);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "# für Ann\n");
     }
 
     #[test]

@@ -30,6 +30,9 @@ const STREAM_BYTES_MAX: usize = 1 << 20;
 /// it fills.
 const FRAME_BYTES_HELD: usize = PAYLOAD_BYTES_MAX as usize + 5 * STREAM_BYTES_MAX;
 
+/// Memory for the parts of a text: about 150 bytes for each of its lines.
+const SECRETS_BYTES_HELD: usize = 16 << 20;
+
 /// All targets of this crate.
 pub const TARGETS: &[Target] = &[
     Target::new("frame", frame).holding(FRAME_BYTES_HELD),
@@ -37,6 +40,7 @@ pub const TARGETS: &[Target] = &[
     Target::new("passes", passes),
     Target::new("path", path),
     Target::new("error", error),
+    Target::new("secrets", secrets).holding(SECRETS_BYTES_HELD),
 ];
 
 /// A frame with its payload, or the kind of the read error.
@@ -190,6 +194,22 @@ pub fn path(data: &[u8]) {
     }
     let (offset, length) = (dice.small_number(), dice.small_number() % PAYLOAD_BYTES_MAX);
     assert_eq!(block_pieces(offset, length).sum::<u32>(), length);
+}
+
+/// Fuzz target for files with tokens and invitations: no line is lost, and a whole token is found after any text.
+pub fn secrets(data: &[u8]) {
+    use crate::access::{Invitation, Token, decode_saved_text, split_saved_text};
+    let Ok(token) = Token::generate().map(|token| token.to_text()) else { return };
+    let text = format!("{}\n{token}", decode_saved_text(data));
+    let parts = split_saved_text(&text);
+    assert!(parts.iter().flat_map(|part| part.lines.iter().copied()).eq(text.lines()));
+    assert_eq!(parts.last().and_then(|part| part.secret.as_ref()), Some(&token));
+    for secret in parts.iter().filter_map(|part| part.secret.as_deref()) {
+        if let Ok(token) = Token::parse(secret) {
+            assert!(Invitation::parse(secret).is_err());
+            assert_eq!(Token::parse(&token.to_text()), Ok(token));
+        }
+    }
 }
 
 /// Fuzz target for errors from peers: any bytes decode to an error, which can be sent on unchanged.

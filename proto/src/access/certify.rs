@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::certificate::{PrivateKey, verify_chain};
-use super::{Fingerprint, Gate, Invitation, Role, TokenNet};
+use super::{Fingerprint, Gate, Invitation, Role, TokenNet, decode_saved_text, split_saved_text};
 use crate::id::Uuid;
 use crate::leader::MasterChannel;
 use crate::{Environment, Error, Result, pb};
@@ -33,16 +33,17 @@ impl InvitationSource {
         };
         let unusable =
             |why: &str| Error::bad_argument(format!("the invitation in {}: {why}", path.display()));
-        // PowerShell writes UTF-16: drop the zero bytes and the byte order mark.
-        let text: String = match std::fs::read(path) {
-            Ok(bytes) => bytes.into_iter().filter(u8::is_ascii_graphic).map(char::from).collect(),
+        let text = match std::fs::read(path) {
+            Ok(bytes) => decode_saved_text(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(unusable(&error.to_string())),
         };
-        if text.is_empty() {
+        let secrets = split_saved_text(&text).into_iter().filter_map(|part| part.secret);
+        // The first invitation that is whole, or else the error of the first line.
+        let Some(parsed) = secrets.map(|secret| Invitation::parse(&secret)).min_by_key(Result::is_err) else {
             return Ok(None);
-        }
-        match Invitation::parse(&text) {
+        };
+        match parsed {
             Err(Error::BadArgument { what }) => Err(unusable(&what)),
             parsed => parsed.map(Some),
         }

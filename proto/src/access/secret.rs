@@ -13,7 +13,7 @@ use crate::{Error, Result, pb};
 const TOKEN_PREFIX: &str = "gfs-token-";
 const INVITATION_PREFIX: &str = "gfs-invitation-";
 /// Maximum length of a token or invitation: enough for the addresses of 64 masters.
-const TEXT_BYTES_MAX: usize = 32 * 1024;
+pub(super) const TEXT_BYTES_MAX: usize = 32 * 1024;
 
 /// 256 random bits from the operating system. Secrets never come from the [`Environment`](crate::Environment),
 /// whose random numbers are predictable in tests.
@@ -87,10 +87,23 @@ fn encode(prefix: &str, secret: &pb::Secret) -> String {
     format!("{prefix}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
+/// Spaces, quotes, the marks of a quoted mail, and the invisible letters of editors.
+pub(super) fn is_added_by_copying(letter: char) -> bool {
+    !letter.is_ascii_graphic() || matches!(letter, '"' | '\'' | '`' | '>')
+}
+
+pub(super) fn begins_a_secret(text: &str) -> bool {
+    text.starts_with(TOKEN_PREFIX) || text.starts_with(INVITATION_PREFIX)
+}
+
+pub(super) fn is_whole_secret(text: &str) -> bool {
+    Token::parse(text).is_ok() || Invitation::parse(text).is_ok()
+}
+
 /// Parses a token or invitation. Errors never quote the text, which may be a secret of another kind.
 fn decode(text: &str, prefix: &str, word: &str) -> Result<([u8; 32], pb::Secret)> {
-    let is_added = |letter: &char| letter.is_whitespace() || matches!(letter, '\u{feff}' | '"' | '\'' | '`');
-    let text: String = text.chars().filter(|letter| !is_added(letter)).take(TEXT_BYTES_MAX).collect();
+    let text: String =
+        text.chars().filter(|letter| !is_added_by_copying(*letter)).take(TEXT_BYTES_MAX).collect();
     let Some(rest) = text.strip_prefix(prefix) else {
         return Err(Error::bad_argument(if text.starts_with(TOKEN_PREFIX) {
             "this is a token, but a server needs an invitation: `gfs invite` makes one".to_owned()
