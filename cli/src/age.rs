@@ -6,6 +6,9 @@
 //! segment := ChaCha20-Poly1305 of 64 KiB; the last one may be shorter, and its nonce marks it
 //! ```
 
+mod armor;
+#[cfg(test)]
+pub(crate) mod fuzz;
 mod key;
 #[cfg(test)]
 mod tests;
@@ -18,6 +21,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::{hkdf, hmac};
 
+pub(crate) use armor::{Dearmored, is_armored};
 pub(crate) use key::{PrivateKey, PublicKey};
 
 pub(crate) const MAGIC: &str = "age-encryption.org/v1\n";

@@ -1,4 +1,4 @@
-//! Fuzz targets of this crate: flags, settings files, and replies of masters. `fuzz/src/lib.rs` explains how
+//! Fuzz targets of this crate: flags, settings files, encrypted backups, and replies of masters. `fuzz/src/lib.rs` explains how
 //! they run.
 
 use std::time::Duration;
@@ -13,7 +13,11 @@ use crate::mode::ModeChange;
 use crate::units::{parse_bytes, parse_duration, show_bytes, show_bytes_short};
 use crate::{address, config};
 
-const TARGETS: &[Target] = &[Target::new("settings", settings), Target::new("clusters", clusters)];
+const TARGETS: &[Target] = &[
+    Target::new("settings", settings),
+    Target::new("clusters", clusters),
+    Target::new("age", crate::age::fuzz::backups),
+];
 
 /// Maximum number of servers whose JSON is compared with the master's reply.
 const SERVERS_MAX: usize = 10;

@@ -10,13 +10,18 @@ const WRITTEN_BY_AGE: &str = "\
     TGt3CnNCaXZUOUJzUUhhU21DQ2RiRUtpN2tETXQwRDBWSFVFWnRSdkFURm1rUHcKLS0tIHhNOFYwY1RXaXFTQ1duSHNucTE5\
     Mzg2WUQ1eTh6dVVIYU5ONmVyUkphZFEKOvpLo8DP4c9aeNKdKN/lCDj+MCCcXZBvh7hFD1wkTYp1d2dtT0SFyLR97Q==";
 
-fn encrypt(content: &[u8], keys: &[&PrivateKey]) -> Vec<u8> {
+pub(super) fn encrypt(content: &[u8], keys: &[&PrivateKey]) -> Vec<u8> {
     let keys: Vec<PublicKey> = keys.iter().map(|key| *key.public_key()).collect();
     let mut encryptor = Encryptor::new(&keys).unwrap();
     let mut file: Vec<u8> =
         content.chunks(50_000).flat_map(|part| encryptor.encrypt(part).unwrap()).collect();
     file.extend(encryptor.finish().unwrap());
     file
+}
+
+pub(super) fn armor(file: &[u8]) -> String {
+    let lines: String = file.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN AGE ENCRYPTED FILE-----\n{lines}-----END AGE ENCRYPTED FILE-----\n")
 }
 
 fn decrypt(file: &[u8], key: &PrivateKey) -> io::Result<Option<Vec<u8>>> {
@@ -36,6 +41,22 @@ fn keys_and_files_of_the_program_age_are_read() {
         "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
     );
     assert_eq!(decrypt(&STANDARD.decode(WRITTEN_BY_AGE).unwrap(), &key).unwrap().unwrap(), b"gfs-backup\n");
+}
+
+#[test]
+fn text_form_is_read_as_people_save_it() {
+    let dearmor = |text: &[u8]| {
+        let mut file = Vec::new();
+        Dearmored::new(text).read_to_end(&mut file).map(|_| file)
+    };
+    let file = STANDARD.decode(WRITTEN_BY_AGE).unwrap();
+    let text = armor(&file);
+    let windows = format!("\u{feff}\r\n{}", text.replace('\n', " \r\n"));
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [text.as_bytes(), text.trim_end().as_bytes(), windows.as_bytes(), &utf16] {
+        assert!(is_armored(saved) && dearmor(saved).unwrap() == file);
+    }
+    assert!(!is_armored(&file) && dearmor(&text.as_bytes()[..100]).is_err());
 }
 
 #[test]

@@ -21,6 +21,9 @@ use crate::exit::usage_error;
 use crate::units::show_bytes;
 use crate::{address, local_path};
 
+/// So much of a backup shows whether it is encrypted.
+const BEGINNING_BYTES: u64 = 256;
+
 const RESTORED_AS_IT_WAS: &str = "\
 users and servers that were removed or revoked since the backup are valid again; a backup from before the closing \
 brings back an open cluster, unless you add --closed";
@@ -120,10 +123,14 @@ fn open_backup(
     key: Option<&Path>,
 ) -> Result<Box<dyn Read + Send>> {
     let mut beginning = Vec::new();
-    let read = source.by_ref().take(age::MAGIC.len() as u64).read_to_end(&mut beginning);
+    let read = source.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning);
     read.map_err(|error| raft::backup_read_error(&error))?;
-    let is_encrypted = beginning == age::MAGIC.as_bytes();
-    let source = Cursor::new(beginning).chain(source);
+    let is_armored = age::is_armored(&beginning);
+    let is_encrypted = is_armored || beginning.starts_with(age::MAGIC.as_bytes());
+    let mut source: Box<dyn BufRead + Send> = Box::new(Cursor::new(beginning).chain(source));
+    if is_armored {
+        source = Box::new(BufReader::new(age::Dearmored::new(source)));
+    }
     let key = match (key, is_encrypted) {
         (None, false) => return Ok(Box::new(source)),
         (Some(_), false) => {

@@ -69,11 +69,27 @@ fn read_key_lines(file: &Path) -> Result<Vec<String>> {
     if (1..=KEYS_MAX).contains(&lines.len()) { Ok(lines) } else { Err(no_keys()) }
 }
 
+/// What a line of a key file is, without quoting it.
+fn describe_line(line: &str) -> &'static str {
+    let lower = line.to_ascii_lowercase();
+    if PrivateKey::parse(line).is_some() {
+        "a private key"
+    } else if PublicKey::parse(line).is_some() {
+        "a public key"
+    } else if lower.starts_with("age-secret-key-1") {
+        "a private key that is incomplete or mistyped"
+    } else if lower.starts_with("age1") {
+        "a public key that is incomplete or mistyped"
+    } else {
+        "something else"
+    }
+}
+
 pub(super) fn read_private_keys(file: &Path) -> Result<Vec<PrivateKey>> {
     refuse_secret_in_flag(&file.to_string_lossy())?;
     let parse = |line: &String| {
         PrivateKey::parse(line).ok_or_else(|| {
-            let found = if PublicKey::parse(line).is_some() { "a public key" } else { "something else" };
+            let found = describe_line(line);
             usage_error(format!(
                 "{} holds {found}: give the file that `gfs backup-key` has made, with a line AGE-SECRET-KEY-1..",
                 file.display()
@@ -86,7 +102,7 @@ pub(super) fn read_private_keys(file: &Path) -> Result<Vec<PrivateKey>> {
 fn read_public_keys(file: &Path) -> Result<Vec<PublicKey>> {
     let parse = |line: &String| {
         PublicKey::parse(line).ok_or_else(|| {
-            let found = if PrivateKey::parse(line).is_some() { "a private key" } else { "something else" };
+            let found = describe_line(line);
             usage_error(format!(
                 "{} holds {found}: it must hold public keys (age1..), as `gfs backup-key FILE` prints them",
                 file.display()
@@ -158,6 +174,9 @@ mod tests {
         assert!(refusal(private.to_str().unwrap()).contains("holds a private key"));
         assert!(refusal(&secret).contains("into a file") && !refusal(&secret).contains(&secret));
         assert!(refusal(&key.public_key().to_string()[..50]).contains("mistyped"));
+        std::fs::write(&public, &secret[..secret.len() - 1]).unwrap();
+        let error = read_private_keys(&public).err().unwrap().to_string();
+        assert!(error.contains("mistyped") && !error.contains(&secret[16..40]), "{error}");
         std::fs::write(&public, "").unwrap();
         assert!(find_public_keys(&[], &public).is_err(), "an empty file does not mean: in clear");
         std::fs::write(&public, key.public_key().to_string()).unwrap();
