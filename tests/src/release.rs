@@ -26,12 +26,19 @@ impl OldProgram {
     pub fn find() -> Result<Option<Self>> {
         Self::find_release("5ff9131", "GFS_OLD_BIN")
     }
-    /// As [`OldProgram::find`], for the last release, bc98d5d7. Its path is in `GFS_LAST_BIN`.
+    /// As [`OldProgram::find`], for release bc98d5d7. Its path is in `GFS_LAST_BIN`.
     ///
     /// # Errors
     /// The program can't be unpacked.
     pub fn find_last() -> Result<Option<Self>> {
         Self::find_release("bc98d5d7", "GFS_LAST_BIN")
+    }
+    /// As [`OldProgram::find`], for release 5e3f40ee, which knows closed clusters. Its path is in `GFS_V8_BIN`.
+    ///
+    /// # Errors
+    /// The program can't be unpacked.
+    pub fn find_version_8() -> Result<Option<Self>> {
+        Self::find_release("5e3f40ee", "GFS_V8_BIN")
     }
 
     fn find_release(release: &str, variable: &str) -> Result<Option<Self>> {

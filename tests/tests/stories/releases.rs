@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use gfs_tests::{Cluster, Hosts, Loopback, Shape, unpack_old_clusters, unpack_old_data};
 
-use crate::{json_lines, printed};
+use crate::{complaint, json_lines, printed};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -48,7 +48,14 @@ impl Report {
             &check.args(["--check", "--quiet"]).arg(self.path("sums")).current_dir(&copy).output().unwrap(),
         );
 
-        if let Some(stat) = self.text("stat") {
+        if let Some(stat) = self.text("stat").filter(|stat| stat.starts_with('{')) {
+            for line in stat.lines() {
+                let stored: serde_json::Map<_, _> = serde_json::from_str(line).unwrap();
+                let stat = cluster.run_gfs(&["--json", "stat", stored["path"].as_str().unwrap()]).unwrap();
+                let shown = json_lines(&stat).remove(0);
+                stored.iter().for_each(|(name, value)| assert_eq!(&shown[name], value, "{name} of {line}"));
+            }
+        } else if let Some(stat) = self.text("stat") {
             let heads = stat.lines().filter(|line| !line.starts_with(' '));
             let paths: Vec<&str> = heads.map(|line| line.rsplit_once(": ").unwrap().0).collect();
             let shown = run(&[&["stat"][..], &paths].concat());
@@ -161,16 +168,36 @@ async fn open(saved: &Path, state: &str) {
     let plan: serde_json::Value = serde_json::from_slice(&plan).unwrap();
     let addresses = SavedAddresses { first_port: plan["port"].as_u64().unwrap().try_into().unwrap() };
     let shape = Shape { masters: 3, shadows: 1, ..Shape::default() };
-    let mut cluster = Cluster::prepare_on(Shape { closed: false, ..shape }, Arc::new(addresses)).unwrap();
+    let closed = plan["closed"] == true;
+    let mut cluster = Cluster::prepare_on(Shape { closed, ..shape }, Arc::new(addresses)).unwrap();
     for entry in std::fs::read_dir(saved.join(state)).unwrap().map(Result::unwrap) {
-        if entry.path().is_dir() && entry.file_name() != "logs" {
+        if entry.path().is_dir() && entry.file_name() != "logs" || entry.file_name() == "token" {
             std::fs::rename(entry.path(), cluster.directory().join(entry.file_name())).unwrap();
         }
     }
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
-    Report { prefix: format!("{}/{state}.", saved.display()) }.check(&cluster, &[]);
+    // This file was stored after the report, right before the kill.
+    Report { prefix: format!("{}/{state}.", saved.display()) }.check(&cluster, &[" /last"]);
+    if closed {
+        let token = saved.join("closed.alice");
+        let cat = |path| cluster.run_gfs(&["--token-file", token.to_str().unwrap(), "cat", path]).unwrap();
+        assert_eq!(printed(&cat("/alice/file")).len(), 5);
+        assert!(complaint(&cat("/tree/small/7")).contains("/tree/small/7"), "its mode is 0600");
+        let mut stranger = cluster.gfs(&["--timeout", "5s", "ls", "/"]).unwrap();
+        assert!(!stranger.env("GFS_TOKEN_FILE", "").output().unwrap().status.success());
+    }
     check_that_it_works(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_of_release_5e3f40ee_open_whole() {
+    let saved = tempfile::tempdir().unwrap();
+    if unpack_old_clusters("5e3f40ee", saved.path()).unwrap() {
+        for state in ["clean", "killed", "closed"] {
+            open(saved.path(), state).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

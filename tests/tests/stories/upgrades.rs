@@ -94,6 +94,8 @@ async fn check_lengths(client: &Client, directory: &str, tree: &Tree, changed: &
 struct OldClient {
     program: PathBuf,
     masters: String,
+    /// Empty for an open cluster.
+    token_file: PathBuf,
 }
 
 impl OldClient {
@@ -101,6 +103,7 @@ impl OldClient {
     async fn ok(&self, arguments: &[&str], input: &[u8]) -> Result<Vec<u8>> {
         let mut command = tokio::process::Command::new(&self.program);
         command.env("GFS_MASTERS", &self.masters).env_remove("RUST_LOG").args(arguments).kill_on_drop(true);
+        command.env("GFS_TOKEN_FILE", &self.token_file);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
         child.stdin.take().context("no stdin")?.write_all(input).await?;
@@ -265,31 +268,41 @@ fn check_log(log: &[u8], mut records: Vec<(u64, Vec<u8>)>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_call_fails_on_the_way_from_5ff9131_and_back() {
     let Some(old) = OldProgram::find().unwrap() else { return };
-    upgrade_and_return_under_load(&old).await;
+    upgrade_and_return_under_load(&old, Shape { closed: false, ..Shape::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_call_fails_on_the_way_from_bc98d5d7_and_back() {
     let Some(old) = OldProgram::find_last().unwrap() else { return };
-    upgrade_and_return_under_load(&old).await;
+    upgrade_and_return_under_load(&old, Shape { closed: false, ..Shape::default() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_on_the_way_from_5e3f40ee_and_back() {
+    let Some(old) = OldProgram::find_version_8().unwrap() else { return };
+    upgrade_and_return_under_load(&old, Shape { closed: true, ..Shape::default() }).await;
 }
 
 /// Upgrades all servers with the version held, returns them to the old program, and upgrades them for good. Meanwhile
 /// the old program, [`Client`] and [`Gfs`] store and read files.
-async fn upgrade_and_return_under_load(release: &OldProgram) {
+async fn upgrade_and_return_under_load(release: &OldProgram, shape: Shape) {
     let shape = Shape {
         masters: 3,
         chunkservers: 4,
         chunk_bytes: CHUNK_BYTES,
         // `Cluster::upgrade` waits for a log line of this level.
         log: Some("info"),
-        ..Shape::default()
+        ..shape
     };
-    let mut cluster = Cluster::prepare(Shape { closed: false, ..shape }).unwrap();
+    let mut cluster = Cluster::prepare(shape).unwrap();
     cluster.use_program(release.path());
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
-    let old = OldClient { program: release.path().to_owned(), masters: cluster.masters().join(",") };
+    let old = OldClient {
+        program: release.path().to_owned(),
+        masters: cluster.masters().join(","),
+        token_file: cluster.token_file().unwrap_or_default(),
+    };
     let client = cluster.client().await.unwrap();
 
     let source = cluster.directory().join("source");

@@ -13,7 +13,9 @@ use crate::state::{MemoryState, Proposal, apply};
 /// Logs of random commands, recorded by [`record_logs`] with release bc98d5d7. Each log begins with an empty state. It
 /// consists of proposals, each after its length (4 bytes, little endian). After the last one there is a length of 0, then
 /// the checksum of the state and the answers.
-const RECORDED: &[u8] = include_bytes!("../../../../tests/releases/bc98d5d7.log");
+const UP_TO_LEVEL_4: &[u8] = include_bytes!("../../../../tests/releases/bc98d5d7.log");
+/// The same with release 5e3f40ee.
+const UP_TO_LEVEL_8: &[u8] = include_bytes!("../../../../tests/releases/5e3f40ee.log");
 /// Number of logs to record.
 const LOGS: u64 = 48;
 /// Longer commands are left out, to keep the file small.
@@ -40,9 +42,9 @@ fn number(bytes: &[u8]) -> (u32, &[u8]) {
     (u32::from_le_bytes(*number), rest)
 }
 
-#[test]
-fn log_of_release_bc98d5d7_leads_to_the_same_state() {
-    let (mut rest, mut log, mut tags, mut logs) = (RECORDED, Vec::new(), BTreeSet::new(), 0);
+/// Plays recorded logs, which must contain the commands with the tags `all`.
+fn check_recorded(recorded: &[u8], all: impl Iterator<Item = u8>) {
+    let (mut rest, mut log, mut tags, mut logs) = (recorded, Vec::new(), BTreeSet::new(), 0);
     while !rest.is_empty() {
         let (length, after) = number(rest);
         if length > 0 {
@@ -58,8 +60,6 @@ fn log_of_release_bc98d5d7_leads_to_the_same_state() {
         }
     }
     assert_eq!(logs, LOGS);
-    // No large snapshot is built in these logs.
-    let all = (1..=21).chain(24..=33).chain([40]).chain(50..=66).chain(70..=74);
     assert_eq!(
         all.filter(|tag| !tags.contains(tag)).collect::<Vec<_>>(),
         [0; 0],
@@ -67,7 +67,22 @@ fn log_of_release_bc98d5d7_leads_to_the_same_state() {
     );
 }
 
-/// Records logs for the next release. Run this at the last commit of a release, and keep the file for [`RECORDED`].
+#[test]
+fn log_of_release_bc98d5d7_leads_to_the_same_state() {
+    // No large snapshot is built in these logs.
+    check_recorded(UP_TO_LEVEL_4, (1..=21).chain(24..=33).chain([40]).chain(50..=66).chain(70..=74));
+}
+
+#[test]
+fn log_of_release_5e3f40ee_leads_to_the_same_state() {
+    // Tags 83 and 84 are unused.
+    check_recorded(
+        UP_TO_LEVEL_8,
+        (1..=21).chain(24..=33).chain([40]).chain(50..=66).chain(70..=74).chain([80, 81, 82, 85, 86]),
+    );
+}
+
+/// Records logs for the next release. Run this at the last commit of a release, and keep the file for a test.
 #[test]
 #[ignore = "writes a file: tests/releases/new.log"]
 fn record_logs() {
