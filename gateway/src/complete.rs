@@ -17,6 +17,7 @@ use crate::names::ObjectAddress;
 use crate::parts::{StoredPart, Upload, UploadParts};
 use crate::receive::writer_for_reserved_memory;
 use crate::record::{CONTENT, ContentRecord, PARTS, RequestId, random_id, to_hex};
+use crate::signed::unsigned_header_error;
 use crate::store::{ContentSource, HeadersAndTags, ObjectWrite, WriteCondition};
 use crate::sums::{Algorithm, S3Checksum, set_checksum};
 use crate::xml::to_xml_safe;
@@ -76,10 +77,7 @@ impl Gateway {
         let request_id = RequestId::new(Some(&input.upload_id));
         let content = match self.find_upload(&input.bucket, &input.key, &input.upload_id).await {
             Ok(upload) => {
-                let begun = || {
-                    WriteCondition::parse(upload.record.matching.as_deref(), upload.record.none.as_deref())
-                };
-                let condition = if condition == WriteCondition::Always { begun()? } else { condition };
+                let condition = condition_of_upload(&upload, condition, context)?;
                 let write = ObjectWrite { address: &address, condition: &condition, request_id: &request_id };
                 self.assemble_object(write, &upload, &mut input).await
             }
@@ -213,6 +211,23 @@ impl Gateway {
         }
         writer.finish().await.map(drop).map_err(to_s3_error)
     }
+}
+
+/// The condition of the completing request, or else that with which the upload has begun. Only a signed
+/// condition can replace another one.
+fn condition_of_upload(
+    upload: &Upload,
+    sent: WriteCondition,
+    context: &RequestContext,
+) -> S3Result<WriteCondition> {
+    let begun = WriteCondition::parse(upload.record.matching.as_deref(), upload.record.none.as_deref())?;
+    let header = match sent {
+        WriteCondition::Always => return Ok(begun),
+        WriteCondition::New => "if-none-match",
+        WriteCondition::Replacing(_) => "if-match",
+    };
+    let is_allowed = begun == WriteCondition::Always || begun == sent || context.signed.contains(header);
+    if is_allowed { Ok(sent) } else { Err(unsigned_header_error(header)) }
 }
 
 fn select_listed_parts(

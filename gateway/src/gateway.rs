@@ -12,6 +12,7 @@ use crate::list::fixed_owner;
 use crate::metrics::Metrics;
 use crate::read::refuse_other_versions;
 use crate::record::RequestId;
+use crate::signed::SignedHeaders;
 use crate::store::ObjectStore;
 
 /// Serves the requests of one user, or those of all access keys that have no user.
@@ -27,6 +28,7 @@ pub(crate) struct RequestContext {
     pub(crate) gateway: Arc<Gateway>,
     /// The headers as the client has sent them.
     pub(crate) headers: HeaderMap,
+    pub(crate) signed: SignedHeaders,
     pub(crate) trailers: Option<TrailingHeaders>,
     pub(crate) request_id: RequestId,
     /// The region for which the request was signed.

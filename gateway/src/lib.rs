@@ -28,6 +28,7 @@ mod read;
 mod receive;
 mod record;
 mod server;
+mod signed;
 mod staging;
 mod store;
 mod sums;

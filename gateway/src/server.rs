@@ -27,6 +27,7 @@ use crate::access::OperationName;
 use crate::https::{Accepted, Https};
 use crate::incoming;
 use crate::metrics::Metrics;
+use crate::signed::parameters_of;
 use crate::verified::GatewayInUse;
 use crate::xml;
 
@@ -226,16 +227,20 @@ fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
 }
 
 /// Refuses requests that s3s would accept although S3 does not, and requests that s3s would collect in memory.
-fn refuse_before_parsing<B>(request: &Request<B>) -> S3Result<()> {
-    let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+pub(crate) fn refuse_before_parsing<B>(request: &Request<B>) -> S3Result<()> {
+    // Look at all values of a header: s3s skips those that are not UTF-8.
+    let begins_with = |name, beginning: &str| {
+        let mut values =
+            request.headers().get_all(name).iter().map(|value| value.as_bytes().trim_ascii_start());
+        values.any(|value| value.to_ascii_lowercase().starts_with(beginning.as_bytes()))
+    };
     if *request.method() == Method::OPTIONS {
         return Err(s3_error!(
             NotImplemented,
             "the gateway does not answer preflight requests of browsers: a proxy in front of it can (docs/s3.md)"
         ));
     }
-    let is_form = header(CONTENT_TYPE).trim_start().to_ascii_lowercase().starts_with("multipart/form-data");
-    if *request.method() == Method::POST && is_form {
+    if *request.method() == Method::POST && begins_with(CONTENT_TYPE, "multipart/form-data") {
         return Err(s3_error!(NotImplemented, "forms are not supported: use a presigned URL with PUT"));
     }
     let old_signature = || {
@@ -246,15 +251,14 @@ fn refuse_before_parsing<B>(request: &Request<B>) -> S3Result<()> {
              example AWS_DEFAULT_REGION=gfs."
         )
     };
-    if header(AUTHORIZATION).starts_with("AWS ") {
+    if begins_with(AUTHORIZATION, "aws ") {
         return Err(old_signature());
     }
-    for pair in request.uri().query().unwrap_or_default().split('&') {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        match urlencoding::decode(name).as_deref() {
-            Ok("Signature") => return Err(old_signature()),
-            Ok("X-Amz-Expires") => {
-                let seconds = urlencoding::decode(value).ok().and_then(|seconds| seconds.parse::<u64>().ok());
+    for (name, value) in parameters_of(request.uri()) {
+        match name.as_str() {
+            "Signature" => return Err(old_signature()),
+            "X-Amz-Expires" => {
+                let seconds = value.parse::<u64>().ok();
                 if seconds.is_none_or(|seconds| seconds > PRESIGNED_SECONDS_MAX) {
                     return Err(s3_error!(
                         AuthorizationQueryParametersError,
@@ -288,6 +292,13 @@ mod tests {
         assert_eq!(checked(Method::GET, "/b/k", &[("authorization", "AWS4-HMAC-SHA256 x")]), Ok(()));
         let form = [("content-type", "Multipart/Form-Data; boundary=x")];
         assert_eq!(checked(Method::POST, "/b", &form), Err("NotImplemented".to_owned()));
+        let second =
+            [("content-type", "text/plain"), ("content-type", "multipart/form-data; boundary=\"\u{e9}\"")];
+        assert_eq!(checked(Method::POST, "/b", &second), Err("NotImplemented".to_owned()));
+        assert_eq!(
+            checked(Method::GET, "/b/k", &[("authorization", "x"), ("authorization", "AWS a:b")]),
+            old_signature
+        );
         let mail = [("content-type", "multipart/related; boundary=x")];
         assert_eq!(checked(Method::POST, "/b/k?uploads", &mail), Ok(()), "the type of an object");
     }

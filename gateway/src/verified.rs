@@ -25,6 +25,7 @@ use crate::access::KeyCache;
 use crate::gateway::{Gateway, RequestContext};
 use crate::receive::to_body_error;
 use crate::record::RequestId;
+use crate::signed::{SignedHeaders, parameters_of};
 use crate::sums::BodyHasher;
 use crate::users::UserConnections;
 
@@ -63,6 +64,9 @@ impl S3Route for CorrectingRoute {
         let credentials = request.credentials.ok_or_else(|| {
             s3_error!(AccessDenied, "requests must be signed: `gfs key create` makes a key")
         })?;
+        // Guard unsigned_headers: before anything reads a header.
+        let signed = SignedHeaders::of_request(&uri, &headers)?;
+        signed.enforce(&mut headers)?;
         let rights = self.keys.find_key(&credentials.access_key).await?;
         let gateway = self.users.gateway_for(rights.user.as_ref()).await?;
         if let Some(in_use) = extensions.get::<GatewayInUse>() {
@@ -81,6 +85,7 @@ impl S3Route for CorrectingRoute {
             region: request.region.map(|region| region.as_str().to_owned()),
             location: url_without_query(self.scheme, &uri, &headers),
             headers: headers.clone(),
+            signed,
         };
         remove_headers_s3s_refuses(&method, &mut headers);
 
@@ -117,21 +122,20 @@ fn remove_headers_s3s_refuses(method: &Method, headers: &mut HeaderMap) {
 }
 
 /// Turns the parameters `x-amz-..` into headers, and returns the URL without them. Some programs put the
-/// headers of a request into its presigned URL, where s3s ignores them.
-fn move_parameters_to_headers(uri: &Uri, headers: &mut HeaderMap) -> S3Result<Uri> {
-    let Some(query) = uri.query() else { return Ok(uri.clone()) };
+/// headers of a request into its presigned URL, where s3s ignores them. The result has each parameter in its
+/// one usual encoding.
+pub(crate) fn move_parameters_to_headers(uri: &Uri, headers: &mut HeaderMap) -> S3Result<Uri> {
     let mut kept = Vec::new();
-    for pair in query.split('&') {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = name.to_ascii_lowercase();
-        if !name.starts_with("x-amz-") {
-            kept.push(pair);
-        } else if !is_signature_or_checksum_param(&name) {
-            let bad = || s3_error!(InvalidArgument, "the parameter {name} is invalid");
-            let value = urlencoding::decode_binary(value.as_bytes());
-            let value = HeaderValue::from_bytes(&value).map_err(|_| bad())?;
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| bad())?;
-            headers.entry(name).or_insert(value);
+    for (name, value) in parameters_of(uri) {
+        let header = name.to_ascii_lowercase();
+        if !header.starts_with("x-amz-") {
+            kept.push(format!("{}={}", urlencoding::encode(&name), urlencoding::encode(&value)));
+        } else if !is_signature_or_checksum_param(&header) {
+            let bad =
+                || s3_error!(InvalidArgument, "the parameter {} is invalid", urlencoding::encode(&name));
+            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| bad())?;
+            let header = HeaderName::from_bytes(header.as_bytes()).map_err(|_| bad())?;
+            headers.entry(header).or_insert(value);
         }
     }
     let path = uri.path();
@@ -166,10 +170,7 @@ fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap) -> String
 
 /// Whether the request has an XML body whose checksum headers the gateway must verify: s3s does not.
 fn needs_xml_checksum_check(method: &Method, uri: &Uri) -> bool {
-    let is = |wanted: &str| {
-        let names = uri.query().unwrap_or_default().split('&');
-        names.map(|pair| pair.split('=').next().unwrap_or_default()).any(|name| name == wanted)
-    };
+    let is = |wanted: &str| parameters_of(uri).any(|(name, _)| name == wanted);
     (*method == Method::POST && is("delete")) || (*method == Method::PUT && is("tagging"))
 }
 
@@ -200,6 +201,15 @@ mod tests {
             headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
         let wanted = [("x-amz-tagging", "sent=1"), ("x-amz-meta-a", "b c"), ("x-amz-acl", "public-read")];
         assert_eq!(found, wanted);
+    }
+
+    #[test]
+    fn encoding_of_a_parameter_changes_nothing() {
+        let mut headers = HeaderMap::new();
+        let uri = "/b?delet%65&%78-amz-meta-a=b+c&prefix=a+%2B".parse().unwrap();
+        assert_eq!(move_parameters_to_headers(&uri, &mut headers).unwrap(), "/b?delete=&prefix=a%20%2B");
+        assert_eq!(headers["x-amz-meta-a"], "b c");
+        assert!(needs_xml_checksum_check(&Method::POST, &uri));
     }
 
     #[test]
