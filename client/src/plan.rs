@@ -18,6 +18,8 @@ const ROUNDS_MAX: u32 = 16;
 /// After this many uploads in a row that replaced nothing, a client stores small files without first looking up
 /// the target. If the name is taken after all, the file has to be sent again.
 const NEW_FILES_BEFORE_GUESS: u32 = 4;
+/// The attributes in which S3 gateways describe the content of a file. New content does not inherit them.
+const S3_CONTENT_ATTRIBUTES: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.parts"];
 
 /// How [`Client::put`](crate::Client::put) stores a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -197,5 +199,6 @@ fn attributes_to_keep(old: &Attributes, extended: BTreeMap<String, Bytes>) -> Ch
             kept = kept.trash(trash);
         }
     }
-    extended.into_iter().fold(kept, |kept, (name, value)| kept.extended(name, value))
+    let extended = extended.into_iter().filter(|(name, _)| !S3_CONTENT_ATTRIBUTES.contains(&name.as_str()));
+    extended.fold(kept, |kept, (name, value)| kept.extended(name, value))
 }

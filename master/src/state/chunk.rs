@@ -5,6 +5,7 @@ use gfs_proto::size::CHUNKS_PER_FILE_MAX;
 
 use crate::state::build;
 use crate::state::change::Change;
+use crate::state::extended;
 use crate::state::format::{Chunk, PendingGrant};
 use crate::state::lease;
 use crate::state::read;
@@ -71,7 +72,7 @@ pub(crate) fn add_chunk(
     change.put_file_chunk(file, index, handle);
     writes::watch_chunk(change, file, index, &chunk);
     entry.chunk_count += 1;
-    entry.mark_content_changed(change.date(), change.change_counter());
+    extended::mark_file_written(change, &mut entry)?;
     if change.level_allows_attributes() && index == ChunkIndex::default() {
         entry.more.length = Some(0);
     }

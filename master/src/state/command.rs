@@ -34,6 +34,8 @@ use crate::state::walk::Address;
 pub const LEVEL: u32 = 9;
 /// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
 pub const GROUPS_LEVEL: u32 = 8;
+/// From this level on, a write removes what S3 gateways have stored about the content of the file.
+pub const OBJECT_RECORDS_LEVEL: u32 = 9;
 /// From this level on, a cluster can have keys and users.
 pub const ACCESS_LEVEL: u32 = 7;
 /// From this level on, a move can have a condition on its source.

@@ -8,6 +8,7 @@ use crate::state::build;
 use crate::state::change::Change;
 use crate::state::codec::Framed;
 use crate::state::command::SmallFile;
+use crate::state::extended;
 use crate::state::format::{Chunk, DraftRange, Entry, EntryKind};
 use crate::state::lease;
 use crate::state::namespace::{self, NameSlot, NewEntry};
@@ -155,7 +156,7 @@ pub(crate) fn publish_into_empty_file(
     put_draft_as_chunk(change, &old, handle, members)?;
     let mut new = Entry { chunk_count: 1, ..old.clone() };
     new.more.length = Some(length);
-    new.mark_content_changed(change.date(), change.change_counter());
+    extended::mark_file_written(change, &mut new)?;
     change.put_entry(&new);
     tree::update_sums_for_new_length(change, &old, &new)?;
     Ok(Applied::Entry { entry: new })

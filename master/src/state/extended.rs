@@ -5,6 +5,7 @@ use gfs_proto::id::EntryId;
 use crate::state::adjust;
 use crate::state::change::Change;
 use crate::state::codec::decode;
+use crate::state::command::OBJECT_RECORDS_LEVEL;
 use crate::state::format::{self, Entry};
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
@@ -18,6 +19,8 @@ pub const EXTENDED_BYTES_MAX: usize = 64 * 1024;
 pub const EXTENDED_NAME_MAX: usize = 255;
 /// Maximum number of attributes of an entry. All names then fit into 64 KiB, the longest list of names on Linux.
 pub const EXTENDED_COUNT_MAX: u32 = 256;
+/// The attributes in which S3 gateways describe the content of a file (`gateway/src/record.rs`).
+const S3_CONTENT_ATTRIBUTES: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.parts"];
 
 pub(crate) struct AttributeUpdate<'a> {
     pub(crate) name: &'a str,
@@ -40,6 +43,22 @@ pub(crate) fn set_or_remove_attribute(
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);
     Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
+}
+
+/// Records a change of a file's content, and removes the attributes that describe the old content. A gateway can't
+/// notice the change itself if the writer restores the modification time. The caller stores the entry.
+pub(crate) fn mark_file_written(change: &mut Change<'_>, file: &mut Entry) -> Result<(), Rejected> {
+    file.mark_content_changed(change.date(), change.change_counter());
+    if file.more.extended == 0 || change.level() < OBJECT_RECORDS_LEVEL {
+        return Ok(());
+    }
+    for name in S3_CONTENT_ATTRIBUTES {
+        if find(change.view(), file.id, name)?.is_some() {
+            let removal = AttributeUpdate { name, value: None, must_be_new: false, must_exist: false };
+            apply_attribute_update(change, file, &removal)?;
+        }
+    }
+    Ok(())
 }
 
 /// Sets several extended attributes of an entry. The caller stores the entry.

@@ -7,6 +7,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 
 use crate::state::build;
 use crate::state::change::Change;
+use crate::state::extended;
 use crate::state::format::Chunk;
 use crate::state::lease;
 use crate::state::read;
@@ -69,7 +70,7 @@ pub(crate) fn replace_lost_chunk(
         new.more.length = None;
         writes::watch_if_length_unknown(change, &new)?;
     }
-    new.mark_content_changed(change.date(), change.change_counter());
+    extended::mark_file_written(change, &mut new)?;
     change.put_entry(&new);
     tree::update_sums_for_new_length(change, &old, &new)?;
     Ok(Applied::Done {})

@@ -9,6 +9,7 @@ use crate::state::attributes::Attributes;
 use crate::state::build;
 use crate::state::change::Change;
 use crate::state::command::TruncatedCopy;
+use crate::state::extended;
 use crate::state::format::{Entry, Place, TrashRecord};
 use crate::state::read;
 use crate::state::reply::{Applied, GrantRule, Limit, Rejected};
@@ -55,7 +56,7 @@ pub(crate) fn truncate(
     let mut new = old.clone();
     new.chunk_count = kept;
     new.more.length = Some(length).filter(|_| kept > 0);
-    new.mark_content_changed(change.date(), change.change_counter());
+    extended::mark_file_written(change, &mut new)?;
     change.put_entry(&new);
     tree::update_sums_for_new_length(change, &old, &new)?;
     Ok(Applied::Truncated { tail, entry: new })

@@ -16,6 +16,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use crate::state::change::Change;
 use crate::state::codec::decode;
 use crate::state::command::WriteReport;
+use crate::state::extended;
 use crate::state::format::{self, Chunk, Entry, Point, WatchedChunk, system};
 use crate::state::read::{self, Page};
 use crate::state::reply::{Applied, Limit, Rejected};
@@ -137,7 +138,7 @@ pub(crate) fn expect_writes(
         Some(watched) if watched.point != UNKNOWN => return Ok(Applied::Done {}),
         // Reports about a chunk at point `UNKNOWN` don't update the modification time, so update it now.
         Some(_) => {
-            entry.mark_content_changed(change.date(), change.change_counter());
+            extended::mark_file_written(change, &mut entry)?;
             change.put_entry(&entry);
         }
         None => watch_chunk(change, file, index, &chunk),
@@ -235,7 +236,7 @@ fn apply_report(
         }
     }
     if is_later(report.point, watched.point) && watched.point != UNKNOWN {
-        new.mark_content_changed(change.date(), change.change_counter());
+        extended::mark_file_written(change, &mut new)?;
     } else if new != old {
         new.more.change = change.change_counter();
     }
