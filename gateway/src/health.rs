@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::failed_with;
 use crate::https::{Accepted, Https};
 use crate::metrics::Metrics;
+use crate::server::next_connection;
 
 /// How long the masters may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -74,14 +75,8 @@ impl Pages {
 
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let connections = Arc::new(Semaphore::new(CONNECTIONS));
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = stop.cancelled() => return,
-            };
-            let (Ok((socket, peer)), Ok(permit)) = (accepted, connections.clone().try_acquire_owned()) else {
-                continue;
-            };
+        while let Some((socket, peer)) = next_connection(|| listener.accept(), &stop).await {
+            let Ok(permit) = connections.clone().try_acquire_owned() else { continue };
             let pages = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = pages.serve_connection(socket, peer.ip()).await {

@@ -10,11 +10,14 @@ use std::time::{Duration, Instant};
 
 use gfs_client::fs::{Cause, Gfs};
 use parking_lot::Mutex;
-use rustls::ServerConfig;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::CryptoProvider;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::UnixTime;
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -27,6 +30,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// How often to check whether the certificate has to be replaced.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
+/// How long a handshake waits for the masters. After that it uses the present certificate.
+const REFRESH_PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum number of handshakes that wait for the masters. Further ones use the present certificate.
+const WAITING_MAX: usize = 1024;
+/// Failed handshakes are logged at most this often: anybody can cause them.
+const FAILURE_WARNING_PERIOD: Duration = Duration::from_secs(10);
+/// How often the warning of an expired certificate is repeated.
+const INVALID_WARNING_PERIOD: Duration = Duration::from_secs(3600);
 
 /// Where a gateway gets its certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,17 +67,40 @@ enum Supplier {
     Cluster(ClusterCertificates),
 }
 
+/// Limits how often an event is logged.
+#[derive(Debug, Default)]
+struct Reminder(Option<Instant>);
+
+impl Reminder {
+    fn take_turn(&mut self, period: Duration) -> bool {
+        let is_due = self.0.is_none_or(|last| last.elapsed() >= period);
+        if is_due {
+            self.0 = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
 /// Keeps the certificate of an [`Https`] current.
 pub(crate) struct Refresher {
     supplier: Supplier,
     current: Arc<CurrentCertificate>,
+    /// Handshakes that wait for the next tick. Dropping a sender lets its handshake go on.
+    waiting: mpsc::Receiver<oneshot::Sender<()>>,
+    invalid: Reminder,
 }
 
 impl Refresher {
     pub(crate) async fn run(mut self) {
         loop {
-            tokio::time::sleep(REFRESH_PERIOD).await;
+            self.warn_if_invalid();
+            let mut handshakes = Vec::new();
+            tokio::select! {
+                () = tokio::time::sleep(REFRESH_PERIOD) => {}
+                true = async { self.waiting.recv_many(&mut handshakes, WAITING_MAX).await > 0 } => {}
+            }
             self.tick().await;
+            drop(handshakes);
         }
     }
 
@@ -79,10 +113,42 @@ impl Refresher {
             Ok(None) => {}
             Ok(Some(newer)) => {
                 *self.current.0.lock() = Arc::new(newer);
+                self.invalid = Reminder::default();
                 tracing::info!("certificate replaced");
             }
             Err(error) => tracing::warn!(%error, "can't replace the certificate: keeping the present one"),
         }
+    }
+
+    fn warn_if_invalid(&mut self) {
+        let current = self.current.0.lock().clone();
+        if let Some(problem) = problem_with_dates(&current, UnixTime::now())
+            && self.invalid.take_turn(INVALID_WARNING_PERIOD)
+        {
+            tracing::warn!("certificate {problem}, so clients refuse it: renew it, or correct the clock");
+        }
+    }
+}
+
+fn problem_with_dates(certified: &CertifiedKey, now: UnixTime) -> Option<&'static str> {
+    let own = ParsedCertificate::try_from(certified.cert.first()?).ok()?;
+    // Without authorities this always fails, but the dates are checked first.
+    let verified = verify_server_cert_signed_by_trust_anchor(&own, &RootCertStore::empty(), &[], now, &[]);
+    let Err(rustls::Error::InvalidCertificate(error)) = verified else { return None };
+    if matches!(error, CertificateError::Expired | CertificateError::ExpiredContext { .. }) {
+        return Some("has expired");
+    }
+    matches!(error, CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. })
+        .then_some("is not valid yet")
+}
+
+/// What an operator can do about a failed handshake.
+fn advice_for(error: &io::Error) -> &'static str {
+    match error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::PeerIncompatible(_)) => {
+            "the gateway speaks only TLS 1.3: older clients need a proxy"
+        }
+        Some(_) | None => "check that the client trusts the certificate, and uses a name in it",
     }
 }
 
@@ -93,7 +159,12 @@ pub(crate) enum Accepted {
 }
 
 #[derive(Clone)]
-pub(crate) struct Https(TlsAcceptor);
+pub(crate) struct Https {
+    acceptor: TlsAcceptor,
+    /// Asks the [`Refresher`] for a tick. `None` for certificates in files.
+    refresh: Option<mpsc::Sender<oneshot::Sender<()>>>,
+    failed: Arc<Mutex<Reminder>>,
+}
 
 impl Https {
     pub(crate) async fn start(source: &CertificateSource, fs: &Gfs) -> Result<(Self, Refresher), Cause> {
@@ -117,7 +188,20 @@ impl Https {
             .with_no_client_auth()
             .with_cert_resolver(current.clone());
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        Ok((Self(Arc::new(config).into()), Refresher { supplier, current }))
+        let (refresh, waiting) = mpsc::channel(WAITING_MAX);
+        let refresh = matches!(supplier, Supplier::Cluster(_)).then_some(refresh);
+        let https = Self { acceptor: Arc::new(config).into(), refresh, failed: Arc::default() };
+        Ok((https, Refresher { supplier, current, waiting, invalid: Reminder::default() }))
+    }
+
+    /// A client may trust only the cluster's new authority from the moment at which the old one ends. So each
+    /// handshake waits for a check. Handshakes that come together share one.
+    async fn wait_for_refresh(&self) {
+        let Some(refresh) = &self.refresh else { return };
+        let (waiter, done) = oneshot::channel();
+        if refresh.try_send(waiter).is_ok() {
+            drop(tokio::time::timeout(REFRESH_PATIENCE, done).await);
+        }
     }
 
     pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<Accepted> {
@@ -127,7 +211,14 @@ impl Https {
             if first != [HANDSHAKE_RECORD] {
                 return Ok(Accepted::Plain(socket));
             }
-            Ok(Accepted::Encrypted(Box::new(self.0.accept(socket).await?)))
+            let client = socket.peer_addr()?;
+            self.wait_for_refresh().await;
+            let stream = self.acceptor.accept(socket).await.inspect_err(|error| {
+                if self.failed.lock().take_turn(FAILURE_WARNING_PERIOD) {
+                    tracing::warn!(%client, %error, "TLS handshake failed: {}", advice_for(error));
+                }
+            });
+            Ok(Accepted::Encrypted(Box::new(stream?)))
         };
         tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
     }

@@ -84,19 +84,7 @@ impl Server {
     /// Accepts connections until the gateway is stopped, then waits a little for the requests in progress.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let tasks = TaskTracker::new();
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = stop.cancelled() => break,
-            };
-            let mut socket = match accepted {
-                Ok((socket, _)) => socket,
-                Err(error) => {
-                    tracing::warn!(%error, "can't accept a connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
+        while let Some((mut socket, _)) = next_connection(|| listener.accept(), &stop).await {
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
                 // Too many connections. An HTTPS client gets no 503, which would need a TLS handshake first.
                 if self.https.is_none() {
@@ -216,6 +204,23 @@ impl Server {
     }
 }
 
+/// The next connection of a listener; `None` once the gateway is stopped.
+pub(crate) async fn next_connection<T, F>(
+    mut accept: impl FnMut() -> F,
+    stop: &CancellationToken,
+) -> Option<T>
+where
+    F: Future<Output = io::Result<T>>,
+{
+    loop {
+        match stop.run_until_cancelled(accept()).await? {
+            Ok(accepted) => return Some(accepted),
+            Err(error) => tracing::warn!(%error, "can't accept a connection"),
+        }
+        stop.run_until_cancelled(tokio::time::sleep(ACCEPT_PAUSE)).await?;
+    }
+}
+
 /// A new id, by which a request can be found in a client's log.
 fn new_request_id() -> String {
     format!("{:016X}", SystemRandom.bits64())
@@ -301,6 +306,15 @@ mod tests {
         );
         let mail = [("content-type", "multipart/related; boundary=x")];
         assert_eq!(checked(Method::POST, "/b/k?uploads", &mail), Ok(()), "the type of an object");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listener_pauses_after_each_failure() {
+        let began = tokio::time::Instant::now();
+        let mut results = [Err(io::Error::other("full")), Err(io::Error::other("full")), Ok(7)].into_iter();
+        let accept = || std::future::ready(results.next().unwrap());
+        assert_eq!(next_connection(accept, &CancellationToken::new()).await, Some(7));
+        assert!(began.elapsed() >= 2 * ACCEPT_PAUSE);
     }
 
     #[test]

@@ -9,8 +9,8 @@ use rustls::sign::CertifiedKey;
 
 /// Age at which the certificate is renewed. It lasts 30 days, which leaves weeks to notice a failed renewal.
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// How often to check whether the cluster's authority has changed. Also the retry delay after a failure.
-const CHECK_PERIOD: Duration = Duration::from_secs(60);
+/// Pause after a failure. Handshakes don't wait for the masters meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) struct ClusterCertificates {
     fs: Gfs,
@@ -18,23 +18,28 @@ pub(super) struct ClusterCertificates {
     /// The certificate of the authority that has signed the present certificate.
     authority: Vec<u8>,
     signed: Instant,
-    checked: Instant,
+    failed: Option<Instant>,
 }
 
 impl ClusterCertificates {
     pub(super) async fn fetch(fs: &Gfs, names: &[String]) -> Result<(Self, CertifiedKey), Cause> {
         let now = Instant::now();
         let mut supplier =
-            Self { fs: fs.clone(), names: names.to_vec(), authority: Vec::new(), signed: now, checked: now };
+            Self { fs: fs.clone(), names: names.to_vec(), authority: Vec::new(), signed: now, failed: None };
         let first = supplier.fetch_new().await?;
         Ok((supplier, first))
     }
 
     pub(super) async fn fetch_if_due(&mut self, now: Instant) -> Result<Option<CertifiedKey>, Cause> {
-        if now.duration_since(self.checked) < CHECK_PERIOD {
+        if self.failed.is_some_and(|failed| now.duration_since(failed) < RETRY_PAUSE) {
             return Ok(None);
         }
-        self.checked = now;
+        let newer = self.fetch_if_outdated(now).await;
+        self.failed = newer.is_err().then(Instant::now);
+        newer
+    }
+
+    async fn fetch_if_outdated(&mut self, now: Instant) -> Result<Option<CertifiedKey>, Cause> {
         let is_young = now.duration_since(self.signed) < RENEW_AFTER;
         if is_young && self.fs.identity().await?.authorities.contains(&self.authority) {
             return Ok(None);

@@ -52,7 +52,7 @@ async fn socket_pair() -> (TcpStream, TcpStream) {
 }
 
 async fn is_trusted(https: &Https, issued: &Issued) -> bool {
-    let mut roots = rustls::RootCertStore::empty();
+    let mut roots = RootCertStore::empty();
     roots.add(issued.trusted.clone()).unwrap();
     let config =
         rustls::ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
@@ -125,4 +125,18 @@ async fn plain_requests_are_passed_on_and_silent_clients_dropped() {
     let (_silent, server) = socket_pair().await;
     tokio::time::pause();
     assert_eq!(https.accept(server).await.err().unwrap().kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn dates_of_the_certificate_are_checked() {
+    let dir = tempfile::tempdir().unwrap();
+    let issued = issue();
+    let (_, refresher) = start(dir.path(), &issued.own, &issued.key).await.unwrap();
+    let current = refresher.current.0.lock().clone();
+    // rcgen makes certificates for the years 1975 to 4096.
+    let in_year = |year: u64| {
+        let since = Duration::from_secs((year - 1970) * 365 * 86_400);
+        problem_with_dates(&current, UnixTime::since_unix_epoch(since))
+    };
+    assert_eq!([1971, 2030, 5000].map(in_year), [Some("is not valid yet"), None, Some("has expired")]);
 }
