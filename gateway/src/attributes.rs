@@ -10,7 +10,7 @@ use s3s::dto::{
     ObjectAttributes, ObjectPart, StorageClass,
 };
 
-use crate::error::{failed_with, to_no_such_key_or_s3_error};
+use crate::error::to_replaced_or_s3_error;
 use crate::gateway::{Gateway, RequestContext};
 use crate::read::{Object, refuse_other_versions};
 use crate::record::{PARTS, etag_of, truncate_to_seconds};
@@ -30,7 +30,7 @@ pub(crate) fn encode_part_checksums<'a>(
 }
 
 /// The checksum of part `number`. `whole` is the object's checksum.
-fn decode_part_checksum(stored: &[u8], whole: &S3Checksum, number: i32) -> Option<S3Checksum> {
+pub(crate) fn decode_part_checksum(stored: &[u8], whole: &S3Checksum, number: i32) -> Option<S3Checksum> {
     let width = stored.len().checked_div(whole.parts)?;
     let index = usize::try_from(number).ok()?.checked_sub(1)?;
     let value = stored.chunks_exact(width.max(1)).nth(index)?;
@@ -54,17 +54,14 @@ impl Gateway {
         Ok(decode_part_checksum(&self.read_part_checksums(object).await?, whole, number))
     }
     async fn read_part_checksums(&self, object: &Object) -> S3Result<Bytes> {
-        match self.store.fs.extended_value(&object.attributes, PARTS).await {
-            // The object was replaced meanwhile.
-            Err(error) if failed_with!(error, NotFound) => Ok(Bytes::new()),
-            stored => Ok(stored.map_err(to_no_such_key_or_s3_error)?.unwrap_or_default()),
-        }
+        let stored = self.store.fs.extended_value(&object.attributes, PARTS).await;
+        Ok(stored.map_err(to_replaced_or_s3_error)?.unwrap_or_default())
     }
 
     pub(crate) async fn get_object_attributes(
         &self,
         context: &RequestContext,
-        input: GetObjectAttributesInput,
+        input: &GetObjectAttributesInput,
     ) -> S3Result<GetObjectAttributesOutput> {
         refuse_other_versions(input.version_id.as_deref())?;
         let object = self.open_object(&self.store.root.address_of(&input.bucket, &input.key)).await?;
@@ -78,7 +75,7 @@ impl Gateway {
         set_checksum!(checksum, sum);
         checksum.checksum_type = sum.map(S3Checksum::checksum_type);
         let parts = if wants(ObjectAttributes::OBJECT_PARTS) {
-            self.describe_parts(&object, &input).await?
+            self.describe_parts(&object, input).await?
         } else {
             None
         };
@@ -102,7 +99,8 @@ impl Gateway {
         input: &GetObjectAttributesInput,
     ) -> S3Result<Option<GetObjectAttributesParts>> {
         let Some(content) = &object.content else { return Ok(None) };
-        let Some(total) = content.etag.split_once('-').and_then(|(_, count)| count.parse::<i32>().ok())
+        let Some(total) =
+            content.etag.split_once('-').and_then(|(_, count)| count.parse::<u16>().ok()).map(i32::from)
         else {
             return Ok(None);
         };
@@ -111,9 +109,10 @@ impl Gateway {
         let stored = self.read_part_checksums(object).await?;
         let after = input.part_number_marker.unwrap_or(0).clamp(0, total);
         let count = input.max_parts.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX);
-        let last = total.min(after + count);
-        let parts = (after + 1..=last).filter_map(|number| {
-            let begin = content.part.map(|length| length * u64::from(number.unsigned_abs() - 1));
+        let last = total.min(after.saturating_add(count));
+        let parts = (after..last).filter_map(|before| {
+            let number = before + 1;
+            let begin = content.part.map(|length| length.saturating_mul(before.unsigned_abs().into()));
             let size =
                 begin.map(|begin| (object.length - begin.min(object.length)).min(content.part.unwrap_or(0)));
             let size = size.and_then(|size| i64::try_from(size).ok());

@@ -91,7 +91,12 @@ impl Gateway {
         // Remove directories one by one, so that an object that another client stores meanwhile survives.
         for directory in directories.ok_or_else(not_empty)?.into_iter().rev() {
             let at = (directory.parent.unwrap_or(bucket.id), directory.name.as_str());
-            match fs.remove(at).only_directory().await {
+            let mut removed = fs.remove(at).only_directory().await;
+            if removed.as_ref().is_err_and(|error| failed_with!(error, NotEmpty)) {
+                self.store.remove_all_uploads(directory.id).await;
+                removed = fs.remove(at).only_directory().await;
+            }
+            match removed {
                 Err(error) if failed_with!(error, NotFound) => {}
                 Err(error) if failed_with!(error, NotEmpty) => return Err(not_empty()),
                 removed => removed.map_err(to_s3_error)?,

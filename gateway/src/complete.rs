@@ -135,6 +135,8 @@ impl Gateway {
         let content = content_record_from_parts(&pieces, upload, write.request_id)?;
         verify_object_checksum(input, content.sum.as_ref())?;
         self.store.check_condition_early(write).await?;
+        let staging = self.store.staging_for(write.address).await?;
+        self.store.check_quotas(&staging, Some(upload.attributes.id), length).await?;
         let (file, is_copy) = self.join_parts(upload, &pieces, length, has_unfinished).await?;
         let description =
             HeadersAndTags { headers: upload.record.headers.clone(), tags: upload.record.tags.clone() };
@@ -246,7 +248,7 @@ fn select_listed_parts(
         ));
     }
     let mut pieces = Vec::with_capacity(wanted.len());
-    let mut offset = 0;
+    let mut offset = 0_u64;
     for part in wanted {
         let number = part.part_number.unwrap_or_default();
         let candidates = parts.complete.remove(&number).unwrap_or_default();
@@ -273,7 +275,8 @@ fn select_listed_parts(
         let place = || part_bytes?.checked_mul(u64::from(number.unsigned_abs()) - 1);
         let data = if stored.is_in_place { place() } else { None };
         pieces.push(SelectedPart { stored, offset, data });
-        offset += length;
+        offset =
+            offset.checked_add(length).ok_or_else(|| s3_error!(EntityTooLarge, "the parts are too long"))?;
     }
     let is_short = |piece: &SelectedPart| piece.stored.part.length < PART_BYTES_MIN;
     if pieces.split_last().is_some_and(|(_, others)| others.iter().any(is_short)) {

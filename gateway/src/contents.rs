@@ -42,8 +42,14 @@ pub(crate) async fn directories_if_no_objects(fs: &Gfs, top: EntryId) -> Result<
     let mut at = top;
     for next in 0.. {
         let mut entries = fs.list(at).extended(DIRECTORY).stream();
-        while let Some(entry) = entries.try_next().await? {
-            if at == top && entry.name == UPLOADS {
+        loop {
+            let entry = match entries.try_next().await {
+                // The directory was removed meanwhile.
+                Err(error) if failed_with!(error, NotFound) => None,
+                entry => entry?,
+            };
+            let Some(entry) = entry else { break };
+            if entry.name == UPLOADS {
                 continue;
             }
             let is_object =

@@ -15,7 +15,7 @@ use crate::links;
 use crate::names::{ObjectAddress, no_such_key};
 use crate::read::refuse_other_versions;
 use crate::record::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
-use crate::store::{etag_matches, too_many_conflicts};
+use crate::store::{HeadersAndTags, etag_matches, too_many_conflicts};
 use crate::xml::to_xml_safe;
 
 /// Maximum number of concurrent deletions for one request.
@@ -175,18 +175,23 @@ impl Gateway {
                 Err(error) => return Err(to_s3_error(error)),
             }
             // The directory stays, because it contains other objects.
-            let looked = fs.attributes_with_extended(&path, &[DIRECTORY]).await.map_err(to_s3_error)?;
+            let looked = match fs.attributes_with_extended(&path, &[DIRECTORY]).await {
+                Err(error) if failed_with!(error, NotFound | NotADirectory) => continue,
+                looked => looked.map_err(to_s3_error)?,
+            };
             if DirectoryKind::stored_with(&looked) != Some(DirectoryKind::Object) {
                 return Ok(false);
             }
-            let change = fs.change(&looked, DirectoryKind::Implied.add_to(Changes::new()));
+            let unmarked =
+                HeadersAndTags::default().replace_in(DirectoryKind::Implied.add_to(Changes::new()));
+            let change = fs.change(&looked, unmarked);
             let change = if let Some(version) = wanted {
                 change.if_unchanged(version)
             } else {
                 change.if_id(looked.id)
             };
             match change.await {
-                Err(error) if failed_with!(error, Changed) => {}
+                Err(error) if failed_with!(error, Changed | NotFound) => {}
                 changed => return changed.map(|_| false).map_err(to_s3_error),
             }
         }

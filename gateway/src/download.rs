@@ -6,15 +6,16 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{Cause, Error, File, Reader};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use s3s::S3Result;
 use s3s::dto::StreamingBlob;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::error::failed_with;
+use crate::error::{failed_with, object_replaced, to_replaced_or_s3_error};
 use crate::memory::{MemoryPool, MemoryReservation, UNIT_BYTES, WINDOW};
 use crate::metrics::Metrics;
 
@@ -40,33 +41,39 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    /// Begins to send a range that is inside of the file. `None` if the file was deleted or replaced meanwhile.
+    /// A range that is inside of the file, as the body of an answer or the content of a copy. Reads the first piece
+    /// at once, while the request can still begin again if the file was deleted or replaced.
     pub(crate) async fn begin(
         file: File,
         range: Range<u64>,
         memory: MemoryPool,
         metrics: Option<Arc<Metrics>>,
-    ) -> Option<Self> {
+    ) -> S3Result<StreamingBlob> {
+        if range.is_empty() {
+            return Ok(StreamingBlob::from(s3s::Body::empty()));
+        }
         let length = range.end - range.start;
         let reservation = if length > UNIT_BYTES { memory.try_reserve_window() } else { None };
-        // A range that is read in one go needs no hold, which would keep the file readable after a deletion.
+        // A range that is read in one go from one chunk needs no hold, which would keep the file readable after a
+        // deletion.
         let at_once = if reservation.is_some() { WINDOW as u64 * UNIT_BYTES } else { UNIT_BYTES };
-        let hold = if length > at_once { Some(hold_against_deletion(&file).await?) } else { None };
+        let chunk_bytes = u64::from(file.chunk_bytes().raw());
+        let needs_hold = length > at_once || range.start / chunk_bytes != (range.end - 1) / chunk_bytes;
+        let hold = if needs_hold {
+            Some(hold_against_deletion(&file).await.ok_or_else(object_replaced)?)
+        } else {
+            None
+        };
         let ahead = reservation.map(|reservation| (file.reader_within(range.clone()), reservation));
-        Some(Self { file, range, memory, ahead, last_sent: Instant::now(), hold, metrics })
-    }
-
-    /// The data as the body of an answer, or as the content of a copy.
-    pub(crate) fn into_body(self) -> StreamingBlob {
-        if self.range.is_empty() {
-            return StreamingBlob::from(s3s::Body::empty());
-        }
-        let data = stream::try_unfold(self, |mut download| async move {
+        let mut download = Self { file, range, memory, ahead, last_sent: Instant::now(), hold, metrics };
+        let first = download.next_piece().await.map_err(to_replaced_or_s3_error)?;
+        let rest = stream::try_unfold(download, |mut download| async move {
             let next = download.next_piece().await;
             let next = next.inspect_err(|error| tracing::debug!(%error, "download failed"))?;
-            Ok::<_, Error>(next.map(|data| (Frame::data(data), download)))
+            Ok::<_, Error>(next.map(|data| (data, download)))
         });
-        StreamingBlob::from(s3s::Body::http_body_unsync(StreamBody::new(data)))
+        let frames = stream::iter(first.map(Ok)).chain(rest).map_ok(Frame::data);
+        Ok(StreamingBlob::from(s3s::Body::http_body_unsync(StreamBody::new(frames))))
     }
 
     async fn next_piece(&mut self) -> Result<Option<Bytes>, Error> {
@@ -85,7 +92,7 @@ impl Download {
             Some((reader, _)) => reader.next().await?,
             None => self.read_one_piece().await?,
         };
-        let data = data.ok_or_else(|| Cause::internal("a file ended before its known length"))?;
+        let data = data.ok_or_else(|| Cause::Changed { what: "the length of the file".to_owned() })?;
         self.range.start += data.len() as u64;
         self.last_sent = Instant::now();
         if let Some(metrics) = &self.metrics {

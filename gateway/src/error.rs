@@ -2,7 +2,7 @@
 
 use gfs_client::fs::Cause;
 use hyper::StatusCode;
-use s3s::{S3Error, S3ErrorCode, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use crate::names::no_such_key;
 
@@ -13,6 +13,34 @@ macro_rules! failed_with {
     };
 }
 pub(crate) use failed_with;
+
+/// The code of [`object_replaced`]. No client sees it.
+const REPLACED: &str = "ObjectReplaced";
+/// How many times a request begins again because other clients replace its object at the same moment.
+const REPLACEMENTS_MAX: u32 = 32;
+
+/// Makes [`repeat_if_replaced`] begin again: the file that was looked up has gone, but the key may have another one.
+pub(crate) fn object_replaced() -> S3Error {
+    custom_error(REPLACED, StatusCode::SERVICE_UNAVAILABLE, "the object was replaced meanwhile: try again")
+}
+
+/// For the errors of calls on a file that was looked up before.
+pub(crate) fn to_replaced_or_s3_error(error: gfs_client::fs::Error) -> S3Error {
+    if failed_with!(error, NotFound | Changed) { object_replaced() } else { to_s3_error(error) }
+}
+
+pub(crate) async fn repeat_if_replaced<T, F>(mut attempt: impl FnMut() -> F) -> S3Result<T>
+where
+    F: Future<Output = S3Result<T>>,
+{
+    for _ in 0..REPLACEMENTS_MAX {
+        match Box::pin(attempt()).await {
+            Err(error) if error.code().as_str() == REPLACED => {}
+            done => return done,
+        }
+    }
+    Err(s3_error!(ServiceUnavailable, "the object is replaced again and again: try again"))
+}
 
 pub(crate) fn to_no_such_key_or_s3_error(error: gfs_client::fs::Error) -> S3Error {
     let is_no_object = failed_with!(error, NotFound | NotADirectory | IsADirectory | BadPath);
@@ -38,7 +66,7 @@ pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
         Cause::Denied { .. } | Cause::NotLoggedIn { .. } => s3_error!(AccessDenied, "{text}"),
         Cause::TooLarge { .. } => s3_error!(EntityTooLarge, "{text}"),
         // Choose status codes that S3 clients don't retry: space does not become free by itself.
-        Cause::OverQuota { .. } => custom_error("QuotaExceeded", StatusCode::FORBIDDEN, text),
+        Cause::OverQuota { .. } => quota_exceeded(text),
         Cause::MastersFull { .. } | Cause::DiskFull { .. } => {
             custom_error("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, text)
         }
@@ -62,6 +90,10 @@ pub(crate) fn custom_error(
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), text);
     error.set_status_code(status);
     error
+}
+
+pub(crate) fn quota_exceeded(text: String) -> S3Error {
+    custom_error("QuotaExceeded", StatusCode::FORBIDDEN, text)
 }
 
 pub(crate) fn precondition_failed() -> S3Error {

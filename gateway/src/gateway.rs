@@ -7,6 +7,7 @@ use s3s::dto::*;
 use s3s::{S3, S3Error, S3Request, S3Response, S3Result, TrailingHeaders, s3_error};
 
 use crate::buckets::full_control_acl;
+use crate::error::repeat_if_replaced;
 use crate::keys::Key;
 use crate::list::fixed_owner;
 use crate::metrics::Metrics;
@@ -114,25 +115,27 @@ impl S3 for S3Api {
     }
 
     async fn get_object(&self, request: S3Request<GetObjectInput>) -> Answer<GetObjectOutput> {
-        gateway_of(&request)?.get_object(&*context_of(&request)?, request.input).await
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        repeat_if_replaced(|| context.gateway.get_object(context, input)).await
     }
     async fn head_object(&self, request: S3Request<HeadObjectInput>) -> Answer<HeadObjectOutput> {
-        gateway_of(&request)?.head_object(&*context_of(&request)?, request.input).await
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        repeat_if_replaced(|| context.gateway.head_object(context, input)).await
     }
     async fn get_object_attributes(
         &self,
         request: S3Request<GetObjectAttributesInput>,
     ) -> Answer<GetObjectAttributesOutput> {
-        ok_response(
-            gateway_of(&request)?.get_object_attributes(&*context_of(&request)?, request.input).await?,
-        )
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        ok_response(repeat_if_replaced(|| context.gateway.get_object_attributes(context, input)).await?)
     }
 
     async fn put_object(&self, request: S3Request<PutObjectInput>) -> Answer<PutObjectOutput> {
         ok_response(Box::pin(gateway_of(&request)?.put_object(&*context_of(&request)?, request.input)).await?)
     }
     async fn copy_object(&self, request: S3Request<CopyObjectInput>) -> Answer<CopyObjectOutput> {
-        ok_response(gateway_of(&request)?.copy_object(&*context_of(&request)?, request.input).await?)
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        ok_response(repeat_if_replaced(|| context.gateway.copy_object(context, input)).await?)
     }
     async fn delete_object(&self, request: S3Request<DeleteObjectInput>) -> Answer<DeleteObjectOutput> {
         gateway_of(&request)?.delete_object(request.input).await?;
@@ -186,7 +189,8 @@ impl S3 for S3Api {
         &self,
         request: S3Request<UploadPartCopyInput>,
     ) -> Answer<UploadPartCopyOutput> {
-        ok_response(gateway_of(&request)?.upload_part_copy(&*context_of(&request)?, request.input).await?)
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        ok_response(repeat_if_replaced(|| context.gateway.upload_part_copy(context, input)).await?)
     }
     async fn complete_multipart_upload(
         &self,

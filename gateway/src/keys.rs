@@ -78,11 +78,12 @@ impl fmt::Debug for Key {
 }
 
 #[derive(Serialize, Deserialize)]
-struct KeyRecord {
-    secret: String,
-    grants: Vec<Grant>,
+#[cfg_attr(test, derive(PartialEq, Debug))]
+pub(crate) struct KeyRecord {
+    pub(crate) secret: String,
+    pub(crate) grants: Vec<Grant>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    user: Option<KeyUser>,
+    pub(crate) user: Option<KeyUser>,
 }
 
 impl Key {

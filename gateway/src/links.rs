@@ -25,8 +25,14 @@ pub(crate) async fn visible_target(
         Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => return Ok(None),
         target => target?,
     };
-    let is_seen =
-        target.is_file() || target.is_directory() && !is_ancestor_of(fs, &target, directory).await?;
+    let is_seen = match target.is_directory() {
+        false => target.is_file(),
+        true => match is_ancestor_of(fs, &target, directory).await {
+            // The link's own directory was removed or closed meanwhile.
+            Err(error) if failed_with!(error, NotFound | NotADirectory | Denied) => false,
+            is_ancestor => !is_ancestor?,
+        },
+    };
     target.name.clone_from(&link.name);
     Ok(Some(target).filter(|_| is_seen))
 }

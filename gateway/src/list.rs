@@ -8,7 +8,7 @@ use s3s::dto::{
     ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, Object, ObjectStorageClass, ObjectVersion,
     ObjectVersionStorageClass, Owner,
 };
-use s3s::{S3Result, s3_error};
+use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::error::to_s3_error;
 use crate::gateway::{Gateway, RequestContext};
@@ -142,25 +142,30 @@ impl Gateway {
                 page.is_truncated = true;
                 break;
             }
-            page.items.push(self.to_listed_item_with_length(item).await?);
+            page.items.extend(self.to_listed_item_with_length(bucket, item).await?);
         }
         Ok(page)
     }
 
-    async fn to_listed_item_with_length(&self, item: WalkItem) -> S3Result<ListedItem> {
+    /// `None` if the object was deleted meanwhile.
+    async fn to_listed_item_with_length(&self, bucket: &str, item: WalkItem) -> S3Result<Option<ListedItem>> {
         let (key, file) = match item {
-            WalkItem::Prefix(prefix) => return Ok(ListedItem::Prefix(prefix)),
+            WalkItem::Prefix(prefix) => return Ok(Some(ListedItem::Prefix(prefix))),
             WalkItem::Object { key, file } => (key, file),
         };
-        let length = match file.length {
-            _ if file.is_directory() => 0,
-            Some(length) => length,
-            None => {
-                let opened = self.store.fs.file_from_attributes(&file).map_err(to_s3_error)?;
-                opened.len().await.map_err(to_s3_error)?
+        if let Some(length) = if file.is_directory() { Some(0) } else { file.length } {
+            return Ok(Some(ListedItem::Object { key, file, length }));
+        }
+        // Ask by the key, not by the file: another file may have replaced it.
+        match self.open_object(&self.store.root.address_of(bucket, &key)).await {
+            Ok(object) => {
+                Ok(Some(ListedItem::Object { key, file: object.attributes, length: object.length }))
             }
-        };
-        Ok(ListedItem::Object { key, file, length })
+            Err(error) if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::AccessDenied) => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     pub(crate) async fn list_objects(
@@ -249,7 +254,7 @@ impl Gateway {
     }
 }
 
-fn parse_continuation_token(token: &str) -> S3Result<String> {
+pub(crate) fn parse_continuation_token(token: &str) -> S3Result<String> {
     let text = BASE64.decode(token).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     text.ok_or_else(|| s3_error!(InvalidArgument, "The continuation token provided is incorrect"))
 }

@@ -1,6 +1,6 @@
 //! The parts of a multipart upload.
 //!
-//! Each upload has a hidden directory in its bucket. The length of part 1 becomes the standard length. Parts
+//! Each upload has a hidden directory ([`crate::staging`]). The length of part 1 becomes the standard length. Parts
 //! that are not longer are then written directly to their place in the file `data`, so that completing the
 //! upload only has to rename this file. Some parts get a file of their own, which is copied at the end: parts
 //! that arrive before part 1, parts that are longer, and parts that are sent again. A part that is sent again
@@ -16,9 +16,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{failed_with, to_s3_error};
 use crate::gateway::Gateway;
+use crate::names::ObjectAddress;
 use crate::receive::{UploadBody, write_body_to_file};
 use crate::record::{StoredHeaders, Tags, decode_record, encode_record, random_id, to_hex};
-use crate::sums::{Algorithm, BodyDigest, S3Checksum};
+use crate::staging::Staging;
+use crate::sums::{Algorithm, S3Checksum};
 
 /// Extended attribute of an upload's directory that describes the upload.
 pub(crate) const UPLOAD: &str = "trusted.gfs.s3.upload";
@@ -62,10 +64,14 @@ pub(crate) struct UploadRecord {
     pub(crate) matching: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) none: Option<String>,
+    /// The id of the bucket, if the upload is staged in another directory. Several buckets can lead to that one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bucket: Option<u64>,
 }
 
 pub(crate) struct Upload {
     pub(crate) id: String,
+    pub(crate) address: ObjectAddress,
     /// The path of the upload's directory.
     pub(crate) path: String,
     pub(crate) record: UploadRecord,
@@ -124,25 +130,33 @@ impl Gateway {
     /// Begins an upload, and returns its id.
     pub(crate) async fn create_upload_directory(
         &self,
-        bucket: &str,
+        staging: &Staging,
         record: &UploadRecord,
     ) -> S3Result<String> {
         let id = random_id();
-        let path = upload_directory(&self.store.uploads_path(bucket), &id)?;
-        let new = New::directory().changes(Changes::new().extended(UPLOAD, encode_record(record)));
-        let made = self.store.create_in_uploads_directory(bucket, &path, new).await?;
+        let new =
+            New::directory().changes(Changes::new().mode(0o700).extended(UPLOAD, encode_record(record)));
+        let (_, made) = self.store.create_staged(staging, &format!("{UPLOAD_PREFIX}{id}"), new).await?;
         self.store.fs.make((made.id, DATA), New::file()).await.map_err(to_s3_error)?;
         Ok(id)
     }
 
+    /// Looks in each directory above the key, because quotas may have changed since the upload has begun.
     pub(crate) async fn find_upload(&self, bucket: &str, key: &str, id: &str) -> S3Result<Upload> {
-        let path = upload_directory(&self.store.uploads_path(&self.store.root.bucket_path(bucket)), id)?;
-        let looked = self.store.fs.attributes_with_extended(&path, &[UPLOAD, PART_BYTES]).await;
-        let attributes = looked.map_err(to_no_such_upload_or_s3_error)?;
-        let record: Option<UploadRecord> = decode_record(&attributes, UPLOAD);
-        let record = record.filter(|record| record.key == key).ok_or_else(no_such_upload)?;
-        let part_bytes = decode_record(&attributes, PART_BYTES);
-        Ok(Upload { id: id.to_owned(), path, record, part_bytes, attributes })
+        let address = self.store.root.address_of(bucket, key);
+        for place in [vec![address.bucket.clone()], address.parent_paths()].concat() {
+            let path = upload_directory(&self.store.uploads_path(&place), id)?;
+            let attributes = match self.store.fs.attributes_with_extended(&path, &[UPLOAD, PART_BYTES]).await
+            {
+                Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => continue,
+                looked => looked.map_err(to_s3_error)?,
+            };
+            let record: Option<UploadRecord> = decode_record(&attributes, UPLOAD);
+            let record = record.filter(|record| record.key == key).ok_or_else(no_such_upload)?;
+            let part_bytes = decode_record(&attributes, PART_BYTES);
+            return Ok(Upload { id: id.to_owned(), address, path, record, part_bytes, attributes });
+        }
+        Err(no_such_upload())
     }
 
     pub(crate) async fn store_part(
@@ -159,28 +173,40 @@ impl Gateway {
         }
         let bytes = self.set_or_wait_for_part_length(upload, number, body.length).await?;
         let fs = &self.store.fs;
-        let memory = &self.store.memory;
+        let staging = &self.store.staging_for(&upload.address).await?;
         if let Some(bytes) = bytes.filter(|bytes| body.length <= *bytes) {
+            let data = fs.open((upload.attributes.id, DATA)).await.map_err(to_no_such_upload_or_s3_error)?;
+            let index = u64::from(number.unsigned_abs()) - 1;
+            let offset = index.checked_mul(bytes).ok_or_else(no_such_upload)?;
+            self.store.check_quotas(staging, Some(data.id()), offset.saturating_add(body.length)).await?;
             match fs.make((upload.attributes.id, part_entry_name(number).as_str()), New::file()).await {
-                Ok(entry) => {
-                    let data = fs.open((upload.attributes.id, DATA)).await.map_err(to_s3_error)?;
-                    let index = u64::from(number.unsigned_abs()) - 1;
-                    let offset = index.checked_mul(bytes).ok_or_else(no_such_upload)?;
-                    let digest = write_body_to_file(&data, offset, body, memory).await?;
-                    return self.mark_part_complete(&entry, digest).await;
-                }
+                Ok(entry) => return self.write_part(staging, &entry, &data, offset, body).await,
                 Err(error) if failed_with!(error, AlreadyExists) => {}
                 Err(error) => return Err(to_no_such_upload_or_s3_error(error)),
             }
         }
+        self.store.check_quotas(staging, None, body.length).await?;
         let own_name = format!("{}-{}", part_entry_name(number), random_id());
         let made = fs.make((upload.attributes.id, own_name.as_str()), New::file()).await;
         let entry = made.map_err(to_no_such_upload_or_s3_error)?;
         let file = fs.file_from_attributes(&entry).map_err(to_s3_error)?;
-        self.mark_part_complete(&entry, write_body_to_file(&file, 0, body, memory).await?).await
+        self.write_part(staging, &entry, &file, 0, body).await
     }
 
-    async fn mark_part_complete(&self, entry: &Attributes, digest: BodyDigest) -> S3Result<PartRecord> {
+    /// Writes a part to `file`, and marks its entry as complete.
+    async fn write_part(
+        &self,
+        staging: &Staging,
+        entry: &Attributes,
+        file: &File,
+        offset: u64,
+        body: UploadBody,
+    ) -> S3Result<PartRecord> {
+        let digest = write_body_to_file(file, offset, body, &self.store.memory).await?;
+        if staging.has_quota() {
+            // The part must count before the client sends the next one.
+            file.report_length().await.map_err(to_no_such_upload_or_s3_error)?;
+        }
         let part = PartRecord { etag: to_hex(&digest.md5), length: digest.length, sum: digest.sum };
         let set = self.store.fs.set_extended(entry, PART, encode_record(&part)).await;
         set.map(|_| part).map_err(to_no_such_upload_or_s3_error)
@@ -202,11 +228,14 @@ impl Gateway {
         if number == 1 {
             match fs.set_extended(at, PART_BYTES, encode_record(&length)).only_new().await {
                 Err(error) if failed_with!(error, AlreadyExists) => {}
-                set => return set.map(|_| Some(length)).map_err(to_s3_error),
+                set => return set.map(|_| Some(length)).map_err(to_no_such_upload_or_s3_error),
             }
         }
         for wait in PART_1_WAITS {
-            let looked = fs.attributes_with_extended(at, &[PART_BYTES]).await.map_err(to_s3_error)?;
+            let looked = fs
+                .attributes_with_extended(at, &[PART_BYTES])
+                .await
+                .map_err(to_no_such_upload_or_s3_error)?;
             if let Some(bytes) = decode_record(&looked, PART_BYTES) {
                 return Ok(Some(bytes));
             }
@@ -221,7 +250,7 @@ impl Gateway {
         let after = format!("{}~", part_entry_name(after.max(0)));
         let mut entries = self.store.fs.list(upload.attributes.id).after(after).extended(PART).stream();
         let mut parts = UploadParts::default();
-        while let Some(file) = entries.try_next().await.map_err(to_s3_error)? {
+        while let Some(file) = entries.try_next().await.map_err(to_no_such_upload_or_s3_error)? {
             let (number, is_in_place) = match file.name.split_once('-') {
                 Some((number, _)) => (number, false),
                 None => (file.name.as_str(), true),
@@ -262,6 +291,7 @@ mod tests {
             is_whole: true,
             matching: None,
             none: None,
+            bucket: None,
         };
         let stored = r#"{"key":"a","headers":{},"tags":{},"algorithm":"crc32","is_whole":true}"#;
         assert_eq!(encode_record(&record), stored);

@@ -13,7 +13,9 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 
 use crate::content_type;
 use crate::download::Download;
-use crate::error::{failed_with, precondition_failed, to_no_such_key_or_s3_error};
+use crate::error::{
+    failed_with, precondition_failed, repeat_if_replaced, to_no_such_key_or_s3_error, to_replaced_or_s3_error,
+};
 use crate::gateway::{Gateway, RequestContext};
 use crate::names::{ObjectAddress, no_such_key};
 use crate::record::{
@@ -25,8 +27,6 @@ use crate::users::{Right, may};
 
 /// The content type of objects that were stored without one.
 const CONTENT_TYPE: &str = "binary/octet-stream";
-/// How many times a download begins again if its object is replaced at the same moment.
-const ATTEMPTS: u32 = 8;
 
 pub(crate) struct Object {
     /// The content; `None` if the object represents a directory.
@@ -37,6 +37,14 @@ pub(crate) struct Object {
 }
 
 impl Object {
+    pub(crate) async fn of_file(file: File, attributes: Attributes) -> S3Result<Self> {
+        let length = match attributes.length.filter(|_| attributes.settled) {
+            Some(length) => length,
+            None => file.len().await.map_err(to_replaced_or_s3_error)?,
+        };
+        let content = ContentRecord::stored_with(&attributes);
+        Ok(Self { file: Some(file), attributes, length, content })
+    }
     pub(crate) fn headers(&self) -> StoredHeaders {
         StoredHeaders::stored_with(&self.attributes)
     }
@@ -80,7 +88,7 @@ impl Object {
             (ETAG, etag_of(&self.attributes).to_http_header().ok()),
             (LAST_MODIFIED, date(self.modified_in_whole_seconds().into())),
             (CACHE_CONTROL, value(stored.cache_control)),
-            (EXPIRES, value(stored.expires_text).or_else(|| date(timestamp_from_seconds(stored.expires?)))),
+            (EXPIRES, value(stored.expires_text).or_else(|| date(timestamp_from_seconds(stored.expires?)?))),
         ];
         error.set_headers(headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect());
         error
@@ -131,7 +139,7 @@ macro_rules! response_with_headers {
             content_type: headers.content_type.or_else(|| Some($object.default_content_type().to_owned())),
             checksum_type: $sum.as_ref().map(S3Checksum::checksum_type),
             e_tag: Some(etag_of(&$object.attributes)),
-            expires: headers.expires.map(timestamp_from_seconds),
+            expires: headers.expires.and_then(timestamp_from_seconds),
             last_modified: Some($object.modified_in_whole_seconds().into()),
             metadata: Some(headers.metadata.into_iter().collect()),
             parts_count: $part.count,
@@ -175,7 +183,7 @@ impl RequestedRange {
                 let unsatisfiable = || s3_error!(InvalidRange, "The requested range is not satisfiable");
                 (range.check(length).map_err(|_| unsatisfiable())?, None)
             }
-            (None, Some(number)) => part_range(object, number)?,
+            (None, Some(number)) => part_range(object.content.as_ref(), length, number)?,
         };
         let header = (!range.is_empty()).then(|| format!("bytes {}-{}/{length}", range.start, range.end - 1));
         Ok(Self { range, header, number: part, count })
@@ -183,26 +191,34 @@ impl RequestedRange {
 }
 
 /// The range of a part of a multipart upload, and the number of parts.
-fn part_range(object: &Object, number: i32) -> S3Result<(Range<u64>, Option<i32>)> {
-    let part = object.content.as_ref().and_then(|content| content.part);
-    let is_whole = object.content.as_ref().is_none_or(|content| !content.etag.contains('-'));
-    let Some(bytes) = part.or(is_whole.then_some(object.length)) else {
+pub(crate) fn part_range(
+    content: Option<&ContentRecord>,
+    length: u64,
+    number: i32,
+) -> S3Result<(Range<u64>, Option<i32>)> {
+    let part = content.and_then(|content| content.part);
+    let is_whole = content.is_none_or(|content| !content.etag.contains('-'));
+    let Some(bytes) = part.or(is_whole.then_some(length)) else {
         return Err(s3_error!(
             NotImplemented,
             "the parts of this object have different lengths: request a range of bytes instead"
         ));
     };
-    let count = object.length.div_ceil(bytes.max(1)).max(1);
+    let count = length.div_ceil(bytes.max(1)).max(1);
     let index =
         u64::try_from(number).ok().and_then(|number| number.checked_sub(1)).filter(|index| *index < count);
     let index =
         index.ok_or_else(|| s3_error!(InvalidRange, "The requested partnumber is not satisfiable"))?;
     let count = part.and_then(|_| i32::try_from(count).ok());
-    Ok((index * bytes..((index + 1) * bytes).min(object.length), count))
+    Ok((index * bytes..(index + 1).saturating_mul(bytes).min(length), count))
 }
 
 impl Gateway {
     pub(crate) async fn open_object(&self, address: &ObjectAddress) -> S3Result<Object> {
+        repeat_if_replaced(|| self.try_open_object(address)).await
+    }
+
+    async fn try_open_object(&self, address: &ObjectAddress) -> S3Result<Object> {
         if !address.can_exist() {
             return Err(no_such_key());
         }
@@ -227,12 +243,7 @@ impl Gateway {
         if !may(self.store.user(), &attributes, Right::Read) {
             return Err(s3_error!(AccessDenied, "the mode of this file does not let the key's user read it"));
         }
-        let length = match attributes.length.filter(|_| attributes.settled) {
-            Some(length) => length,
-            None => file.len().await.map_err(to_no_such_key_or_s3_error)?,
-        };
-        let content = ContentRecord::stored_with(&attributes);
-        Ok(Object { file: Some(file), attributes, length, content })
+        Object::of_file(file, attributes).await
     }
 
     /// If an object is missing, checks whether its whole bucket is missing, and returns that error instead.
@@ -248,53 +259,47 @@ impl Gateway {
     pub(crate) async fn get_object(
         &self,
         context: &RequestContext,
-        input: GetObjectInput,
+        input: &GetObjectInput,
     ) -> S3Result<S3Response<GetObjectOutput>> {
         refuse_other_versions(input.version_id.as_deref())?;
         let address = self.store.root.address_of(&input.bucket, &input.key);
         let conditions = ReadConditions {
-            matching: input.if_match,
-            none: input.if_none_match,
-            modified: input.if_modified_since,
-            unmodified: input.if_unmodified_since,
+            matching: input.if_match.clone(),
+            none: input.if_none_match.clone(),
+            modified: input.if_modified_since.clone(),
+            unmodified: input.if_unmodified_since.clone(),
         };
-        for _ in 0..ATTEMPTS {
-            let object = self.open_object(&address).await?;
-            conditions.check(&object)?;
-            let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
-            let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
-            let mut answer = response_with_headers!(GetObjectOutput, object, part, sum);
-            answer.output.tag_count = object.tag_count();
-            answer.output.body = Some(match object.file {
-                Some(file) => {
-                    let memory = self.store.memory.clone();
-                    let download = Download::begin(file, part.range, memory, Some(self.metrics.clone()));
-                    // The object was replaced a moment ago: send the new one.
-                    let Some(download) = download.await else { continue };
-                    download.into_body()
-                }
-                None => StreamingBlob::from(s3s::Body::empty()),
-            });
-            if input.response_expires.is_some() {
-                answer.headers.remove(EXPIRES);
+        let object = self.open_object(&address).await?;
+        conditions.check(&object)?;
+        let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
+        let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
+        let mut answer = response_with_headers!(GetObjectOutput, object, part, sum);
+        answer.output.tag_count = object.tag_count();
+        answer.output.body = Some(match object.file {
+            Some(file) => {
+                Download::begin(file, part.range, self.store.memory.clone(), Some(self.metrics.clone()))
+                    .await?
             }
-            return Ok(answer);
+            None => StreamingBlob::from(s3s::Body::empty()),
+        });
+        if input.response_expires.is_some() {
+            answer.headers.remove(EXPIRES);
         }
-        Err(s3_error!(ServiceUnavailable, "the object is replaced again and again: try again"))
+        Ok(answer)
     }
 
     pub(crate) async fn head_object(
         &self,
         context: &RequestContext,
-        input: HeadObjectInput,
+        input: &HeadObjectInput,
     ) -> S3Result<S3Response<HeadObjectOutput>> {
         refuse_other_versions(input.version_id.as_deref())?;
         let object = self.open_object(&self.store.root.address_of(&input.bucket, &input.key)).await?;
         let conditions = ReadConditions {
-            matching: input.if_match,
-            none: input.if_none_match,
-            modified: input.if_modified_since,
-            unmodified: input.if_unmodified_since,
+            matching: input.if_match.clone(),
+            none: input.if_none_match.clone(),
+            modified: input.if_modified_since.clone(),
+            unmodified: input.if_unmodified_since.clone(),
         };
         conditions.check(&object)?;
         let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
@@ -333,7 +338,9 @@ pub(crate) fn refuse_other_versions(version: Option<&str>) -> S3Result<()> {
     }
 }
 
-fn timestamp_from_seconds(seconds: i64) -> Timestamp {
-    let distance = Duration::from_secs(seconds.unsigned_abs());
-    if seconds < 0 { (UNIX_EPOCH - distance).into() } else { (UNIX_EPOCH + distance).into() }
+/// `None` outside of the years that an HTTP date can have. Users can store any number with their files.
+pub(crate) fn timestamp_from_seconds(seconds: i64) -> Option<Timestamp> {
+    const YEARS_0_TO_9999: Range<i64> = -62_167_219_200..253_402_300_800;
+    let distance = Duration::from_secs(YEARS_0_TO_9999.contains(&seconds).then_some(seconds)?.unsigned_abs());
+    Some(if seconds < 0 { (UNIX_EPOCH - distance).into() } else { (UNIX_EPOCH + distance).into() })
 }

@@ -2,7 +2,8 @@
 //!
 //! Other programs can change the same files. To notice this, the gateway sets a modification time that no
 //! other program sets by chance. As long as a file has this time, its content is the one that the gateway has
-//! stored, and the stored ETag is valid.
+//! stored, and the stored ETag and headers are valid. A program can also restore that time after a write, so from
+//! cluster version 9 on the masters remove these records with each write.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -92,7 +93,16 @@ impl ContentRecord {
     /// The stored description of a file's content, if it is still valid.
     pub(crate) fn stored_with(file: &Attributes) -> Option<Self> {
         let known: Self = decode_record(file, CONTENT)?;
-        (UNIX_EPOCH + Duration::from_nanos(known.modified) == file.modified).then_some(known)
+        // A file that is not settled is being written, and the masters set its time only a little later.
+        (UNIX_EPOCH + Duration::from_nanos(known.modified) == file.modified && file.settled).then_some(known)
+    }
+    /// Whether another program has written the file since the gateway has stored it.
+    pub(crate) fn is_outdated(file: &Attributes) -> bool {
+        decode_record::<Self>(file, CONTENT).is_some() && Self::stored_with(file).is_none()
+    }
+    /// Adds the change that makes a file's record count as missing.
+    pub(crate) fn clear(changes: Changes) -> Changes {
+        changes.extended(CONTENT, encode_record(&None::<Self>))
     }
     /// Adds this record to the changes of a file, together with the modification time that makes the record valid.
     pub(crate) fn add_to(&self, changes: Changes) -> Changes {
@@ -191,8 +201,9 @@ pub(crate) struct StoredHeaders {
 }
 
 impl StoredHeaders {
+    /// Headers describe content, often with its encoding, time or MD5. So they end with that content.
     pub(crate) fn stored_with(file: &Attributes) -> Self {
-        decode_record(file, HEADERS).unwrap_or_default()
+        decode_record(file, HEADERS).filter(|_| !ContentRecord::is_outdated(file)).unwrap_or_default()
     }
 
     /// The headers of a request that are stored with its object.

@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn only_the_verified_signature_names_the_headers() {
-        let copy = |uri, text: &str| {
+        let copy = |uri: &str, text: &str| {
             enforced(uri, &[("authorization", text.as_bytes()), ("x-amz-acl", b"x")]).is_ok()
         };
         let signed = authorization("AWS4-HMAC-SHA256", "host;x-amz-acl");

@@ -1,53 +1,225 @@
-//! The directory of a bucket in which objects are written before they get their names.
+//! The directories in which objects are written before they get their names.
 //!
-//! It is `.gfs-uploads` for access keys without a user, and the private `.gfs-uploads/user-UID` for a user. The
-//! gateway creates and cleans these with its own rights. It follows no symbolic link there: users could plant one.
+//! An unfinished object must count in the same quotas as the finished one. So its *place* is the deepest directory
+//! above its key that has a quota, or else the bucket. There it is in `.gfs-uploads`, or, for the key of a user, in
+//! the private `.gfs-uploads/user-UID`. The `.gfs-uploads` of the bucket has a *pointer* to each other place, for lists
+//! of uploads and for the removal of abandoned ones.
+//!
+//! The gateway makes these directories with its own rights. It follows no symbolic link there: users could plant one.
 
-use std::time::{Duration, SystemTime};
-
-use futures::TryStreamExt;
-use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs, New};
+use futures::{StreamExt, TryStreamExt, stream};
+use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Error, Gfs, New, Usage};
 use s3s::{S3Result, s3_error};
 
-use crate::error::{failed_with, to_s3_error};
-use crate::names::{ObjectAddress, UPLOADS, is_bucket_name};
-use crate::record::random_id;
-use crate::store::ObjectStore;
+use crate::error::{failed_with, quota_exceeded, to_s3_error};
+use crate::links::select_symlinks;
+use crate::names::{ObjectAddress, UPLOADS};
+use crate::store::{ATTEMPTS, ObjectStore, SET_GID, too_many_conflicts};
 use crate::users::{Right, may};
 
-const USER_PREFIX: &str = "user-";
-const SET_GID: u32 = 0o2000;
+pub(crate) const USER_PREFIX: &str = "user-";
+/// A pointer is an empty file with the name `place-WHO-ID`. `WHO` is a uid or `gateway`, and `ID` that of the place.
+const POINTER_PREFIX: &str = "place-";
+/// Maximum number of lookups at a time.
+const LOOKUPS: usize = 16;
+
+/// Where an object is staged.
+pub(crate) struct Staging {
+    address: ObjectAddress,
+    /// The path of the place.
+    place: String,
+    /// The directories from the bucket down to the object that have a quota of bytes.
+    limited: Vec<String>,
+}
+
+impl Staging {
+    pub(crate) fn is_in_bucket(&self) -> bool {
+        self.place == self.address.bucket
+    }
+    pub(crate) fn has_quota(&self) -> bool {
+        !self.limited.is_empty()
+    }
+}
+
+/// The place that an entry of a bucket's `.gfs-uploads` points to; `None` if it is no pointer.
+pub(crate) fn place_of_pointer(name: &str) -> Option<EntryId> {
+    let (_, id) = name.strip_prefix(POINTER_PREFIX)?.split_once('-')?;
+    id.parse().ok().map(EntryId::from_raw)
+}
 
 impl ObjectStore {
-    pub(crate) fn uploads_path(&self, bucket: &str) -> String {
+    /// The connection with the gateway's own rights.
+    pub(crate) fn own_fs(&self) -> &Gfs {
+        self.acting.as_ref().map_or(&self.fs, |acting| &acting.own)
+    }
+    pub(crate) fn uploads_path(&self, place: &str) -> String {
         match self.user() {
-            None => format!("{bucket}/{UPLOADS}"),
-            Some(user) => format!("{bucket}/{UPLOADS}/{USER_PREFIX}{}", user.uid),
+            None => format!("{place}/{UPLOADS}"),
+            Some(user) => format!("{place}/{UPLOADS}/{USER_PREFIX}{}", user.uid),
         }
     }
-    pub(crate) fn new_hidden_path(&self, bucket: &str, kind: &str) -> String {
-        format!("{}/{kind}-{}", self.uploads_path(bucket), random_id())
+    fn pointer_prefix(&self) -> String {
+        let who = self.user().map_or_else(|| "gateway".to_owned(), |user| user.uid.to_string());
+        format!("{POINTER_PREFIX}{who}-")
     }
 
-    /// Checks that the user may store this object, before any content is sent, and makes the user's directory. The
-    /// masters check the right again when the object gets its name.
-    pub(crate) async fn prepare_upload_of_user(&self, address: &ObjectAddress) -> S3Result<()> {
-        let Some(acting) = &self.acting else { return Ok(()) };
-        let user = &*acting.user;
-        let bucket = self.check_bucket(&address.bucket).await?;
-        let parent = self.nearest_directory_above(address).await?;
-        if !may(Some(user), &parent, Right::AddNames) {
+    /// Checks that the user may store this object, before any content is sent, and chooses its place. The masters
+    /// check the right again when the object gets its name.
+    pub(crate) async fn plan_staging(&self, address: &ObjectAddress) -> S3Result<Staging> {
+        if let Some(user) = self.user()
+            && !may(Some(user), &self.nearest_directory_above(address).await?, Right::AddNames)
+        {
             return Err(s3_error!(AccessDenied, "{} may not write in the directory of this key", user.name));
         }
-        let shared = find_or_make(&acting.own, bucket.id, UPLOADS, Changes::new()).await?;
-        let private = Changes::new().mode(0o700).owner(user.uid).group(user.gid);
-        let private =
-            find_or_make(&acting.own, shared.id, &format!("{USER_PREFIX}{}", user.uid), private).await?;
-        if private.owner != Some(user.uid) {
-            let path = self.uploads_path(&address.bucket);
-            return Err(s3_error!(AccessDenied, "{path} belongs to another user: remove it"));
+        self.staging_for(address).await
+    }
+
+    pub(crate) async fn staging_for(&self, address: &ObjectAddress) -> S3Result<Staging> {
+        let fs = self.own_fs();
+        let ask = |path: String| async move {
+            match fs.usage(&path).await {
+                Ok(usage) => Ok(Some((path, usage))),
+                Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath) => Ok(None),
+                Err(error) => Err(to_s3_error(error)),
+            }
+        };
+        let paths = [vec![address.bucket.clone()], address.parent_paths()].concat();
+        let found: Vec<Option<(String, Usage)>> =
+            stream::iter(paths).map(ask).buffered(LOOKUPS).try_collect().await?;
+        let mut above: Vec<(String, Usage)> = found.into_iter().flatten().collect();
+        let has_own_quota = |usage: &Usage| usage.bytes_max.or(usage.entries_max).is_some();
+        let mut link = None;
+        if above.iter().skip(1).any(|(_, usage)| has_own_quota(usage) || usage.bytes_left.is_some()) {
+            // Behind a link, the quotas above its target count instead of those above the link.
+            let links =
+                select_symlinks(fs, above.iter().skip(1).map(|(path, _)| path.clone()).collect()).await?;
+            if let Some(last) = above.iter().rposition(|(path, _)| links.contains(path)) {
+                above.drain(..last);
+                link = above.first().filter(|(_, usage)| usage.bytes_left.is_some());
+            }
+        }
+        let place = above.iter().rfind(|(_, usage)| has_own_quota(usage)).or(link);
+        let place = place.map_or(&address.bucket, |(path, _)| path).clone();
+        // The first directory stands for the quotas above it.
+        let limited = above.into_iter().enumerate().filter_map(|(depth, (path, usage))| {
+            usage.bytes_max.or(usage.bytes_left.filter(|_| depth == 0)).map(|_| path)
+        });
+        Ok(Staging { address: address.clone(), place, limited: limited.collect() })
+    }
+
+    /// Refuses an object of this length if it does not fit into its quotas. The masters check only when a file gets
+    /// another chunk. `staged` is the entry with the bytes that are there already.
+    pub(crate) async fn check_quotas(
+        &self,
+        staging: &Staging,
+        staged: Option<EntryId>,
+        length: u64,
+    ) -> S3Result<()> {
+        for directory in &staging.limited {
+            let usage = self.own_fs().usage(directory).await.map_err(to_s3_error)?;
+            // `bytes_left` also covers the quotas above, but does not show by how much one is exceeded already.
+            let over_own =
+                usage.bytes_max.map_or(0, |limit| usage.bytes.saturating_add(length).saturating_sub(limit));
+            let mut excess = usage.bytes_left.map_or(0, |left| length.saturating_sub(left)).max(over_own);
+            if let Some(staged) = staged.filter(|_| excess > 0) {
+                excess = excess.saturating_sub(self.own_fs().usage(staged).await.map_err(to_s3_error)?.bytes);
+            }
+            if excess == 0 {
+                continue;
+            }
+            let replaced = self.look_up_if_present(&staging.address.path()).await?;
+            if excess > replaced.and_then(|file| file.length).unwrap_or(0) {
+                return Err(quota_exceeded(format!(
+                    "the object does not fit into the quota of {directory}, in which unfinished uploads count too: \
+                     delete objects, abort uploads, or have the quota raised"
+                )));
+            }
         }
         Ok(())
+    }
+
+    /// Makes an entry in the directory for uploads, and returns its path. If the entry is left behind, it is removed
+    /// later, like an abandoned upload.
+    pub(crate) async fn create_staged(
+        &self,
+        staging: &Staging,
+        name: &str,
+        new: New,
+    ) -> S3Result<(String, Attributes)> {
+        let path = format!("{}/{name}", self.uploads_path(&staging.place));
+        let mut needs_preparing = self.user().is_some() || !staging.is_in_bucket();
+        for _ in 0..ATTEMPTS {
+            let mut prepared = Ok(());
+            if needs_preparing {
+                let bucket = self.check_bucket(&staging.address.bucket).await?;
+                prepared = self.prepare_place(staging, bucket.id).await;
+            }
+            let made = match prepared {
+                Ok(()) => self.fs.make(&path, new.clone()).await,
+                Err(error) => Err(error),
+            };
+            match made {
+                // The directory is not made yet, or was just removed because it was empty.
+                Err(error) if failed_with!(error, NotFound) => needs_preparing = true,
+                made => return Ok((path, made.map_err(to_s3_error)?)),
+            }
+        }
+        Err(too_many_conflicts())
+    }
+
+    /// Makes the directory for uploads, and the pointer to it.
+    async fn prepare_place(&self, staging: &Staging, bucket: EntryId) -> Result<(), Error> {
+        let fs = self.own_fs();
+        let mut shared = find_or_make(fs, bucket, UPLOADS, Changes::new()).await?;
+        if !staging.is_in_bucket() {
+            let place = self.fs.attributes(&staging.place).await?.id;
+            let name = format!("{}{}", self.pointer_prefix(), place.raw());
+            let pointer = At::from((shared.id, name.as_str())).itself();
+            // Touch an old pointer, so that it is not removed as unused.
+            match fs.change(&pointer, Changes::new().modified_now()).await {
+                Err(error) if failed_with!(error, NotFound) => match fs.make(&pointer, New::file()).await {
+                    Err(error) if failed_with!(error, AlreadyExists) => {}
+                    made => drop(made?),
+                },
+                touched => drop(touched?),
+            }
+            shared = find_or_make(fs, place, UPLOADS, Changes::new()).await?;
+        }
+        let Some(user) = self.user() else { return Ok(()) };
+        let private = Changes::new().mode(0o700).owner(user.uid).group(user.gid);
+        let private = find_or_make(fs, shared.id, &format!("{USER_PREFIX}{}", user.uid), private).await?;
+        if private.owner != Some(user.uid) {
+            let what = format!("{} belongs to another user: remove it", self.uploads_path(&staging.place));
+            return Err(Cause::Denied { what }.into());
+        }
+        Ok(())
+    }
+
+    /// The places outside of the bucket's own directory in which this store may have uploads for the bucket.
+    pub(crate) async fn other_places(&self, bucket: &str) -> S3Result<Vec<EntryId>> {
+        match self.own_fs().list(format!("{bucket}/{UPLOADS}")).prefix(self.pointer_prefix()).await {
+            Ok(pointers) => {
+                Ok(pointers.iter().filter_map(|pointer| place_of_pointer(&pointer.name)).collect())
+            }
+            Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(Vec::new()),
+            Err(error) => Err(to_s3_error(error)),
+        }
+    }
+
+    /// This store's directory for uploads in a place; `None` if there is none, or the user can't reach it any more.
+    pub(crate) async fn uploads_directory_in(&self, place: EntryId) -> S3Result<Option<EntryId>> {
+        let private = self.user().map(|user| format!("{USER_PREFIX}{}", user.uid));
+        let mut directory = place;
+        for name in [Some(UPLOADS.to_owned()), private].into_iter().flatten() {
+            match self.fs.attributes(At::from((directory, name.as_str())).itself()).await {
+                Ok(found) if found.is_directory() => directory = found.id,
+                Err(error) if !failed_with!(error, NotFound | NotADirectory | Denied) => {
+                    return Err(to_s3_error(error));
+                }
+                Ok(_) | Err(_) => return Ok(None),
+            }
+        }
+        Ok(Some(directory))
     }
 
     /// The group that a user's new file would get at this address. The gateway has to set it itself, because the
@@ -70,31 +242,9 @@ impl ObjectStore {
         }
         self.check_bucket(&address.bucket).await
     }
-
-    /// Removes the unfinished uploads of all users. The caller has checked that the bucket may be deleted.
-    pub(crate) async fn remove_all_uploads(&self, bucket: EntryId) {
-        let fs = self.acting.as_ref().map_or(&self.fs, |acting| &acting.own);
-        remove_best_effort(fs, bucket, UPLOADS).await;
-    }
-
-    /// Removes unfinished uploads that have not changed for this long, by the clock of the masters.
-    pub(crate) async fn remove_abandoned_uploads(&self, after: Duration) -> Result<(), Error> {
-        let mut sweep = Sweep { fs: &self.fs, after, now: None };
-        let mut buckets = self.fs.list(self.root.path()).stream();
-        while let Some(bucket) = buckets.try_next().await? {
-            if !bucket.is_directory() || !is_bucket_name(&bucket.name) {
-                continue;
-            }
-            match sweep.sweep_bucket(&bucket).await {
-                Err(error) if failed_with!(error, NotFound | NotADirectory) => {}
-                swept => swept?,
-            }
-        }
-        Ok(())
-    }
 }
 
-async fn find_or_make(fs: &Gfs, parent: EntryId, name: &str, changes: Changes) -> S3Result<Attributes> {
+async fn find_or_make(fs: &Gfs, parent: EntryId, name: &str, changes: Changes) -> Result<Attributes, Error> {
     let look = || fs.attributes(At::from((parent, name)).itself());
     let found = match look().await {
         Err(error) if failed_with!(error, NotFound) => {
@@ -105,59 +255,8 @@ async fn find_or_make(fs: &Gfs, parent: EntryId, name: &str, changes: Changes) -
         }
         found => found,
     };
-    let found = Some(found.map_err(to_s3_error)?).filter(Attributes::is_directory);
-    found.ok_or_else(|| s3_error!(AccessDenied, "{name} in this bucket is no directory: remove it"))
-}
-
-async fn remove_best_effort(fs: &Gfs, parent: EntryId, name: &str) {
-    if let Err(error) = fs.remove((parent, name)).recursive().forever().await
-        && !failed_with!(error, NotFound)
-    {
-        tracing::debug!(?name, %error, "can't remove an unfinished upload: it is removed later");
-    }
-}
-
-struct Sweep<'a> {
-    fs: &'a Gfs,
-    after: Duration,
-    now: Option<SystemTime>,
-}
-
-impl Sweep<'_> {
-    async fn sweep_bucket(&mut self, bucket: &Attributes) -> Result<(), Error> {
-        let shared = self.fs.attributes(At::from((bucket.id, UPLOADS)).itself()).await?;
-        if !shared.is_directory() {
-            return Ok(());
-        }
-        let mut entries = self.fs.list(shared.id).stream();
-        while let Some(entry) = entries.try_next().await? {
-            if !entry.is_directory() || !entry.name.starts_with(USER_PREFIX) {
-                self.remove_if_abandoned(bucket, shared.id, &entry).await?;
-                continue;
-            }
-            let mut uploads = self.fs.list(entry.id).stream();
-            while let Some(upload) = uploads.try_next().await? {
-                self.remove_if_abandoned(bucket, entry.id, &upload).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn remove_if_abandoned(
-        &mut self,
-        bucket: &Attributes,
-        directory: EntryId,
-        upload: &Attributes,
-    ) -> Result<(), Error> {
-        let now = match self.now {
-            Some(now) => now,
-            // Get the present time from the masters by touching the directory: the gateway's clock could be wrong.
-            None => *self.now.insert(self.fs.change(directory, Changes::new().accessed_now()).await?.changed),
-        };
-        if now.duration_since(upload.changed).unwrap_or_default() > self.after {
-            tracing::info!(bucket = ?bucket.name, name = ?upload.name, "removing abandoned upload");
-            remove_best_effort(self.fs, directory, &upload.name).await;
-        }
-        Ok(())
-    }
+    let found = Some(found?).filter(Attributes::is_directory);
+    found.ok_or_else(|| {
+        Cause::Denied { what: format!("{name} in this bucket is no directory: remove it") }.into()
+    })
 }

@@ -3,17 +3,18 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use gfs_client::fs::{At, Attributes, Cause, Changes, Error, File, Gfs, New, User, Version};
+use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, User, Version};
 use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 
 use crate::error::{failed_with, precondition_failed, to_s3_error};
 use crate::gateway::RequestContext;
 use crate::memory::MemoryPool;
-use crate::names::{BucketRoot, ObjectAddress, UPLOADS, no_such_key};
+use crate::names::{BucketRoot, ObjectAddress, no_such_key};
 use crate::receive::{UploadBody, read_body_into_memory, write_body_to_file};
 use crate::record::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
+    random_id,
 };
 use crate::users::Acting;
 
@@ -26,6 +27,9 @@ pub(crate) const ATTEMPTS: u32 = 64;
 const NEW_OBJECTS_BEFORE_GUESS: u32 = 16;
 /// Mode bits that let a program run with the rights of its owner or group. New content never gets them.
 const SET_ID: u32 = 0o6000;
+pub(crate) const SET_GID: u32 = 0o2000;
+/// The mode of new objects, and the default of the masters.
+const FILE_MODE: u32 = 0o644;
 
 /// Access to the cluster, with the rights of one user or of the gateway.
 pub(crate) struct ObjectStore {
@@ -91,6 +95,10 @@ impl HeadersAndTags {
         let changes = self.headers.add_unless_empty(changes);
         if self.tags.is_empty() { changes } else { changes.extended(TAGS, encode_record(&self.tags)) }
     }
+    /// Adds the changes that replace all headers and tags of an existing entry.
+    pub(crate) fn replace_in(&self, changes: Changes) -> Changes {
+        self.headers.add_to(changes).extended(TAGS, encode_record(&self.tags))
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -130,13 +138,18 @@ impl ObjectStore {
             return Ok(ContentRecord::stored_with(&stored).unwrap_or(content));
         }
         self.check_condition_early(write).await?;
-        self.prepare_upload_of_user(write.address).await?;
-        let (hidden, file) = self.create_hidden_file(&write.address.bucket, "put").await?;
+        let staging = self.plan_staging(write.address).await?;
+        self.check_quotas(&staging, None, body.length).await?;
+        let private = New::file().changes(Changes::new().mode(0o600));
+        let (hidden, made) = self.create_staged(&staging, &format!("put-{}", random_id()), private).await?;
         let stored = async {
+            let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
             let hashed = write_body_to_file(&file, 0, body, &self.memory).await?;
             let length = hashed.length;
+            self.check_quotas(&staging, Some(made.id), length).await?;
             let content = ContentRecord::new(hashed, write.request_id);
-            let changes = description.add_to(content.add_to(Changes::new().replication(None)));
+            let changes =
+                description.add_to(content.add_to(Changes::new().replication(None).mode(FILE_MODE)));
             let stored = self.publish_object(write, ContentSource::Hidden(&hidden, length), changes).await?;
             Ok(ContentRecord::stored_with(&stored).unwrap_or(content))
         };
@@ -162,7 +175,7 @@ impl ObjectStore {
     async fn look_up(&self, path: &str) -> Result<Attributes, Error> {
         self.fs.attributes_with_extended(At::from(path).itself(), &[CONTENT]).await
     }
-    async fn look_up_if_present(&self, path: &str) -> S3Result<Option<Attributes>> {
+    pub(crate) async fn look_up_if_present(&self, path: &str) -> S3Result<Option<Attributes>> {
         match self.look_up(path).await {
             Err(error) if failed_with!(error, NotFound) => Ok(None),
             looked => looked.map(Some).map_err(to_s3_error),
@@ -238,7 +251,8 @@ impl ObjectStore {
                 }
                 // An earlier attempt of this request may have created the object.
                 Err(error) if failed_with!(error, AlreadyExists) && *condition == WriteCondition::New => {
-                    let existing = self.look_up(&path).await.map_err(to_s3_error)?;
+                    // If the object was deleted meanwhile, the key is free again.
+                    let Some(existing) = self.look_up_if_present(&path).await? else { continue };
                     return request_id
                         .has_written(&existing)
                         .then_some(existing)
@@ -293,26 +307,42 @@ impl ObjectStore {
         }
     }
 
-    /// Makes the missing directories above an object.
-    pub(crate) async fn create_parent_directories(&self, address: &ObjectAddress) -> S3Result<()> {
-        self.check_bucket(&address.bucket).await?;
+    /// Makes the missing directories above an object, and returns the deepest one.
+    pub(crate) async fn create_parent_directories(&self, address: &ObjectAddress) -> S3Result<Attributes> {
+        let mut parent = self.check_bucket(&address.bucket).await?;
         for directory in address.parent_paths() {
-            match self.fs.attributes(&directory).await {
-                Ok(existing) if existing.is_directory() => continue,
+            let found = match self.fs.attributes(&directory).await {
+                Err(error) if failed_with!(error, NotFound) => {
+                    let changes = DirectoryKind::Implied.add_to(self.changes_for_directory_in(&parent));
+                    match self.fs.make(&directory, New::directory().changes(changes)).await {
+                        Err(error) if failed_with!(error, AlreadyExists) => {
+                            self.fs.attributes(&directory).await
+                        }
+                        made => made,
+                    }
+                }
+                found => found,
+            };
+            parent = match found {
+                Ok(found) if found.is_directory() => found,
                 Ok(_) => return Err(to_s3_error(Cause::NotADirectory { path: directory })),
-                Err(error) if failed_with!(error, NotFound) => {}
+                // A directory was just removed together with its last object. The caller tries again.
+                Err(error) if failed_with!(error, NotFound) => break,
                 Err(error) => return Err(to_s3_error(error)),
-            }
-            let new = New::directory().changes(DirectoryKind::Implied.add_to(Changes::new()));
-            match self.fs.make(&directory, new).await {
-                Ok(_) => {}
-                Err(error) if failed_with!(error, AlreadyExists) => {}
-                // The directory above was just removed together with its last object. The caller tries again.
-                Err(error) if failed_with!(error, NotFound) => return Ok(()),
-                Err(error) => return Err(to_s3_error(error)),
-            }
+            };
         }
-        Ok(())
+        Ok(parent)
+    }
+
+    /// The mode and group of a new directory. S3 has no umask, and a prefix is no place of its own for its clients.
+    /// So it takes both from its parent, unless that would shut out the parent's owner or group.
+    pub(crate) fn changes_for_directory_in(&self, parent: &Attributes) -> Changes {
+        let group = parent.group.unwrap_or(0);
+        let is_group_like_others = (parent.mode >> 3) & 0o7 == parent.mode & 0o7;
+        let is_member = |user: &User| user.gid == group || user.groups.contains(&group);
+        let is_inherited = parent.mode & SET_GID != 0
+            || self.user().is_some_and(|user| is_group_like_others || is_member(user));
+        if is_inherited { Changes::new().mode(parent.mode | 0o700).group(group) } else { Changes::new() }
     }
 
     pub(crate) async fn check_bucket(&self, path: &str) -> S3Result<Attributes> {
@@ -320,39 +350,6 @@ impl ObjectStore {
             Ok(bucket) if bucket.is_directory() => Ok(bucket),
             Err(error) if !failed_with!(error, NotFound | NotADirectory) => Err(to_s3_error(error)),
             Ok(_) | Err(_) => Err(s3_error!(NoSuchBucket, "The specified bucket does not exist")),
-        }
-    }
-
-    /// Makes a hidden file in a bucket. If the file is left behind, it is removed later, like an abandoned upload.
-    pub(crate) async fn create_hidden_file(&self, bucket: &str, kind: &str) -> S3Result<(String, File)> {
-        let path = self.new_hidden_path(bucket, kind);
-        let made = self.create_in_uploads_directory(bucket, &path, New::file()).await?;
-        let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
-        Ok((path, file))
-    }
-    /// Makes an entry in the directory for uploads, and that directory if it is missing.
-    pub(crate) async fn create_in_uploads_directory(
-        &self,
-        bucket: &str,
-        path: &str,
-        new: New,
-    ) -> S3Result<Attributes> {
-        match self.fs.make(path, new.clone()).await {
-            Err(error) if failed_with!(error, NotFound) => {}
-            made => return made.map_err(to_s3_error),
-        }
-        self.create_uploads_directory(bucket).await?;
-        self.fs.make(path, new).await.map_err(to_s3_error)
-    }
-    pub(crate) async fn create_uploads_directory(&self, bucket: &str) -> S3Result<()> {
-        self.check_bucket(bucket).await?;
-        if self.acting.is_some() {
-            // `prepare_upload_of_user` has already made the user's directory.
-            return Ok(());
-        }
-        match self.fs.create_dir(format!("{bucket}/{UPLOADS}")).await {
-            Err(error) if failed_with!(error, AlreadyExists) => Ok(()),
-            made => made.map(drop).map_err(to_s3_error),
         }
     }
 

@@ -1,10 +1,11 @@
 //! The calls for multipart uploads.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::SystemTime;
 
-use futures::TryStreamExt;
-use gfs_client::fs::Attributes;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use gfs_client::fs::{Attributes, EntryId};
 use s3s::dto::{
     AbortMultipartUploadInput, ChecksumType, CommonPrefix, CopyPartResult, CreateMultipartUploadInput,
     CreateMultipartUploadOutput, ETag, EncodingType, ListMultipartUploadsInput, ListMultipartUploadsOutput,
@@ -56,6 +57,8 @@ impl Gateway {
         let condition = &WriteCondition::from_request(context)?;
         let write = ObjectWrite { address: &address, condition, request_id: &context.request_id };
         self.store.check_condition_early(write).await?;
+        let bucket = self.store.check_bucket(&address.bucket).await?;
+        let staging = self.store.plan_staging(&address).await?;
         let header = |name: &str| context.header(name).map(str::to_owned);
         let record = UploadRecord {
             key: input.key.clone(),
@@ -65,9 +68,9 @@ impl Gateway {
             is_whole,
             matching: header("if-match"),
             none: header("if-none-match"),
+            bucket: (!staging.is_in_bucket()).then_some(bucket.id.raw()),
         };
-        self.store.prepare_upload_of_user(&address).await?;
-        let id = self.create_upload_directory(&address.bucket, &record).await?;
+        let id = self.create_upload_directory(&staging, &record).await?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(to_xml_safe(&input.key)),
@@ -97,26 +100,21 @@ impl Gateway {
     pub(crate) async fn upload_part_copy(
         &self,
         context: &RequestContext,
-        input: UploadPartCopyInput,
+        input: &UploadPartCopyInput,
     ) -> S3Result<UploadPartCopyOutput> {
         let upload = self.find_upload(&input.bucket, &input.key, &input.upload_id).await?;
         let (_, object) = self.open_copy_source(&input.copy_source, context).await?;
         let conditions = ReadConditions {
-            matching: input.copy_source_if_match,
-            none: input.copy_source_if_none_match,
-            modified: input.copy_source_if_modified_since,
-            unmodified: input.copy_source_if_unmodified_since,
+            matching: input.copy_source_if_match.clone(),
+            none: input.copy_source_if_none_match.clone(),
+            modified: input.copy_source_if_modified_since.clone(),
+            unmodified: input.copy_source_if_unmodified_since.clone(),
         };
         conditions.check(&object).map_err(|_| precondition_failed())?;
         let range = parse_copy_range(input.copy_source_range.as_deref(), object.length)?;
         let length = range.end - range.start;
         let stream = match object.file {
-            Some(file) => {
-                let download = Download::begin(file, range, self.store.memory.clone(), None).await;
-                let replaced =
-                    || s3_error!(ServiceUnavailable, "the source was replaced meanwhile: try again");
-                download.ok_or_else(replaced)?.into_body()
-            }
+            Some(file) => Download::begin(file, range, self.store.memory.clone(), None).await?,
             None => StreamingBlob::from(s3s::Body::empty()),
         };
         let body = UploadBody { stream, length, hasher: BodyHasher::new(upload.record.algorithm) };
@@ -177,7 +175,7 @@ impl Gateway {
         input: ListMultipartUploadsInput,
     ) -> S3Result<ListMultipartUploadsOutput> {
         let bucket = self.store.root.bucket_path(&input.bucket);
-        self.store.check_bucket(&bucket).await?;
+        let bucket_id = self.store.check_bucket(&bucket).await?.id;
         let count = usize::try_from(input.max_uploads.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX)).unwrap_or(1);
         let prefix = input.prefix.clone().unwrap_or_default();
         let delimiter = input.delimiter.clone().unwrap_or_default();
@@ -185,18 +183,16 @@ impl Gateway {
             input.key_marker.clone().unwrap_or_default(),
             input.upload_id_marker.clone().unwrap_or_default(),
         );
-        let mut entries = self.store.fs.list(self.store.uploads_path(&bucket)).extended(UPLOAD).stream();
+        let mut entries = self.staged_entries(&bucket, bucket_id).await?;
         // The first uploads in the order of keys and ids. They must be sorted here, because the directory
         // sorts them by id only.
         let mut first: BTreeMap<(String, String), Option<SystemTime>> = BTreeMap::new();
-        loop {
-            let upload = match entries.try_next().await {
-                Ok(Some(upload)) => upload,
-                Ok(None) => break,
-                Err(error) if failed_with!(error, NotFound) => break,
-                Err(error) => return Err(to_s3_error(error)),
-            };
-            let Some((key, id)) = self.key_and_id_of_upload(&upload).await? else { continue };
+        while let Some((place, upload)) = entries.try_next().await.map_err(to_s3_error)? {
+            let Some((record, id)) = self.record_and_id_of_upload(&upload).await? else { continue };
+            if record.bucket.unwrap_or(place.raw()) != bucket_id.raw() {
+                continue;
+            }
+            let key = record.key;
             if !key.starts_with(&prefix) || !context.rights.may_read(&format!("{bucket}/{key}")) {
                 continue;
             }
@@ -248,8 +244,25 @@ impl Gateway {
         })
     }
 
-    /// The key and the id of an upload; `None` if the entry is no upload.
-    async fn key_and_id_of_upload(&self, upload: &Attributes) -> S3Result<Option<(String, String)>> {
+    /// The entries of all directories in which uploads to a bucket are staged, each with its place.
+    async fn staged_entries(
+        &self,
+        bucket: &str,
+        bucket_id: EntryId,
+    ) -> S3Result<BoxStream<'static, gfs_client::fs::Result<(EntryId, Attributes)>>> {
+        let mut lists = Vec::new();
+        for place in [vec![bucket_id], self.store.other_places(bucket).await?].concat() {
+            let Some(directory) = self.store.uploads_directory_in(place).await? else { continue };
+            let entries = self.store.fs.list(directory).prefix(UPLOAD_PREFIX).extended(UPLOAD).stream();
+            let entries = entries
+                .take_while(|entry| ready(!entry.as_ref().is_err_and(|error| failed_with!(error, NotFound))));
+            lists.push(entries.map_ok(move |entry| (place, entry)).boxed());
+        }
+        Ok(stream::iter(lists).flatten().boxed())
+    }
+
+    /// The record and the id of an upload; `None` if the entry is no upload.
+    async fn record_and_id_of_upload(&self, upload: &Attributes) -> S3Result<Option<(UploadRecord, String)>> {
         let Some(id) = upload.name.strip_prefix(UPLOAD_PREFIX) else { return Ok(None) };
         let record: Option<UploadRecord> = match decode_record(upload, UPLOAD) {
             Some(record) => Some(record),
@@ -259,12 +272,12 @@ impl Gateway {
                 looked => decode_record(&looked.map_err(to_s3_error)?, UPLOAD),
             },
         };
-        Ok(record.map(|record| (record.key, id.to_owned())))
+        Ok(record.map(|record| (record, id.to_owned())))
     }
 }
 
 /// Parses the header `x-amz-copy-source-range`. Unlike the range of a download, it must be inside of the source.
-fn parse_copy_range(header: Option<&str>, length: u64) -> S3Result<std::ops::Range<u64>> {
+pub(crate) fn parse_copy_range(header: Option<&str>, length: u64) -> S3Result<std::ops::Range<u64>> {
     let Some(header) = header else { return Ok(0..length) };
     match Range::parse(header) {
         Ok(Range::Int { first, last: Some(last) }) if last < length => Ok(first..last + 1),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_client::fs::{At, Attributes, Gfs, Result, User};
+use gfs_client::fs::{At, Attributes, Error, Gfs, Result, User};
 use gfs_proto::path::{NAME_BYTES_MAX, Name};
 
 use crate::contents;
@@ -133,7 +133,16 @@ impl BucketWalk {
                 list.extended(CONTENT).extended(DIRECTORY).page_size(self.query.count.saturating_add(1));
             let wanted = beginning.to_owned();
             let is_wanted = move |entry: &Attributes| std::future::ready(Ok(entry.name.starts_with(&wanted)));
-            let entries = list.stream().try_take_while(is_wanted);
+            // Other clients may have removed or closed the directory since the walk has found it. Only the
+            // directory that the client has asked for must be readable.
+            let is_top = self.levels.is_empty();
+            let has_gone = move |error: &Error| {
+                failed_with!(error, NotFound | NotADirectory) || (!is_top && failed_with!(error, Denied))
+            };
+            let entries = list
+                .stream()
+                .take_while(move |entry| std::future::ready(!entry.as_ref().is_err_and(has_gone)));
+            let entries = entries.try_take_while(is_wanted);
             (self.visible_entries(&path, entries.boxed()), postponed)
         } else {
             // The access key may read only some paths below this directory. Visit only the names that lead to them.

@@ -11,6 +11,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import boto3
 from boto3.s3.transfer import TransferConfig
@@ -203,6 +204,14 @@ def directories():
     etag = s3.head_object(Bucket="bucket", Key="marked/")["ETag"]
     s3.delete_object(Bucket="bucket", Key="marked/", IfMatch=etag)
     assert keys(Prefix="marked") == []
+    put("again/x")
+    for is_deleted in [False, True]:
+        put("again/", Metadata={"mode": "700"}, Tagging="a=b")
+        if is_deleted:
+            s3.delete_object(Bucket="bucket", Key="again/")
+        put("again/")
+        found = s3.get_object(Bucket="bucket", Key="again/")
+        assert found["Metadata"] == {} and "TagCount" not in found
     gfs("mkdir", "/bucket/made")
     put("made/x")
     s3.delete_object(Bucket="bucket", Key="made/x")
@@ -282,6 +291,37 @@ def signatures():
     refused("AccessDenied", reader.put_object, Bucket="bucket", Key="parts/three", Body=b"")
     refused("AccessDenied", reader.copy_object, Bucket="bucket", Key="x", CopySource="bucket/parts/one")
     assert made["secret"] not in gfs("key", "list").decode() and made["key"] in gfs("key", "list").decode()
+
+
+def unsigned_headers():
+    """The holder of a presigned URL can do only what was signed."""
+    def send(method, url, *headers):
+        connection = http.client.HTTPConnection("127.0.0.1", 21100)
+        connection.putrequest(method, "/" + url.split("/", 3)[3])
+        for name, value in [("content-length", "0"), *headers]:
+            connection.putheader(name, value)
+        connection.endheaders()
+        return connection.getresponse().status
+
+    def link(call, **parameters):
+        return s3.generate_presigned_url(call, Params={"Bucket": "bucket", "Key": "avatar", **parameters})
+
+    copy = ("x-amz-copy-source", "bucket/signed")
+    claim = ("authorization", "AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host;x-amz-copy-source, Signature=0")
+    for headers in [[copy], [copy, claim], [("x-amz-meta-a", "b")], [("x-amz-tagging", "a=b")]]:
+        assert send("PUT", link("put_object"), *headers) == 403, headers
+    request = AWSRequest("PUT", os.environ["AWS_ENDPOINT_URL"] + "/bucket/avatar")
+    S3SigV4Auth(boto3.Session().get_credentials(), "s3", "gfs").add_auth(request)
+    assert send("PUT", request.url, *request.headers.items(), copy) == 403
+    refused("NoSuchKey", get, key="avatar")
+    assert send("PUT", link("put_object"), ("content-type", "image/png")) == 200, "browsers send it"
+
+    only_new = link("put_object", IfNoneMatch="*")
+    assert send("PUT", only_new, ("if-none-match", "*")) == 412
+    assert send("PUT", only_new, ("if-none-match", b"\xff"), ("if-none-match", "*")) == 403
+    beginning, first = link("get_object", Key="signed", Range="bytes=0-1"), ("range", "bytes=0-1")
+    assert send("GET", beginning, first) == send("GET", link("get_object", Key="signed"), first) == 206
+    assert send("GET", beginning, first, ("if-range", '"other"')) == 403
 
 
 def refusals():
@@ -415,6 +455,24 @@ def files():
     s3.delete_bucket(Bucket="files")
 
 
+def other_writers():
+    """Headers end with the content that they describe. A file that is written in place keeps its tags."""
+    at = {"Bucket": "bucket", "Key": "page.html"}
+    Path("text").write_text("new")
+    for write in [("append", "/bucket/page.html", "text"), ("put", "-f", "text", "/bucket/page.html"), ("truncate", "--size", "1", "/bucket/page.html")]:
+        put("page.html", b"old", ContentEncoding="gzip", ContentType="x/y", Metadata={"md5": "old"}, Tagging="a=b")
+        gfs("chmod", "640", "/bucket/page.html")
+        assert s3.head_object(**at)["Metadata"] == {"md5": "old"}
+        gfs(*write)
+        s3.copy_object(Bucket="bucket", Key="copy.html", CopySource=at)
+        for key in ["page.html", "copy.html"]:
+            found = s3.get_object(Bucket="bucket", Key=key)
+            assert (found["Metadata"], found["ContentType"], found.get("ContentEncoding")) == ({}, "text/html", None), write
+            assert write[0] == "put" or found["TagCount"] == 1
+        s3.copy_object(**at, CopySource=at, MetadataDirective="REPLACE", Metadata={"md5": "new"})
+        assert s3.head_object(**at)["Metadata"] == {"md5": "new"}
+
+
 def details():
     path, headers = "/bucket/detail.css", {"content_type": "text/css", "cache_control": "max-age=5", "expires": "0"}
     etag = raw("PUT", path, b"0123456789", **headers, x_amz_tagging="a=1")[1]["etag"]
@@ -467,7 +525,7 @@ def settings():
     assert gateway.wait() == 0
 
 
-more = [refusals, conditional_copies, names, owners, slow_clients, files, details]
+more = [unsigned_headers, refusals, conditional_copies, names, owners, slow_clients, files, other_writers, details]
 for test in [buckets, objects, conditions, lists, directories, copies, parts, signatures, *more, settings]:
     test()
     print("ok:", test.__name__, flush=True)

@@ -1,5 +1,7 @@
 # needs: boto3
 """Tests HTTPS, and the keys of two users: owners and modes hold through S3. Needs a closed cluster."""
+import contextlib
+import hashlib
 import http.client
 import io
 import json
@@ -10,6 +12,7 @@ import ssl
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import boto3
@@ -97,7 +100,7 @@ def get(s3, key):
 
 
 def keys(s3, **more):
-    page = s3.list_objects_v2(Bucket="team", **more)
+    page = s3.list_objects_v2(**{"Bucket": "team", **more})
     return [one["Key"] for one in page.get("Contents", [])] + [one["Prefix"] for one in page.get("CommonPrefixes", [])]
 
 
@@ -166,6 +169,87 @@ def uploads_are_private_and_checked_at_their_end():
     assert get(bob, "shared/slow") == b"part"
 
 
+def groups_share_their_prefixes():
+    for parent, mode in [("shared", "2770"), ("plain", "770")]:
+        gfs("mkdir", "-p", f"/team/{parent}")
+        gfs("chown", "0:3000", f"/team/{parent}")
+        gfs("chmod", mode, f"/team/{parent}")
+        ann.put_object(Bucket="team", Key=f"{parent}/2026/01/a", Body=b"a")
+        ann.put_object(Bucket="team", Key=f"{parent}/folder/")
+        for directory in ["2026", "2026/01", "folder"]:
+            bob.put_object(Bucket="team", Key=f"{parent}/{directory}/b", Body=b"b")
+    everything.put_object(Bucket="team", Key="shared/imported/a", Body=b"a")
+    bob.put_object(Bucket="team", Key="shared/imported/b", Body=b"b")
+
+
+def unfinished_objects_of_the_gateway_are_private():
+    upload = {"Bucket": "team", "Key": "ann/secret"}
+    upload["UploadId"] = everything.create_multipart_upload(**upload)["UploadId"]
+    everything.upload_part(**upload, PartNumber=1, Body=b"part")
+    data = f"/team/.gfs-uploads/upload-{upload['UploadId']}/data"
+    assert gfs("cat", data) == "part"
+    assert subprocess.run([os.environ["GFS_BIN"], "--token-file", "bob.token", "cat", data], capture_output=True).returncode
+    everything.abort_multipart_upload(**upload)
+
+
+def uploads_count_in_the_quota_of_their_key():
+    gfs("mkdir", "-p", "/homes/ann/below")
+    gfs("chown", "-R", "2001:2001", "/homes/ann")
+    gfs("set", "/homes/ann", "max-bytes=5MiB", "trash=0s")
+    gfs("ln", "-s", "/homes/ann/below", "/homes/link")
+    uploads = [{"Bucket": "homes", "Key": key} for key in ["ann/new/first", "link/second"]]
+    for upload in uploads:
+        upload["UploadId"] = ann.create_multipart_upload(**upload)["UploadId"]
+    assert "user-" not in gfs("ls", "/homes/.gfs-uploads"), "no directory of hers is outside of the quota"
+    listed = ann.list_multipart_uploads(Bucket="homes")["Uploads"]
+    assert [one["Key"] for one in listed] == ["ann/new/first", "link/second"]
+    assert "Uploads" not in bob.list_multipart_uploads(Bucket="homes")
+
+    part = ann.upload_part(**uploads[0], PartNumber=1, Body=bytes(3 * MIB))
+    assert code_of(ann.upload_part, **uploads[0], PartNumber=2, Body=bytes(3 * MIB)) == "QuotaExceeded"
+    assert code_of(ann.upload_part, **uploads[1], PartNumber=1, Body=bytes(3 * MIB)) == "QuotaExceeded"
+    for s3 in [ann, everything]:
+        assert code_of(s3.put_object, Bucket="homes", Key="ann/large", Body=bytes(3 * MIB)) == "QuotaExceeded"
+    ann.complete_multipart_upload(**uploads[0], MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]})
+    ann.put_object(Bucket="homes", Key="ann/new/first", Body=bytes(4 * MIB))
+    assert keys(ann, Bucket="homes") == ["ann/new/first"]
+    ann.delete_object(Bucket="homes", Key="ann/new/first")
+    gfs("rm", "/homes/link")
+    everything.delete_bucket(Bucket="homes")
+
+
+def objects_are_found_while_others_delete_and_replace():
+    at = {"Bucket": "team", "Key": "shared/race/steady"}
+    jobs = [f"shared/race/{number}/result" for number in range(20)]
+    for key in [at["Key"], *jobs]:
+        ann.put_object(Bucket="team", Key=key, Body=b"x")
+
+    def change():
+        for number, key in enumerate(reversed(jobs)):
+            ann.delete_object(Bucket="team", Key=key)
+            ann.put_object(**at, Body=bytes([number]) * [100, 2 * MIB, 100, 9 * MIB][number % 4])
+
+    def read_list():
+        assert keys(bob, Prefix="shared/race/").count(at["Key"]) == 1
+
+    def read_content():
+        content = get(bob, at["Key"])
+        assert content == content[:1] * len(content)
+
+    def read_copy():
+        stored = bob.copy_object(Bucket="team", Key="bob/race", CopySource=at)["CopyObjectResult"]
+        assert stored["ETag"].strip('"') == hashlib.md5(get(bob, "bob/race")).hexdigest()
+
+    def repeat(read):
+        while not changing.done():
+            read()
+
+    with ThreadPoolExecutor(4) as threads:
+        changing = threads.submit(change)
+        for done in [changing, *[threads.submit(repeat, read) for read in (read_list, read_content, read_copy)]]:
+            done.result()
+
+
 def users_delete_their_buckets():
     gfs("chmod", "1777", "/")
     ann.create_bucket(Bucket="anns")
@@ -214,6 +298,24 @@ def certificates_of_the_operator_are_replaced():
     wait_for("the new certificate is served", is_served)
 
 
+def failed_handshakes_are_logged():
+    old = ssl.create_default_context(cafile="ca.pem")
+    old.maximum_version = ssl.TLSVersion.TLSv1_2
+    with socket.create_connection(("127.0.0.1", 21443)) as plain, contextlib.suppress(ssl.SSLError):
+        old.wrap_socket(plain, server_hostname="localhost")
+    wait_for("a warning", lambda: "only TLS 1.3" in Path("logs/gateway-21443.log").read_text())
+
+
+def certificate_follows_the_authority_at_once():
+    gfs("access", "renew-ca")
+    start_gateway(21446, "--tls-names", "localhost")
+    assert page(21446, "/", "localhost", trusted="ca.pem")[0] == 403, "clients with the old authority go on"
+    finish = [os.environ["GFS_BIN"], "access", "renew-ca", "--finish", "--anyway"]
+    wait_for("the renewal is finished", lambda: subprocess.run(finish, capture_output=True).returncode == 0)
+    Path("ca.pem").write_text(gfs("access", "ca"))
+    assert page(21446, "/", "localhost", trusted="ca.pem")[0] == 403
+
+
 run("ip", "address", "add", FAR, "dev", "lo")
 add_user("door", "--gateway")
 gfs("mkdir", "-p", "/team/ann", "/team/bob", "/team/shared")
@@ -231,10 +333,16 @@ try:
     objects_belong_to_their_users()
     modes_keep_users_apart()
     uploads_are_private_and_checked_at_their_end()
+    groups_share_their_prefixes()
+    unfinished_objects_of_the_gateway_are_private()
+    uploads_count_in_the_quota_of_their_key()
+    objects_are_found_while_others_delete_and_replace()
     users_delete_their_buckets()
     keys_end_with_their_user()
     strangers_learn_only_the_health()
     certificates_of_the_operator_are_replaced()
+    failed_handshakes_are_logged()
+    certificate_follows_the_authority_at_once()
 finally:
     for gateway in gateways:
         gateway.terminate()

@@ -1,0 +1,178 @@
+//! Fuzz targets of this crate: what S3 clients send, the records that users can write with their files, and the
+//! corrections of answers. `fuzz/src/lib.rs` explains how they run.
+
+use std::fmt::Debug;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use gfs_fuzz::{Dice, Target};
+use http_body_util::BodyExt;
+use hyper::header::{HeaderName, HeaderValue};
+use hyper::{HeaderMap, Method, Request, Uri};
+use s3s::dto::TimestampFormat;
+use s3s::{S3Error, S3ErrorCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::chunked::ChunkSplitter;
+use crate::keys::{Key, KeyRecord};
+use crate::names::{BucketRoot, is_hidden_name};
+use crate::parts::{PartRecord, UploadRecord, upload_directory};
+use crate::record::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
+use crate::signed::{SignedHeaders, parameters_of};
+use crate::store::WriteCondition;
+use crate::sums::{BodyHasher, S3Checksum};
+use crate::{attributes, headers, list, read, server, staging, uploads, verified, write, xml};
+
+const TARGETS: &[Target] = &[
+    Target::new("s3_chunks", chunks),
+    Target::new("s3_requests", requests),
+    Target::new("s3_records", records),
+    Target::new("s3_answers", answers),
+];
+
+/// Converts a body in pieces of this size, and joins the chunks that this has split.
+fn split_and_join(body: &[u8], piece_bytes: usize) -> Result<Vec<u8>, &'static str> {
+    let mut splitter = ChunkSplitter::default();
+    let mut joined = Vec::new();
+    for piece in body.chunks(piece_bytes) {
+        let piece = Bytes::copy_from_slice(piece);
+        let converted = splitter.split_chunks(piece.clone())?;
+        // A line that was read ends the same way in all cases, but the lines of split chunks are new.
+        let is_received = |part: &Bytes| piece.as_ptr_range().contains(&part.as_ptr());
+        let mut parts = converted.iter().peekable();
+        while let Some(part) = parts.next() {
+            let is_line_of = |data: &&Bytes| is_received(data) && *part == format!("{:x}\r\n", data.len());
+            match parts.next_if(|data| !is_received(part) && is_line_of(data)) {
+                Some(data) => {
+                    joined.extend_from_slice(data);
+                    assert_eq!(parts.next().unwrap(), "\r\n");
+                }
+                None => joined.extend_from_slice(part),
+            }
+        }
+    }
+    Ok(joined)
+}
+
+/// A body in `aws-chunked` has the same content, or the same error, however it arrives.
+fn chunks(data: &[u8]) {
+    let mut dice = Dice::new(data);
+    let (piece_bytes, body) = (dice.index(16) + 1, dice.rest());
+    assert_eq!(split_and_join(body, piece_bytes), split_and_join(body, body.len().max(1)));
+}
+
+/// The first line is a URL, and the others are headers. No unsigned `x-amz-copy-source` passes, and the URL that
+/// s3s gets has the parameters that were signed.
+fn requests(data: &[u8]) {
+    let mut lines = data.split(|byte| *byte == b'\n');
+    let Some(Ok(uri)) = lines.next().map(Uri::try_from) else { return };
+    let header = |line: &[u8]| {
+        let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
+        Some((HeaderName::from_bytes(name).ok()?, HeaderValue::from_bytes(&value[1..]).ok()?))
+    };
+    let mut headers: HeaderMap = lines.take(100).filter_map(header).collect();
+    let mut request = Request::post(&uri).body(()).unwrap();
+    request.headers_mut().clone_from(&headers);
+    drop(server::refuse_before_parsing(&request));
+    if let Ok(signed) = SignedHeaders::of_request(&uri, &headers)
+        && signed.enforce(&mut headers).is_ok()
+    {
+        let sources = headers.get_all("x-amz-copy-source").iter().count();
+        assert!(sources <= usize::from(signed.contains("x-amz-copy-source")));
+    }
+    if let Ok(rest) = verified::move_parameters_to_headers(&uri, &mut headers) {
+        let kept = parameters_of(&uri).filter(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"));
+        assert!(kept.eq(parameters_of(&rest)), "{uri} became {rest}");
+    }
+    drop(headers::refuse_unsupported("PutObject", &Method::PUT, &headers, uri.query()));
+    drop(BodyHasher::for_request(&headers, None, None).map(BodyHasher::finish_and_verify));
+    if let Ok(stored) = StoredHeaders::from_request(&headers, None) {
+        assert_eq!(read_back(&encode_record(&stored)), Some(stored));
+    }
+    let values = headers.values().filter_map(|value| value.to_str().ok().map(str::to_owned));
+    values.chain(parameters_of(&uri).map(|(_, value)| value)).for_each(|value| parse_as_anything(&value));
+}
+
+fn parse_as_anything(text: &str) {
+    drop(WriteCondition::parse(Some(text), None));
+    drop(write::parse_tags(Some(text)));
+    drop(list::parse_continuation_token(text));
+    if let Ok(range) = uploads::parse_copy_range(Some(text), 1000) {
+        assert!(range.start < range.end && range.end <= 1000, "{text}");
+    }
+    if let Ok(path) = upload_directory("", text) {
+        assert_eq!(path.matches('/').count(), 1, "{text}");
+    }
+    let address = BucketRoot::new(gfs_proto::path::FilePath::root()).address_of("b", text);
+    if address.can_exist() {
+        assert!(!address.path().split('/').any(|name| name == ".." || is_hidden_name(name)), "{text}");
+    }
+}
+
+/// Reads a record, and checks that it is the same after it was written and read again.
+fn read_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(data: &[u8]) -> Option<T> {
+    let record: T = serde_json::from_slice(data).ok()?;
+    assert_eq!(serde_json::from_slice::<T>(&encode_record(&record)).unwrap(), record);
+    Some(record)
+}
+
+/// Any value of an extended attribute counts as missing, or can be used.
+fn records(data: &[u8]) {
+    read_back::<Tags>(data);
+    read_back::<DirectoryKind>(data);
+    let upload = read_back::<UploadRecord>(data).map(|upload| upload.headers);
+    for headers in [read_back::<StoredHeaders>(data), upload].into_iter().flatten() {
+        if let Some(date) = headers.expires.and_then(read::timestamp_from_seconds) {
+            date.format(TimestampFormat::HttpDate, &mut Vec::new()).unwrap();
+        }
+    }
+    if let Some(content) = read_back::<ContentRecord>(data) {
+        for number in [i32::MIN, 0, 1, 2, i32::MAX] {
+            if let Ok((range, _)) = read::part_range(Some(&content), content.modified, number) {
+                assert!(range.start <= range.end && range.end <= content.modified);
+            }
+            drop(content.sum.as_ref().map(|whole| attributes::decode_part_checksum(data, whole, number)));
+        }
+    }
+    if let Some(PartRecord { sum: Some(sum), length, .. }) = read_back(data) {
+        for is_whole in [false, true] {
+            S3Checksum::combine_parts([(Some(&sum), length); 2].into_iter(), sum.algorithm, is_whole);
+        }
+    }
+    if let Some(KeyRecord { secret, grants, user }) = read_back(data) {
+        let key = Key { id: String::new(), secret, grants, user, created: UNIX_EPOCH };
+        let path = &key.secret;
+        assert!(!key.may_write(path) || key.may_read(path));
+        assert!(key.granted_names_in(path).iter().all(|name| !name.contains('/')));
+    }
+    staging::place_of_pointer(&String::from_utf8_lossy(data));
+}
+
+/// An answer with any name in it has only characters that XML allows, and one id.
+fn answers(data: &[u8]) {
+    let name = xml::to_xml_safe(&String::from_utf8_lossy(data));
+    for operation in ["GetObject", "GetObjectAttributes", "CompleteMultipartUpload"] {
+        let answer = S3Error::with_message(S3ErrorCode::NoSuchKey, name.clone()).to_http_response().unwrap();
+        let body = xml::finalize_response(answer, operation, "A1").into_body().collect();
+        let text = String::from_utf8(body.now_or_never().unwrap().unwrap().to_bytes().to_vec()).unwrap();
+        let is_allowed = |letter| matches!(letter, '\t' | '\n' | ' '..='\u{fdcf}' | '\u{fdd1}'..='\u{fffd}' | '\u{10000}'..);
+        assert!(text.chars().all(is_allowed) && text.matches("<RequestId>").count() == 1, "{text:?}");
+    }
+}
+
+#[test]
+fn fuzz_targets_pass_on_corpus_and_random_input() {
+    TARGETS.iter().for_each(gfs_fuzz::check);
+}
+
+/// The long run of `make fuzz`, without coverage. `GFS_FUZZ_TARGET` selects one target.
+#[test]
+#[ignore = "runs for a while; make fuzz calls it"]
+fn fuzz_targets_pass_a_long_run() {
+    let seconds = std::env::var("GFS_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
+    let only = std::env::var("GFS_FUZZ_TARGET").ok();
+    let wanted = TARGETS.iter().filter(|target| only.as_deref().is_none_or(|only| only == target.name));
+    wanted.for_each(|target| gfs_fuzz::drive(target, Duration::from_secs(seconds.unwrap_or(20))));
+}
