@@ -72,6 +72,11 @@ impl Search {
         self.0.depth_max = levels;
         self
     }
+    /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
+    pub fn after(mut self, path: impl Into<String>) -> Self {
+        self.0.after = path.into();
+        self
+    }
 }
 
 /// An entry that [`Gfs::find`](crate::fs::Gfs::find) has found.
@@ -98,7 +103,7 @@ impl Core {
         start: impl Into<At>,
         search: Search,
     ) -> BoxStream<'static, Result<Found>> {
-        self.stream_pages(Ok(start.into()), String::new(), move |core, start, after| {
+        self.stream_pages(Ok(start.into()), search.0.after.clone(), move |core, start, after| {
             let search = search.0.clone();
             async move { core.find_page(&start, search, after).await }
         })

@@ -34,6 +34,14 @@ pub(super) fn convert_lookup_error(error: fs::Error, location: &Path) -> Error {
     convert_error(error, location)
 }
 
+/// For calls on an open file. `NotFound` makes the caller open the object again.
+pub(super) fn convert_read_error(error: fs::Error, location: &Path) -> Error {
+    if error.kind() == ErrorKind::Changed {
+        return Error::NotFound { path: location.to_string(), source: error.into() };
+    }
+    convert_error(error, location)
+}
+
 /// A directory is no object, and nothing is below a file.
 pub(super) fn is_missing(error: &fs::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::WrongType)

@@ -1,12 +1,13 @@
 //! The trait `ObjectStore`: objects are files, and prefixes are directories.
 
 use std::future::ready;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_client::fs::{self, Changes, ErrorKind, File, Kind};
+use gfs_client::fs::{self, At, Changes, ErrorKind, File, Find, Kind};
 
 use super::api::path::Path;
 use super::api::{
@@ -16,17 +17,21 @@ use super::api::{
     collect_bytes,
 };
 use super::attributes::{self, EXTENDED, e_tag_of, parse_e_tag};
-use super::error::{convert_error, convert_lookup_error, generic, is_missing};
+use super::error::{convert_error, convert_lookup_error, convert_read_error, generic, is_missing};
 use super::upload::Upload;
 use super::{get_result, list_result, put_result};
 use crate::GfsStore;
 
 /// How many objects are deleted, or asked for their lengths, at the same time.
 const CALLS_AT_A_TIME: usize = 16;
-/// A range up to this length is read in one call. A stream would first ask for the length of the file.
-const ONE_READ_BYTES_MAX: u64 = 1 << 20;
-/// How many times `get` starts again because other clients replace the object meanwhile.
-const ROUNDS_MAX: u32 = 16;
+/// A range up to this length is read in one call. A stream first holds the file, which is a change at the masters.
+const ONE_READ_BYTES_MAX: u64 = 8 << 20;
+/// A list begins at an offset of up to this length, which is sure to be a valid path. Longer ones only filter.
+const OFFSET_BYTES_MAX: usize = 255;
+/// Mode bits that let a program run with the rights of its owner or group. New content never gets them.
+const SET_ID: u32 = 0o6000;
+/// How many times a read starts again because other clients replace the object meanwhile.
+const ROUNDS_MAX: u32 = 32;
 /// The names of unfinished files and of the gateway's uploads begin with this.
 const HIDDEN: &str = ".gfs-";
 
@@ -37,7 +42,10 @@ impl ObjectStore for GfsStore {
         let conflict =
             |error: fs::Error| Error::Precondition { path: location.to_string(), source: error.into() };
         let write = match &options.mode {
-            PutMode::Overwrite => write.fresh().parents().changes(changes_for(&options.attributes)?),
+            PutMode::Overwrite => {
+                let kept = rights_of_replaced(self, location).await?.unwrap_or_default();
+                write.fresh().parents().changes(kept.and(changes_for(&options.attributes)?))
+            }
             PutMode::Create => write.only_new().parents().changes(changes_for(&options.attributes)?),
             PutMode::Update(seen) => {
                 let e_tag =
@@ -61,39 +69,44 @@ impl ObjectStore for GfsStore {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let begin = self.fs.begin_file(self.path_of(location)).fresh().parents();
-        let begun = begin.changes(changes_for(&options.attributes)?).await;
+        let begin = self.fs.begin_file(self.path_of(location)).parents();
+        let there = self.fs.attributes(At::from(self.path_of(location)).itself()).await;
+        let begun = if there.is_ok_and(|there| !there.is_file()) {
+            // Replace a link itself, as `put` does.
+            let kept = rights_of_replaced(self, location).await?.unwrap_or_default();
+            begin.fresh().changes(kept.and(changes_for(&options.attributes)?)).await
+        } else {
+            // The new file inherits from the one that is there at the end, but not its attributes as an object.
+            begin.extended(EXTENDED, attributes::encode(&options.attributes)?).await
+        };
         let file = begun.map_err(|error| convert_error(error, location))?;
-        Ok(Box::new(Upload::new(location.clone(), file)))
+        Ok(Box::new(Upload::new(self.fs.clone(), location.clone(), file)))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         if options.version.is_some() {
             return Err(Error::NotSupported { source: "gfs keeps no versions of an object".into() });
         }
-        for _ in 0..ROUNDS_MAX {
-            let file = open_object(self, location).await?;
-            match get_from_file(self, &file, location, &options).await {
-                // The file was deleted or replaced after it was opened.
-                Err(Error::NotFound { .. }) => {}
-                got => return got,
-            }
-        }
-        Err(generic(format!("other clients keep replacing {location}: try again")))
+        let options = &options;
+        read_object(self, location, |file| async move { get_from_file(self, &file, location, options).await })
+            .await
     }
 
-    /// Opens the file once, so that all ranges are of the same object.
+    /// Reads all ranges from one file, so that they are of the same object.
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        let file = open_object(self, location).await?;
-        let size = meta_of_open_file(&file, location).await?.size;
-        let within = |range: &Range<u64>| GetRange::Bounded(range.clone()).as_range(size).map_err(generic);
-        let ranges = ranges.iter().map(within).collect::<Result<Vec<_>>>()?;
-        let file = &file;
-        let fetch = |range: Range<u64>| async move {
-            let length = range.end - range.start;
-            collect_bytes(read_range(file, location, range).await?, Some(length)).await
-        };
-        coalesce_ranges(&ranges, fetch, OBJECT_STORE_COALESCE_DEFAULT).await
+        read_object(self, location, |file| async move {
+            let size = meta_of_open_file(&file, location).await?.size;
+            let within =
+                |range: &Range<u64>| GetRange::Bounded(range.clone()).as_range(size).map_err(generic);
+            let ranges = ranges.iter().map(within).collect::<Result<Vec<_>>>()?;
+            let file = &file;
+            let fetch = |range: Range<u64>| async move {
+                let length = range.end - range.start;
+                collect_bytes(read_range(file, location, range).await?, Some(length)).await
+            };
+            coalesce_ranges(&ranges, fetch, OBJECT_STORE_COALESCE_DEFAULT).await
+        })
+        .await
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
@@ -112,14 +125,26 @@ impl ObjectStore for GfsStore {
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let prefix = prefix.cloned().unwrap_or_default();
-        let found = end_if_missing(self.fs.find(self.path_of(&prefix)).kind(Kind::File).stream(), &prefix);
-        // The path "/" is the prefix itself.
-        let is_hidden = |path: &str| path == "/" || path.split('/').any(|name| name.starts_with(HIDDEN));
-        let files = found.try_filter(move |found| ready(!is_hidden(&found.path))).and_then(move |found| {
-            let location = Path::parse(format!("{prefix}{}", found.path));
-            ready(location.map(|location| (location, found.attributes)).map_err(Error::from))
-        });
-        describe_files(self, files.boxed())
+        let find = self.fs.find(self.path_of(&prefix));
+        list_found(self, prefix, find)
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let prefix = prefix.cloned().unwrap_or_default();
+        let parts = offset.prefix_match(&prefix).into_iter().flatten();
+        let below: String = parts.map(|part| format!("/{}", part.as_ref())).collect();
+        let listed = if below.is_empty() || below.len() > OFFSET_BYTES_MAX {
+            self.list(Some(&prefix))
+        } else {
+            let find = self.fs.find(self.path_of(&prefix)).after(&below);
+            list_earlier_directories(self, &prefix, &below).chain(list_found(self, prefix, find)).boxed()
+        };
+        let offset = offset.clone();
+        listed.try_filter(move |meta| ready(meta.location > offset)).boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
@@ -145,23 +170,33 @@ impl ObjectStore for GfsStore {
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
         // The SDK would also copy a directory.
         open_object(self, from).await?;
-        let copy = self.fs.copy(self.path_of(from), self.path_of(to)).parents();
-        let copy = match options.mode {
-            CopyMode::Overwrite => copy.replace(),
-            CopyMode::Create => copy,
+        let (source, target) = (self.path_of(from), self.path_of(to));
+        let copied = match options.mode {
+            CopyMode::Create => self.fs.copy(source, target).parents().await,
+            CopyMode::Overwrite => match rights_of_replaced(self, to).await? {
+                Some(kept) => copy_over(&self.fs, source, target, kept).await,
+                None => self.fs.copy(source, target).parents().replace().await,
+            },
         };
-        copy.await.map_err(|error| convert_move_error(error, from, to))
+        copied.map_err(|error| convert_move_error(error, from, to))
     }
 
     async fn rename_opts(&self, from: &Path, to: &Path, options: RenameOptions) -> Result<()> {
         // The SDK would also rename a directory.
         open_object(self, from).await?;
         let rename = self.fs.rename(self.path_of(from), self.path_of(to)).parents();
-        let rename = match options.target_mode {
-            RenameTargetMode::Overwrite => rename.replace(),
-            RenameTargetMode::Create => rename,
+        let renamed = match options.target_mode {
+            RenameTargetMode::Create => rename.await,
+            RenameTargetMode::Overwrite => {
+                let kept = rights_of_replaced(self, to).await?.unwrap_or_default();
+                match rename.clone().replace().changes(kept).await {
+                    // Only its owner may change the mode of the source. Another user's file is moved as it is.
+                    Err(error) if error.kind() == ErrorKind::PermissionDenied => rename.replace().await,
+                    renamed => renamed,
+                }
+            }
         };
-        rename.await.map(drop).map_err(|error| convert_move_error(error, from, to))
+        renamed.map(drop).map_err(|error| convert_move_error(error, from, to))
     }
 }
 
@@ -170,6 +205,95 @@ fn changes_for(attributes: &Attributes) -> Result<Changes> {
         return Ok(Changes::new());
     }
     Ok(Changes::new().extended(EXTENDED, attributes::encode(attributes)?))
+}
+
+/// The mode, owner and group that new content gets at this location; `None` if no file is there.
+async fn rights_of_replaced(store: &GfsStore, location: &Path) -> Result<Option<Changes>> {
+    let old = match store.fs.attributes(store.path_of(location)).await {
+        Ok(old) if old.is_file() => old,
+        // Nothing is there, or a link that leads nowhere for this user.
+        Err(error)
+            if is_missing(&error)
+                || matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
+        {
+            return Ok(None);
+        }
+        Err(error) => return Err(convert_error(error, location)),
+        Ok(_) => return Ok(None),
+    };
+    let kept = old.owner.into_iter().fold(Changes::new().mode(old.mode & !SET_ID), Changes::owner);
+    Ok(Some(old.group.into_iter().fold(kept, Changes::group)))
+}
+
+/// Copies under a hidden name, so that the copy gets its name and its rights in one step.
+async fn copy_over(fs: &fs::Gfs, source: String, target: String, rights: Changes) -> fs::Result<()> {
+    let (directory, _) = target.rsplit_once('/').unwrap_or_default();
+    let hidden = format!("{directory}/{HIDDEN}put-{:016x}", RandomState::new().hash_one(&target));
+    let copied = async {
+        fs.copy(source, &hidden).await?;
+        fs.rename(&hidden, target).replace().changes(rights).await.map(drop)
+    };
+    let copied = copied.await;
+    if copied.is_err() {
+        // The first error says more than one of this removal.
+        drop(fs.remove(&hidden).forever().await);
+    }
+    copied
+}
+
+/// The files that a search below `prefix` finds, as objects.
+fn list_found(store: &GfsStore, prefix: Path, find: Find) -> BoxStream<'static, Result<ObjectMeta>> {
+    let found = end_if_missing(find.kind(Kind::File).stream(), &prefix);
+    // The path "/" is the prefix itself.
+    let is_hidden = |path: &str| path == "/" || path.split('/').any(|name| name.starts_with(HIDDEN));
+    let files = found.try_filter(move |found| ready(!is_hidden(&found.path))).and_then(move |found| {
+        let location = Path::parse(format!("{prefix}{}", found.path));
+        ready(location.map(|location| (location, found.attributes)).map_err(Error::from))
+    });
+    describe_files(store, files.boxed())
+}
+
+/// The objects that sort after `offset`, a path below `prefix`, although a search visits them before it: the
+/// directory `a` comes before `a-b`, but the object `a/x` after it.
+fn list_earlier_directories(
+    store: &GfsStore,
+    prefix: &Path,
+    offset: &str,
+) -> BoxStream<'static, Result<ObjectMeta>> {
+    let ends = offset.char_indices().filter(|(_, letter)| *letter < '/');
+    let names = ends.map(|(end, _)| &offset[..end]);
+    let names =
+        names.filter(|name| !name.ends_with('/') && !name.split('/').any(|name| name.starts_with(HIDDEN)));
+    let candidates: Vec<Path> =
+        names.filter_map(|name| Path::parse(format!("{prefix}{name}")).ok()).collect();
+    let store = store.clone();
+    let lists = stream::iter(candidates).map(move |directory| {
+        let store = store.clone();
+        async move {
+            match store.fs.attributes(At::from(store.path_of(&directory)).itself()).await {
+                Ok(found) if found.is_directory() => Ok(store.list(Some(&directory))),
+                Err(error) if !is_missing(&error) => Err(convert_error(error, &directory)),
+                Ok(_) | Err(_) => Ok(stream::empty().boxed()),
+            }
+        }
+    });
+    // As `list` does, leave out directories that the user may not read.
+    let is_closed = |meta: &Result<ObjectMeta>| matches!(meta, Err(Error::PermissionDenied { .. }));
+    lists.buffered(CALLS_AT_A_TIME).try_flatten().filter(move |meta| ready(!is_closed(meta))).boxed()
+}
+
+/// Reads an object, and begins again if the file is deleted or replaced after it was opened.
+async fn read_object<T, F>(store: &GfsStore, location: &Path, read: impl Fn(File) -> F) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    for _ in 0..ROUNDS_MAX {
+        match read(open_object(store, location).await?).await {
+            Err(Error::NotFound { .. }) => {}
+            read => return read,
+        }
+    }
+    Err(generic(format!("other clients keep replacing {location}: try again")))
 }
 
 fn convert_move_error(error: fs::Error, from: &Path, to: &Path) -> Error {
@@ -200,7 +324,7 @@ async fn get_from_file(
 }
 
 async fn read_attributes(store: &GfsStore, file: &File, location: &Path) -> Result<Attributes> {
-    let extended = store.fs.extended(file.id()).await.map_err(|error| convert_error(error, location))?;
+    let extended = store.fs.extended(file.id()).await.map_err(|error| convert_read_error(error, location))?;
     let Some(stored) = extended.get(EXTENDED) else { return Ok(Attributes::new()) };
     attributes::decode(stored)
         .map_err(|error| generic(format!("{location}: remove its damaged attribute {EXTENDED}: {error}")))
@@ -218,9 +342,22 @@ async fn read_range(
         return Ok(stream::empty().boxed());
     }
     if length > ONE_READ_BYTES_MAX {
-        return Ok(file.reader(range).stream().map_err(move |error| convert_error(error, &location)).boxed());
+        // A stream can't begin again, so keep the file readable until its end.
+        let file = match file.hold().await {
+            Ok(held) => held,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(convert_error(error, &location)),
+            // Masters that take no changes, for example because they are full, still serve readers.
+            Err(_) => file.clone(),
+        };
+        // The object was found, so no later error may say that it is missing.
+        let convert = move |error: fs::Error| {
+            let has_gone = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Changed);
+            if has_gone { generic(error) } else { convert_error(error, &location) }
+        };
+        return Ok(file.reader_within(range).stream().map_err(convert).boxed());
     }
-    let bytes = file.read_at(range.start, length).await.map_err(|error| convert_error(error, &location))?;
+    let bytes =
+        file.read_at(range.start, length).await.map_err(|error| convert_read_error(error, &location))?;
     Ok(stream::iter([Ok(bytes)]).boxed())
 }
 
@@ -243,7 +380,7 @@ async fn meta_of_open_file(file: &File, location: &Path) -> Result<ObjectMeta> {
     let seen = file.seen().ok_or_else(|| generic(format!("{location} was opened without its attributes")))?;
     let size = match exact_length(seen) {
         Some(length) => length,
-        None => file.len().await.map_err(|error| convert_error(error, location))?,
+        None => file.len().await.map_err(|error| convert_read_error(error, location))?,
     };
     Ok(meta_of(seen, location.clone(), size))
 }
@@ -260,7 +397,9 @@ fn describe_files(
             if let Some(size) = exact_length(&listed) {
                 return Ok(Some(meta_of(&listed, location, size)));
             }
-            let asked = async { meta_of_open_file(&open_object(&store, &location).await?, &location).await };
+            let location = &location;
+            let asked =
+                read_object(&store, location, |file| async move { meta_of_open_file(&file, location).await });
             match asked.await {
                 Err(Error::NotFound { .. }) => Ok(None),
                 asked => asked.map(Some),

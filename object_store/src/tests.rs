@@ -119,11 +119,96 @@ async fn upload_with_a_missing_part_is_never_completed() {
     assert_eq!(fs.list("/").await.unwrap().len(), 1);
 
     upload.abort().await.unwrap();
+    assert_eq!(fs.list("/").await.unwrap(), []);
     upload.put_part("late".into()).await.unwrap_err();
-    let is_removed = async || {
-        let left = fs.list("/").await?;
-        anyhow::ensure!(left.is_empty(), "{left:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_objects_keep_their_mode_and_owner() {
+    let (_cluster, fs) = start().await;
+    let store = GfsStore::new(fs.clone());
+    let (private, public) = (Path::from("private"), Path::from("public"));
+    for way in ["put", "parts", "copy", "rename"] {
+        let attributes = Attributes::from_iter([(Attribute::ContentType, "text/old")]);
+        store.put_opts(&private, "old".into(), attributes.into()).await.unwrap();
+        fs.change("/private", fs::Changes::new().mode(0o640).owner(7).group(8)).await.unwrap();
+        store.put(&public, way.into()).await.unwrap();
+        match way {
+            "put" => drop(store.put(&private, way.into()).await.unwrap()),
+            "parts" => {
+                let mut upload = store.put_multipart(&private).await.unwrap();
+                upload.put_part(way.into()).await.unwrap();
+                upload.complete().await.unwrap();
+            }
+            "copy" => store.copy(&public, &private).await.unwrap(),
+            _ => store.rename(&public, &private).await.unwrap(),
+        }
+        let file = fs.attributes("/private").await.unwrap();
+        assert_eq!((file.mode, file.owner, file.group), (0o640, Some(7), Some(8)), "{way}");
+        let got = store.get(&private).await.unwrap();
+        assert!(got.attributes.is_empty(), "{way}");
+        assert_eq!(got.bytes().await.unwrap(), way);
+    }
+    assert_eq!(fs.list("/").await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_with_offset_has_exactly_the_later_objects() {
+    let (_cluster, fs) = start().await;
+    let store = GfsStore::new(fs);
+    let mut names = ["d/a/x", "d/a-b/x", "d/a-b.c", "d/a.txt", "d/b/c/x", "d/b/c.d/x", "d/b0", "e"];
+    names.sort_unstable();
+    for name in names {
+        store.put(&name.into(), "".into()).await.unwrap();
+    }
+    for prefix in ["", "d", "d/b"] {
+        for offset in names.into_iter().chain(["", "c", "d", "d/a", "d/a-", "d/b/c.d", "d/b0/x", "d/.a", "z"])
+        {
+            let listed = store.list_with_offset(Some(&prefix.into()), &offset.into());
+            let mut listed: Vec<_> =
+                listed.map_ok(|meta| meta.location.to_string()).try_collect().await.unwrap();
+            listed.sort();
+            let is_wanted = |name: &&str| *name > offset && Path::from(*name).prefix_matches(&prefix.into());
+            assert_eq!(
+                listed,
+                names.into_iter().filter(is_wanted).collect::<Vec<_>>(),
+                "{prefix} after {offset}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_are_read_and_listed_while_replaced() {
+    let (_cluster, fs) = start().await;
+    fs.create_dir("/lake").changes(fs::Changes::new().trash(Duration::ZERO)).await.unwrap();
+    let store = GfsStore::new(fs.clone()).with_root("/lake");
+    let location = Path::from("table");
+    store.put(&location, vec![0; 20 << 20].into()).await.unwrap();
+    let stream = store.get(&location).await.unwrap();
+    let old = fs.attributes("/lake/table").await.unwrap().id;
+    let replacing = async {
+        for round in 1..=30 {
+            store.put(&location, vec![round; 100].into()).await.unwrap();
+        }
+    };
+    let reading = async {
+        loop {
+            let ranges = store.get_ranges(&location, &[0..1, 99..100]).await.unwrap();
+            assert_eq!(ranges[0], ranges[1]);
+            assert_eq!(sizes(&store).await.len(), 1);
+            if ranges[0][0] == 30 {
+                break;
+            }
+        }
+    };
+    tokio::join!(replacing, reading);
+    let is_collected = async || {
+        let left = fs.trash("/lake").await?;
+        anyhow::ensure!(left.len() <= 1, "{left:?}");
         Ok(())
     };
-    eventually("the hidden file is removed", Duration::from_secs(30), is_removed).await.unwrap();
+    eventually("the trash is emptied", Duration::from_secs(60), is_collected).await.unwrap();
+    assert!(fs.attributes(old).await.is_ok(), "the stream holds its file");
+    assert!(stream.bytes().await.unwrap() == vec![0; 20 << 20]);
 }

@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
-use gfs_client::fs::{File, NewFile};
+use gfs_client::fs::{File, Gfs, NewFile};
 
 use super::api::path::Path;
 use super::api::{Error, MultipartUpload, PutPayload, PutResult, Result, UploadPart};
 use super::attributes::e_tag_of;
-use super::error::{convert_error, generic};
+use super::error::{convert_error, generic, is_missing};
 use super::put_result;
 
 #[derive(Debug)]
 pub(super) struct Upload {
+    fs: Gfs,
     location: Path,
     /// `None` once the upload is completed or aborted.
     file: Option<NewFile>,
@@ -25,8 +26,8 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    pub(super) fn new(location: Path, file: NewFile) -> Self {
-        Self { location, file: Some(file), next_offset: 0, unwritten_parts: Arc::default() }
+    pub(super) fn new(fs: Gfs, location: Path, file: NewFile) -> Self {
+        Self { fs, location, file: Some(file), next_offset: 0, unwritten_parts: Arc::default() }
     }
 }
 
@@ -67,8 +68,11 @@ impl MultipartUpload for Upload {
     }
 
     async fn abort(&mut self) -> Result<()> {
-        // The SDK removes the hidden file in the background.
-        self.file = None;
-        Ok(())
+        let Some(file) = self.file.take() else { return Ok(()) };
+        // Dropping the file only starts its removal, which the end of the program can cut short.
+        match self.fs.remove(file.id()).forever().await {
+            Err(error) if !is_missing(&error) => Err(convert_error(error, &self.location)),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 }

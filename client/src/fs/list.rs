@@ -118,6 +118,10 @@ impl Find {
     pub fn depth_max(self, levels: u32) -> Self {
         self.add_condition(|search| search.depth_max(levels))
     }
+    /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
+    pub fn after(self, path: impl Into<String>) -> Self {
+        self.add_condition(|search| search.after(path))
+    }
     /// The entries one after the other, for results that are too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Found>> {
         convert_errors(&self.at, self.fs.core().find(&self.at, self.search))
