@@ -14,6 +14,7 @@ use crate::cache::{Lease, Location};
 use crate::core::Core;
 use crate::entry::{Chunk, ChunkPasses, Entry, Server};
 use crate::opened::FileState;
+use crate::read::CUTS_MAX;
 use crate::session::acquire_within;
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
@@ -66,12 +67,14 @@ impl Core {
     ) -> Result<Arc<Lease>> {
         let began = self.now();
         let left = || patience.saturating_sub(self.now().since(began));
-        match self.lease_or_add_new_chunk(file, index, patience).await {
-            // The file is shorter than expected: count its chunks, then add the missing ones.
-            Err(Error::NotFound { .. } | Error::BadArgument { .. }) => {}
-            found => return found,
+        for _ in 0..CUTS_MAX {
+            match self.lease_or_add_new_chunk(file, index, left()).await {
+                // The file is shorter than expected: count its chunks, then add the missing ones.
+                Err(Error::NotFound { .. } | Error::BadArgument { .. }) => {}
+                found => return found,
+            }
+            self.refresh_chunk_count(file, left()).await?;
         }
-        self.refresh_chunk_count(file, left()).await?;
         self.lease_or_add_new_chunk(file, index, left()).await
     }
 

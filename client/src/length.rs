@@ -12,6 +12,7 @@ use crate::fetch::{AcknowledgedBytes, Piece, PieceReply, read_piece};
 use crate::file::OpenFile;
 use crate::lease::LocatedChunks;
 use crate::opened::{FileEnd, FileState, WrittenChunk};
+use crate::read::CUTS_MAX;
 
 /// How long a writer waits for the masters to store the file's length. If they don't answer, they learn the
 /// length later from the chunkservers' heartbeats.
@@ -58,7 +59,7 @@ impl Core {
 /// The exact length of a file. The masters know it if no client can be writing the file. Otherwise, the
 /// length is the end of the last chunk that contains data.
 async fn exact_length(core: &Core, file: &FileState) -> Result<u64> {
-    match length_from_masters_or_chunks(core, file).await {
+    match length_despite_truncations(core, file).await {
         // A user who may not read the file can't ask its chunks. The leader asks them instead.
         Err(denied @ Error::Denied { .. }) => {
             let at = pb::Address { base: file.id.raw(), path: "/".to_owned(), follow: false };
@@ -69,6 +70,17 @@ async fn exact_length(core: &Core, file: &FileState) -> Result<u64> {
         }
         length => length,
     }
+}
+
+async fn length_despite_truncations(core: &Core, file: &FileState) -> Result<u64> {
+    for _ in 0..CUTS_MAX {
+        match length_from_masters_or_chunks(core, file).await {
+            // Another client has cut off the last chunk. Counting the chunks fails if the whole file is gone.
+            Err(Error::NotFound { .. }) => core.refresh_chunk_count(file, core.patience()).await?,
+            length => return length,
+        }
+    }
+    length_from_masters_or_chunks(core, file).await
 }
 
 async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<u64> {

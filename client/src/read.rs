@@ -22,8 +22,8 @@ use crate::opened::FileState;
 /// Number of bytes requested from a replica at once: one unit. A chunkserver can send a whole, aligned unit
 /// straight from its file, without copying it into memory.
 pub(crate) const UNIT_BYTES: u32 = 1 << 20;
-/// How many times one read may start again because another client has truncated the file.
-const CUTS_MAX: u32 = 16;
+/// How many times one call may start again because another client has truncated the file.
+pub(crate) const CUTS_MAX: u32 = 16;
 
 /// Maximum length of one `read_at`; a reader streams more.
 const READ_BYTES_MAX: u64 = 256 << 20;
