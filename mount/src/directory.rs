@@ -1,10 +1,11 @@
 //! Lists the entries of open directories.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use futures::{StreamExt, TryStreamExt};
-use gfs_client::fs::{Attributes, EntryId, Gfs};
+use futures::{Stream, StreamExt, TryStreamExt};
+use gfs_client::fs::{Attributes, EntryId, Gfs, Result};
 
 use crate::errno::{KernelResult, into_errno};
 
@@ -29,55 +30,38 @@ impl OpenDirectory {
         Self { id, positions: tokio::sync::Mutex::default() }
     }
 
-    /// Returns up to `count` entries from a `readdir` position on, and for each the position of the next entry.
+    /// Returns up to `count` entries from a `readdir` position on, each with the position of the next entry.
     /// Position 0 restarts the listing.
     pub(crate) async fn read_from(
         &self,
         fs: &Gfs,
         position: u64,
         count: usize,
-    ) -> KernelResult<(Vec<Attributes>, Vec<u64>)> {
+    ) -> KernelResult<Vec<(Attributes, u64)>> {
+        let list = |after, page: usize| {
+            fs.list(self.id).after(after).page_size(u32::try_from(page).unwrap_or(0)).stream()
+        };
         let mut positions = self.positions.lock().await;
-        if position == 0 {
-            *positions = NamePositions::default();
-        }
-        let ResumePoint { after, skipped, passed } = positions.resume_point(position);
-        let count = count.clamp(1, ENTRIES_MAX);
-        let page = skipped.saturating_add(passed.len()).saturating_add(count).min(ENTRIES_MAX);
-        let entries: Vec<Attributes> = fs
-            .list(self.id)
-            .after(after)
-            .page_size(u32::try_from(page).unwrap_or(0))
-            .stream()
-            .try_filter(|entry| std::future::ready(!passed.contains(&hash_of_name(&entry.name))))
-            .enumerate()
-            .filter_map(|(at, entry)| std::future::ready((at >= skipped || entry.is_err()).then_some(entry)))
-            .take(count)
-            .try_collect()
-            .await
-            .map_err(into_errno)?;
-        let mut at = position;
-        let mut behind = Vec::with_capacity(entries.len());
-        for entry in &entries {
-            at = positions.assign_position(at, &entry.name);
-            behind.push(at);
-        }
-        Ok((entries, behind))
+        positions.read(position, count, list, |entry: &Attributes| &entry.name).await.map_err(into_errno)
     }
 }
 
-/// Maps `readdir` positions to the names that were returned. A position is the number of names returned before it.
-/// After a seek back, a name keeps its position even if other names were deleted.
+/// Maps `readdir` positions to names. A position is the number of names that were fetched before it. The kernel may take only
+/// a part of an answer, and programs may seek back: a name keeps its position even if other names were deleted.
 #[derive(Debug, Default)]
 struct NamePositions {
-    /// For some positions, the last name returned before that position. A listing can resume after this name.
+    /// For some positions, the last name before that position. A listing can resume after this name.
     before: BTreeMap<u64, String>,
-    /// The hashes of the returned names, in their order.
+    /// The hashes of the fetched names, in their order.
     hashes: Vec<u64>,
+    /// The name with the last of these hashes.
+    last_hashed: String,
+    /// The position after the last answer, if the directory had no more names.
+    end: Option<u64>,
 }
 
 /// Where to continue a listing.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Debug)]
 struct ResumePoint {
     after: String,
     /// How many more names after `after` to skip, besides those in `passed`.
@@ -87,6 +71,41 @@ struct ResumePoint {
 }
 
 impl NamePositions {
+    /// `list` streams the entries after a name, in the order of their names and in pages of the given size.
+    async fn read<T, S: Stream<Item = Result<T>>>(
+        &mut self,
+        position: u64,
+        count: usize,
+        list: impl FnOnce(String, usize) -> S,
+        name_of: fn(&T) -> &str,
+    ) -> Result<Vec<(T, u64)>> {
+        if position == 0 {
+            *self = Self::default();
+        }
+        if self.end.take() == Some(position) {
+            return Ok(Vec::new());
+        }
+        let ResumePoint { after, mut skipped, passed } = self.resume_point(position);
+        let count = count.clamp(1, ENTRIES_MAX);
+        let page = skipped.saturating_add(passed.len()).saturating_add(count).min(ENTRIES_MAX);
+        let mut at = position;
+        let mut place = |name: &str| {
+            if passed.contains(&hash_of_name(name)) {
+                return None;
+            }
+            if skipped > 0 && name > self.last_hashed.as_str() {
+                skipped -= 1;
+                return None;
+            }
+            at = self.assign_position(at, name)?;
+            Some(at)
+        };
+        let placed = list(after, page)
+            .try_filter_map(|entry| ready(Ok(place(name_of(&entry)).map(|next| (entry, next)))));
+        let entries: Vec<(T, u64)> = placed.take(count).try_collect().await?;
+        self.end = entries.last().filter(|_| entries.len() < count).map(|(_, next)| *next);
+        Ok(entries)
+    }
     fn resume_point(&mut self, position: u64) -> ResumePoint {
         let start = self.before.range(..=position).next_back();
         let (known, after) = start.map(|(known, name)| (*known, name.clone())).unwrap_or_default();
@@ -96,25 +115,24 @@ impl NamePositions {
         let skipped = usize::try_from(position - known).unwrap_or(usize::MAX) - passed.len();
         ResumePoint { after, skipped, passed: passed.iter().copied().collect() }
     }
-    /// Records the name that follows `position`, and returns the position after that name.
-    fn assign_position(&mut self, position: u64, name: &str) -> u64 {
+    /// Records the name that follows `position`, and returns the position after that name. `None` if the name was made
+    /// after the listing first passed this place: no position is left for it, and POSIX lets a listing leave it out.
+    fn assign_position(&mut self, position: u64, name: &str) -> Option<u64> {
         let hash = hash_of_name(name);
-        let index = usize::try_from(position).unwrap_or(usize::MAX);
-        let behind = self.hashes.get(index..).unwrap_or_default();
-        let position = match behind.iter().take(ENTRIES_MAX).position(|known| *known == hash) {
-            Some(passed) => position + passed as u64 + 1,
-            None if behind.is_empty() => {
-                // After a seek beyond the returned names, don't store the hash: it would land at the wrong index.
-                if index == self.hashes.len() && index < HASHES_MAX {
-                    self.hashes.push(hash);
-                }
-                position + 1
+        let hashed = self.hashes.len() as u64;
+        let next = if name <= self.last_hashed.as_str() {
+            let behind = self.hashes.get(usize::try_from(position).ok()?..)?;
+            position + behind.iter().position(|known| *known == hash)? as u64 + 1
+        } else {
+            // After a seek beyond the fetched names, don't store the hash: it would land at the wrong index.
+            if position <= hashed && self.hashes.len() < HASHES_MAX {
+                self.hashes.push(hash);
+                name.clone_into(&mut self.last_hashed);
             }
-            // The name was created after the listing first passed this place. It gets no position of its own.
-            None => position,
+            position.max(hashed) + 1
         };
-        self.before.insert(position, name.to_owned());
-        position
+        self.before.insert(next, name.to_owned());
+        Some(next)
     }
 }
 
@@ -126,24 +144,22 @@ fn hash_of_name(name: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use proptest::prelude::*;
+
     use super::*;
 
-    /// Reads names in order from a position on, as [`OpenDirectory::read_from`] does. Returns them with their positions.
+    /// Reads names in order from a position on. Returns them with their positions.
     fn read(
         positions: &mut NamePositions,
         names: &BTreeSet<String>,
         position: u64,
         count: usize,
     ) -> Vec<(String, u64)> {
-        let ResumePoint { after, skipped, passed } = positions.resume_point(position);
-        let rest = names.iter().filter(|name| **name > after);
-        let next = rest.filter(|name| !passed.contains(&hash_of_name(name))).skip(skipped).take(count);
-        let mut at = position;
-        let mut place = |name: &String| {
-            at = positions.assign_position(at, name);
-            (name.clone(), at)
+        let list = |after: String, _| {
+            futures::stream::iter(names.iter().filter(move |name| **name > after).cloned().map(Ok))
         };
-        next.map(&mut place).collect()
+        positions.read(position, count, list, String::as_str).now_or_never().unwrap().unwrap()
     }
 
     #[test]
@@ -182,20 +198,46 @@ mod tests {
     }
 
     #[test]
-    fn listing_ends_although_names_are_added_between_others() {
-        let mut names: BTreeSet<String> = (0..20).map(|number| format!("{number:02}")).collect();
+    fn names_follow_a_long_run_of_deleted_ones() {
+        let mut names: BTreeSet<String> = (0..2500).map(|number| format!("{number:04}")).collect();
         let mut positions = NamePositions::default();
-        read(&mut positions, &names, 0, 20);
-        names.extend((0..5).map(|number| format!("10-{number}")));
-        let mut position = 5;
-        let mut found = Vec::new();
-        loop {
-            let next = read(&mut positions, &names, position, 2);
-            let Some((_, last)) = next.last() else { break };
-            position = *last;
-            found.extend(next.into_iter().map(|(name, _)| name));
-            assert!(found.len() <= 20, "{found:?}");
+        for position in [0, 1000, 2000] {
+            read(&mut positions, &names, position, 1000);
         }
-        assert_eq!(found, names.into_iter().skip(5).collect::<Vec<_>>());
+        names.retain(|name| !("0010".."2400").contains(&name.as_str()));
+        assert_eq!(read(&mut positions, &names, 10, 1), [("2400".to_owned(), 2401)]);
+    }
+
+    proptest! {
+        /// In each step the kernel takes a part of an answer, and other programs make and delete names.
+        #[test]
+        fn lasting_names_are_listed_exactly_once(
+            steps in prop::collection::vec((1..30_usize, 1..30_usize, prop::collection::vec(0..200_u32, 0..40)), 1..20)
+        ) {
+            let name = |number: u32| format!("{number:03}");
+            let mut names: BTreeSet<String> = (0..200).step_by(2).map(name).collect();
+            let mut lasting = names.clone();
+            let mut positions = NamePositions::default();
+            let (mut listed, mut position) = (Vec::new(), 0);
+            for (count, taken, changed) in steps.into_iter().chain(std::iter::repeat((7, 5, Vec::new()))) {
+                let answer = read(&mut positions, &names, position, count);
+                if answer.is_empty() {
+                    break;
+                }
+                for (name, next) in answer.into_iter().take(taken) {
+                    prop_assert!(next > position);
+                    listed.push(name);
+                    position = next;
+                }
+                for changed in changed.into_iter().map(name) {
+                    lasting.remove(&changed);
+                    if !names.remove(&changed) {
+                        names.insert(changed);
+                    }
+                }
+            }
+            prop_assert!(listed.is_sorted_by(|one, next| one < next));
+            prop_assert!(lasting.iter().all(|name| listed.contains(name)));
+        }
     }
 }

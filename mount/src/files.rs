@@ -16,8 +16,8 @@ use crate::ahead::{ReadAhead, ReadPattern};
 use crate::attributes::{FRESH, KernelView};
 use crate::directory_cache::DirectoryCache;
 use crate::entry_names::EntryNames;
-use crate::errno::{KernelResult, into_errno};
-use crate::inode::{Inode, MountContext, SaveScope};
+use crate::errno::{KernelResult, into_errno, is_not_found};
+use crate::inode::{COPIES_BYTES_MAX, Inode, MountContext, SaveScope};
 use crate::memory::MemoryShares;
 use crate::notices::KernelCacheInvalidator;
 use crate::options::MountOptions;
@@ -33,6 +33,8 @@ const CLOSED_MAX: usize = 10_000;
 const PAGES_MAX: usize = 100_000;
 /// Maximum number of files that are saved in the background at a time.
 const SAVES_MAX: usize = 128;
+/// Maximum number of open files that one tick begins to hold.
+const HOLDS_MAX: usize = 256;
 /// Maximum number of closed files that wait to be saved on a mount with `--fast-close`.
 const QUEUE_MAX: usize = 10_000;
 /// A background save that takes longer stops counting towards `SAVES_MAX`, so that a dead chunkserver doesn't
@@ -157,8 +159,13 @@ impl Handle {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
+        if let Some(data) = file.read_copy(&range) {
+            return Ok(data);
+        }
         let window = self.pace.lock().advance_and_size_window(&range);
-        file.ahead.read(&file.file, epoch, range, length, window).await.map_err(into_errno)
+        let read = file.ahead.read(&file.file, epoch, range, length, window).await;
+        // Programs would take `ENOENT` to mean that no file has this name.
+        read.map_err(|error| if is_not_found(&error) { Errno::ESTALE } else { into_errno(error) })
     }
     fn mark_cached_pages_current(&self) {
         match self.opened_at_change.swap(0, Ordering::Relaxed) {
@@ -194,6 +201,7 @@ impl OpenFiles {
             unannounced: UnannouncedFiles::default(),
             notices: KernelCacheInvalidator::default(),
             names: EntryNames::default(),
+            copies: Arc::new(Semaphore::new(COPIES_BYTES_MAX)),
             closes_fast: options.closes_fast,
             removed: Mutex::default(),
         };
@@ -388,6 +396,13 @@ impl OpenFiles {
         };
         file.save_or_retry_later().await;
         !file.is_unsaved()
+    }
+    /// Holds the files that stay open for reading, so that they outlive their deletion by another host. Called every second.
+    pub(crate) fn hold_long_open_files(&self) {
+        let inodes = self.inodes.lock();
+        for file in inodes.values().filter(|file| file.take_turn_to_hold()).take(HOLDS_MAX).cloned() {
+            tokio::spawn(async move { file.hold_for_readers().await });
+        }
     }
     /// Saves writes that no program has synced for some seconds, and forgets files that are not used any more. Called every
     /// second.

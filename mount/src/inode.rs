@@ -6,6 +6,7 @@
 //! [`OpenFiles`]: crate::files::OpenFiles
 
 mod beside;
+mod deleted;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+pub(crate) use self::deleted::{COPIES_BYTES_MAX, ContentCopy, Protection};
 use crate::ahead::ReadAhead;
 use crate::attributes::KernelView;
 use crate::directory_cache::DirectoryCache;
@@ -66,6 +68,8 @@ pub(crate) struct MountContext {
     pub(crate) unannounced: UnannouncedFiles,
     pub(crate) notices: KernelCacheInvalidator,
     pub(crate) names: EntryNames,
+    /// Memory for copies of small files, in bytes.
+    pub(crate) copies: Arc<Semaphore>,
     /// Whether `close` returns before the data is saved. If so, a failed save keeps the data and is retried.
     pub(crate) closes_fast: bool,
     /// When this mount last removed or replaced a name. Link counts fetched before that may be too high.
@@ -105,6 +109,12 @@ struct FileUsage {
     changed_unseen: Option<Instant>,
     /// The hold at the masters that keeps the file usable after its last name is deleted.
     held: Option<File>,
+    /// When to hold the file, if it is open for reading.
+    hold_at: Option<Instant>,
+    /// Keeps the file readable until it is held.
+    copy: Option<ContentCopy>,
+    /// Whether this mount has deleted the last name of the file.
+    is_unlinked_here: bool,
     /// The number of times that changes of this file were lost, and the last error.
     failure: Option<(u64, Errno)>,
     /// The next attempt, after a save has failed.
@@ -201,11 +211,18 @@ impl Inode {
     }
     pub(crate) async fn refresh_attributes(&self) -> Result<()> {
         let asked = Instant::now();
-        let mut entry = self.file.attributes().await?;
-        if entry.length.is_none() {
-            entry.length = Some(self.file.len().await?);
+        let fetch = async {
+            let mut entry = self.file.attributes().await?;
+            if entry.length.is_none() {
+                entry.length = Some(self.file.len().await?);
+            }
+            Ok::<_, Error>(entry)
+        };
+        match fetch.await {
+            Ok(entry) => self.apply_report(&AttributeReport { entry, asked }),
+            Err(error) if is_not_found(&error) && self.is_open() => self.state.lock().mark_deleted(asked),
+            Err(error) => return Err(error),
         }
-        self.apply_report(&AttributeReport { entry, asked });
         Ok(())
     }
     /// Saves changes before a `stat`, because the masters set the timestamps. Skips this if the last save failed:
@@ -270,6 +287,9 @@ impl Inode {
         let mut usage = self.usage.lock();
         usage.handles = usage.handles.saturating_sub(1);
         usage.closed = Some(Instant::now());
+        if usage.handles == 0 {
+            (usage.copy, usage.hold_at) = (None, None);
+        }
         usage.handles == 0
     }
     pub(crate) fn is_open(&self) -> bool {
@@ -298,16 +318,6 @@ impl Inode {
     /// The number of times that changes of this file were lost, and the last error.
     pub(crate) fn last_failure(&self) -> Option<(u64, Errno)> {
         self.usage.lock().failure
-    }
-    /// Keeps the file usable when its last name is deleted.
-    pub(crate) async fn hold(&self) -> KernelResult<()> {
-        let held = self.file.hold().await.map_err(into_errno)?;
-        self.usage.lock().held = Some(held);
-        Ok(())
-    }
-    /// Whether this mount has deleted the last name of the file, and keeps it usable.
-    pub(crate) fn is_held(&self) -> bool {
-        self.usage.lock().held.is_some()
     }
 
     // Content.

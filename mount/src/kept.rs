@@ -1,7 +1,8 @@
 //! Changes that a mount could not store in the cluster before it exited, kept on the local disk. The next mount of
 //! the same cluster stores them (see `restore.rs`).
 //!
-//! There is a directory for each cluster, and in it one file for each changed file:
+//! There is a directory for each cluster. It has the changes of mounts that may do everything, and a directory `user-NAME` for
+//! those of each other user or host. There is one file for each changed file:
 //!
 //! | bytes | |
 //! |---|---|
@@ -36,7 +37,7 @@ const PART: &str = ".part";
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KeptFileInfo {
     pub(crate) file: u64,
-    /// The path of the file; only used in messages.
+    /// The path of the file in the cluster. It starts with an id if its upper part is unknown.
     pub(crate) path: String,
     /// The directory that had the file, and its name there, if they are known.
     pub(crate) place: Option<(u64, String)>,
@@ -75,6 +76,13 @@ impl KeptChanges {
         let path = directory.join(format!("{}-{}", now.as_millis(), self.about.file));
         let part = path.with_extension(&PART[1..]);
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
+        self.encode(&mut file)?;
+        file.sync_all()?;
+        std::fs::rename(&part, &path)?;
+        File::open(directory)?.sync_all()?;
+        Ok(path)
+    }
+    pub(crate) fn encode(&self, file: &mut impl Write) -> io::Result<()> {
         let mut sum = crc32fast::Hasher::new();
         let mut write = |bytes: &[u8]| {
             sum.update(bytes);
@@ -89,11 +97,7 @@ impl KeptChanges {
             write(data)?;
         }
         write(&self.appended)?;
-        file.write_all(&sum.finalize().to_le_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&part, &path)?;
-        File::open(directory)?.sync_all()?;
-        Ok(path)
+        file.write_all(&sum.finalize().to_le_bytes())
     }
 
     /// Parses a file; `None` if it is damaged, or of a newer release.
@@ -109,6 +113,7 @@ impl KeptChanges {
         let mut writes = Vec::with_capacity(about.writes.len());
         for (offset, length) in &about.writes {
             let end = at.checked_add(usize::try_from(*length).ok()?).filter(|end| *end <= content)?;
+            offset.checked_add(*length)?;
             writes.push((*offset, file.slice(at..end)));
             at = end;
         }
@@ -125,6 +130,13 @@ pub(crate) fn directory_for_cluster(cluster: ClusterId) -> Option<PathBuf> {
     Some(all.join(cluster.to_string()))
 }
 
+/// The directory for the changes of a mount. `user` is the name of its token, unless that may do everything.
+pub(crate) fn directory_for_user(of_cluster: &Path, user: Option<&str>) -> PathBuf {
+    let Some(user) = user else { return of_cluster.to_owned() };
+    // The name comes from the network, and must not lead to another directory.
+    of_cluster.join(format!("user-{}", user.replace('%', "%25").replace('/', "%2F")))
+}
+
 /// The kept files in a directory, oldest first.
 pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match std::fs::read_dir(directory) {
@@ -132,7 +144,7 @@ pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
         entries => entries?,
     };
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()?;
-    files.retain(|path| path.extension().is_none());
+    files.retain(|path| path.extension().is_none() && path.is_file());
     files.sort();
     Ok(files)
 }
@@ -173,6 +185,18 @@ mod tests {
             damaged[cut] ^= 1;
             assert_eq!(KeptChanges::parse(&damaged.into()), None);
         }
+    }
+
+    #[test]
+    fn each_user_finds_only_its_own_changes() {
+        let cluster = tempfile::tempdir().unwrap();
+        let directories = [None, Some("alice"), Some("bob"), Some("bob/..")]
+            .map(|user| directory_for_user(cluster.path(), user));
+        let paths = directories.each_ref().map(|directory| some().write(directory).unwrap());
+        assert_eq!(
+            directories.map(|directory| list_files(&directory).unwrap()),
+            paths.map(|path| vec![path])
+        );
     }
 
     /// Later releases must be able to read this.

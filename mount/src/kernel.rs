@@ -1,5 +1,7 @@
 //! Answers the calls of the kernel. A call that has to wait gets its own task, so that it delays no other.
 
+mod reply;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
@@ -11,8 +13,8 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner,
-    PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents,
+    PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
     ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
     ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
@@ -23,11 +25,13 @@ use rustix::fs::{FallocateFlags, OFlags};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
+use self::reply::{GENERATION, reply_attributes, reply_empty, reply_entry, reply_xattr};
 use crate::attributes::{self, MISSING, placeholder_attributes};
 use crate::directory::OpenDirectory;
-use crate::errno::{KernelResult, into_errno};
+use crate::errno::into_errno;
 use crate::files::{Access, Caching, ReportingCall};
 use crate::inode::SaveScope;
+use crate::kernel_names::Caller;
 use crate::space;
 use crate::tree::{KernelEntry, NewEntry, Tree};
 use crate::update::AttributeUpdate;
@@ -40,8 +44,6 @@ const BACKGROUND_MAX: u16 = 128;
 const NAMED_BYTES: usize = 32;
 /// Estimated size of an entry in an answer to `readdirplus`, which includes the attributes.
 const LISTED_BYTES: usize = 160;
-/// The generation of all inodes. It never changes, because ids are never reused.
-const GENERATION: Generation = Generation(0);
 /// Longest name in bytes.
 const NAME_BYTES_MAX: u32 = 255;
 /// The number of files that `df -i` shows. In fact the number is not limited, but programs expect one.
@@ -106,6 +108,7 @@ impl FuseHandler {
     }
     fn make(
         &self,
+        caller: Caller,
         parent: INodeNo,
         name: &OsStr,
         target: Option<&OsStr>,
@@ -116,7 +119,8 @@ impl FuseHandler {
         let target = target.map(OsStr::to_owned);
         self.answer(move |tree| async move {
             let parent = tree.view.entry_id(parent);
-            reply_entry(&tree, reply, tree.make((parent, &name), &wanted, target.as_deref()).await);
+            let make = tree.make((parent, &name), &wanted, target.as_deref());
+            reply_entry(&tree, reply, tree.change_names(caller, &[parent], make).await);
         });
     }
     fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
@@ -124,39 +128,6 @@ impl FuseHandler {
     }
 }
 
-fn reply_entry(tree: &Tree, reply: ReplyEntry, shown: KernelResult<KernelEntry>) {
-    match shown {
-        Ok(shown) => {
-            tree.record_answer(&shown);
-            let validity = &shown.validity;
-            reply.entry_with_ttls(&validity.attributes, &validity.name, &shown.attributes, GENERATION);
-        }
-        Err(error) => reply.error(error),
-    }
-}
-fn reply_attributes(tree: &Tree, reply: ReplyAttr, shown: KernelResult<KernelEntry>) {
-    match shown {
-        Ok(shown) => {
-            tree.record_answer(&shown);
-            reply.attr(&shown.validity.attributes, &shown.attributes);
-        }
-        Err(error) => reply.error(error),
-    }
-}
-fn reply_empty(reply: ReplyEmpty, outcome: KernelResult<()>) {
-    match outcome {
-        Ok(()) => reply.ok(),
-        Err(error) => reply.error(error),
-    }
-}
-fn reply_xattr(reply: ReplyXattr, value: KernelResult<Vec<u8>>, room: u32) {
-    match value.map(|value| (u32::try_from(value.len()).unwrap_or(u32::MAX), value)) {
-        Ok((length, _)) if room == 0 => reply.size(length),
-        Ok((length, _)) if length > room => reply.error(Errno::ERANGE),
-        Ok((_, value)) => reply.data(&value),
-        Err(error) => reply.error(error),
-    }
-}
 fn to_open_flags(flags: i32) -> OFlags {
     OFlags::from_bits_retain(flags.cast_unsigned())
 }
@@ -211,7 +182,8 @@ impl Filesystem for FuseHandler {
         Ok(())
     }
 
-    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer(move |tree| async move {
             // A name that is not UTF-8 can't exist in the cluster.
@@ -224,7 +196,7 @@ impl Filesystem for FuseHandler {
                 // An NFS server looks up `.` and `..` to resolve the inode numbers in its file handles.
                 "." => tree.attributes(id, false).await,
                 ".." => tree.parent_of(id).await,
-                name => tree.look_up(id, name).await,
+                name => tree.look_up(caller, (id, name)).await,
             };
             match shown {
                 // A reply with inode number 0 makes the kernel cache briefly that the name is missing. That saves
@@ -237,29 +209,31 @@ impl Filesystem for FuseHandler {
             }
         });
     }
-    fn forget(&self, _: &Request, ino: INodeNo, _: u64) {
+    fn forget(&self, _: &Request, ino: INodeNo, count: u64) {
         if let Some(tree) = self.tree.get() {
-            tree.forget(tree.view.entry_id(ino));
+            tree.forget(tree.view.entry_id(ino), count);
         }
     }
-    fn getattr(&self, _: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, request: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
+        let caller = Caller(request.pid());
         // The kernel passes a handle only before a read or seek, not for `fstat`.
         let is_for_read = handle.is_some();
         self.answer(move |tree| async move {
-            reply_attributes(&tree, reply, tree.attributes(tree.view.entry_id(ino), is_for_read).await);
+            reply_attributes(&tree, reply, tree.stat(caller, tree.view.entry_id(ino), is_for_read).await);
         });
     }
     fn statx(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: Option<FileHandle>,
         _: u32,
         _: StatxMask,
         reply: ReplyStatx,
     ) {
+        let caller = Caller(request.pid());
         self.answer(move |tree| async move {
-            match tree.attributes(tree.view.entry_id(ino), false).await {
+            match tree.stat(caller, tree.view.entry_id(ino), false).await {
                 Ok(shown) => {
                     tree.record_answer(&shown);
                     let btime = Some(shown.entry.created);
@@ -274,7 +248,7 @@ impl Filesystem for FuseHandler {
     }
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         mode: Option<u32>,
         owner: Option<u32>,
@@ -283,7 +257,7 @@ impl Filesystem for FuseHandler {
         accessed: Option<TimeOrNow>,
         modified: Option<TimeOrNow>,
         _: Option<SystemTime>,
-        _: Option<FileHandle>,
+        handle: Option<FileHandle>,
         _: Option<SystemTime>,
         _: Option<SystemTime>,
         _: Option<SystemTime>,
@@ -291,12 +265,17 @@ impl Filesystem for FuseHandler {
         unprivileged: bool,
         reply: ReplyAttr,
     ) {
+        let caller = Caller(request.pid());
         self.answer(move |tree| async move {
             let id = tree.view.entry_id(ino);
             let owner = owner.map(|owner| tree.view.users.apply(owner));
             let group = group.map(|group| tree.view.groups.apply(group));
             let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
-            reply_attributes(&tree, reply, tree.set_attributes(id, update).await);
+            let changed = match handle {
+                Some(_) => tree.set_attributes(id, update).await,
+                None => tree.set_attributes_by_name(id, update).await,
+            };
+            reply_attributes(&tree, reply, tree.refuse_if_gone(caller, id, changed));
             // This reply gives the kernel a new modification time without making it drop its cached pages. It
             // would then miss changes by other hosts, so drop the pages here.
             if let Some(file) = tree.files.find(id) {
@@ -305,18 +284,19 @@ impl Filesystem for FuseHandler {
         });
     }
 
-    fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
+    fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
+        let caller = Caller(request.pid());
         self.answer(move |tree| async move {
-            match tree.fs.attributes(tree.view.entry_id(ino)).await {
-                Ok(link) if link.is_symlink() => reply.data(link.target.as_bytes()),
-                Ok(_) => reply.error(Errno::EINVAL),
-                Err(error) => reply.error(into_errno(error)),
+            let id = tree.view.entry_id(ino);
+            match tree.refuse_if_gone(caller, id, tree.read_link(id).await) {
+                Ok(target) => reply.data(target.as_bytes()),
+                Err(error) => reply.error(error),
             }
         });
     }
     fn mknod(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -326,11 +306,11 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let Some(kind) = file_type_of_mode(mode) else { return reply.error(Errno::EINVAL) };
-        self.make(parent, name, None, NewEntry { kind, mode, owner, device }, reply);
+        self.make(Caller(request.pid()), parent, name, None, NewEntry { kind, mode, owner, device }, reply);
     }
     fn mkdir(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -339,11 +319,11 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let wanted = NewEntry { kind: FileType::Directory, mode, owner, device: 0 };
-        self.make(parent, name, None, wanted, reply);
+        self.make(Caller(request.pid()), parent, name, None, wanted, reply);
     }
     fn symlink(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
@@ -351,34 +331,39 @@ impl Filesystem for FuseHandler {
         reply: ReplyEntry,
     ) {
         let wanted = NewEntry { kind: FileType::Symlink, mode: 0o777, owner, device: 0 };
-        self.make(parent, name, Some(target.as_os_str()), wanted, reply);
+        self.make(Caller(request.pid()), parent, name, Some(target.as_os_str()), wanted, reply);
     }
-    fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer(move |tree| async move {
             let id = tree.view.entry_id(ino);
             let parent = tree.view.entry_id(parent);
-            reply_entry(&tree, reply, tree.link(id, (parent, &name)).await);
+            let link = tree.link(caller, id, (parent, &name));
+            reply_entry(&tree, reply, tree.change_names(caller, &[id, parent], link).await);
         });
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer(move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
-            reply_empty(reply, tree.remove(at, Remove::only_file).await);
+            let remove = tree.remove(at, Remove::only_file);
+            reply_empty(reply, tree.change_names(caller, &[at.0], remove).await);
         });
     }
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer(move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
-            reply_empty(reply, tree.remove_directory(at).await);
+            reply_empty(reply, tree.change_names(caller, &[at.0], tree.remove_directory(at)).await);
         });
     }
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         new_parent: INodeNo,
@@ -387,16 +372,19 @@ impl Filesystem for FuseHandler {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         let new_name = new_name.to_owned();
         self.answer(move |tree| async move {
             let from = tree.view.entry_id(parent);
             let to = tree.view.entry_id(new_parent);
-            reply_empty(reply, tree.rename((from, &name), (to, &new_name), flags).await);
+            let rename = tree.rename((from, &name), (to, &new_name), flags);
+            reply_empty(reply, tree.change_names(caller, &[from, to], rename).await);
         });
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, how: OpenFlags, _: bool, reply: ReplyOpen) {
+    fn open(&self, request: &Request, ino: INodeNo, how: OpenFlags, _: bool, reply: ReplyOpen) {
+        let caller = Caller(request.pid());
         let access = if how.acc_mode() == OpenAccMode::O_RDONLY { self.read_access } else { Access::Write };
         let wanted = match how.acc_mode() {
             OpenAccMode::O_RDONLY => rustix::fs::Access::READ_OK,
@@ -404,7 +392,7 @@ impl Filesystem for FuseHandler {
             OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
         };
         self.answer(move |tree| async move {
-            match tree.open(tree.view.entry_id(ino), access, wanted).await {
+            match tree.open(caller, tree.view.entry_id(ino), access, wanted).await {
                 Ok((handle, caching)) => {
                     reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
                 }
@@ -414,7 +402,7 @@ impl Filesystem for FuseHandler {
     }
     fn create(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -424,10 +412,13 @@ impl Filesystem for FuseHandler {
         owner: Owner,
         reply: ReplyCreate,
     ) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
         self.answer(move |tree| async move {
-            match tree.create((tree.view.entry_id(parent), &name), &wanted, to_open_flags(how)).await {
+            let parent = tree.view.entry_id(parent);
+            let create = tree.create(caller, (parent, &name), &wanted, to_open_flags(how));
+            match tree.change_names(caller, &[parent], create).await {
                 Ok((made, handle)) => {
                     tree.record_answer(&made);
                     let handle = FileHandle(handle);
@@ -568,11 +559,12 @@ impl Filesystem for FuseHandler {
         });
     }
 
-    fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn opendir(&self, request: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let caller = Caller(request.pid());
         let number = self.next_listing.fetch_add(1, Ordering::Relaxed);
         let listings = self.listings.clone();
         self.answer(move |tree| async move {
-            if let Err(error) = tree.check_may_list(tree.view.entry_id(ino)).await {
+            if let Err(error) = tree.check_may_list(caller, tree.view.entry_id(ino)).await {
                 return reply.error(error);
             }
             listings.lock().insert(number, Arc::new(OpenDirectory::new(tree.view.entry_id(ino))));
@@ -621,19 +613,19 @@ impl Filesystem for FuseHandler {
             match tree.list(&listing, from.saturating_sub(DOTS_END), count).await {
                 Ok(entries) => {
                     for (shown, next) in entries {
-                        let KernelEntry { entry, attributes, validity } = &shown;
-                        let next = next + DOTS_END;
+                        let KernelEntry { entry, attributes, .. } = &shown;
+                        let valid = tree.validity_of_listed(listing.id, &shown);
                         if reply.add(
                             attributes.ino,
-                            next,
+                            next + DOTS_END,
                             &entry.name,
-                            &validity.attributes,
+                            &valid,
                             attributes,
                             GENERATION,
                         ) {
                             break;
                         }
-                        tree.record_answer(&shown);
+                        tree.record_listed(listing.id, &shown, valid);
                     }
                     reply.ok();
                 }
@@ -673,7 +665,7 @@ impl Filesystem for FuseHandler {
 
     fn setxattr(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
@@ -681,28 +673,39 @@ impl Filesystem for FuseHandler {
         _: u32,
         reply: ReplyEmpty,
     ) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         let value = value.to_vec();
         self.answer(move |tree| async move {
-            reply_empty(reply, tree.set_extended(tree.view.entry_id(ino), &name, value, how).await);
+            let id = tree.view.entry_id(ino);
+            reply_empty(
+                reply,
+                tree.refuse_if_gone(caller, id, tree.set_extended(id, &name, value, how).await),
+            );
         });
     }
-    fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+    fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer(move |tree| async move {
-            reply_xattr(reply, tree.extended_value(tree.view.entry_id(ino), &name).await, room);
+            let id = tree.view.entry_id(ino);
+            reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_value(id, &name).await), room);
         });
     }
     fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
+        let caller = Caller(request.pid());
         let is_root = request.uid() == Some(0);
         self.answer(move |tree| async move {
-            reply_xattr(reply, tree.extended_names(tree.view.entry_id(ino), is_root).await, room);
+            let id = tree.view.entry_id(ino);
+            reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_names(id, is_root).await), room);
         });
     }
-    fn removexattr(&self, _: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
         let name = name.to_owned();
         self.answer(move |tree| async move {
-            reply_empty(reply, tree.remove_extended(tree.view.entry_id(ino), &name).await);
+            let id = tree.view.entry_id(ino);
+            reply_empty(reply, tree.refuse_if_gone(caller, id, tree.remove_extended(id, &name).await));
         });
     }
 

@@ -5,6 +5,7 @@
 //! - `files` has the files that programs use, and their handles. An `inode` is one of them: its `state` is the only source of
 //!   what programs are told about it, `write_buffer` has its unsaved writes, and `ahead` reads ahead.
 //! - `entry_names` knows the names of files for messages. `notices` tells the kernel what has changed on other hosts.
+//! - `kernel_names` and `pins` let calls find a name that another host has just replaced.
 //! - `claims` and `unannounced` handle new files that the masters don't know yet.
 //! - `rights` knows what the mount's token may do.
 //! - `mount` mounts and unmounts the file system. `mount_point`, `attach` and `table` know what is mounted where.
@@ -22,14 +23,18 @@ mod entry_names;
 mod errno;
 mod extents;
 mod files;
+#[cfg(test)]
+mod fuzz;
 mod inode;
 mod kept;
 mod kernel;
+mod kernel_names;
 mod memory;
 mod mount;
 mod mount_point;
 mod notices;
 mod options;
+mod pins;
 mod recent;
 mod restore;
 mod rights;

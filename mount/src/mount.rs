@@ -83,7 +83,7 @@ pub enum MountError {
     },
     /// Some writes did not reach the cluster. They are on the local disk.
     #[error(
-        "the cluster did not store all writes: they are kept in {}, and the next mount of this cluster stores them", .directory.display()
+        "the cluster did not store all writes: they are kept in {}, and the next mount of this cluster for the same user stores them", .directory.display()
     )]
     Kept {
         /// The directory with the writes.
@@ -181,12 +181,11 @@ impl Mount {
             let found = found.clone();
             tokio::spawn(async move {
                 let tree = tree.await;
-                let fs = tree.fs.clone();
-                if found.set(tree).is_err() {
+                if found.set(tree.clone()).is_err() {
                     tracing::error!("the directory of a mount was set twice");
                 }
                 if !is_read_only {
-                    store_and_remove_kept_changes(fs).await;
+                    store_and_remove_kept_changes(&tree.fs, &tree.rights).await;
                 }
             })
         };
@@ -353,6 +352,7 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
     let unstored = tokio::time::timeout(LAST_CALLS, tree.files.copy_unstored()).await.unwrap_or_default();
     let directory = kept::directory_for_cluster(tree.fs.cluster_id()).filter(|_| !unstored.is_empty());
     let Some(directory) = directory else { return Err(MountError::Lost) };
+    let directory = kept::directory_for_user(&directory, tree.rights.restricted_name());
     let mut is_all_kept = true;
     for UnstoredChanges { id, writes, appended } in unstored {
         let about = tree.kept_file_info(id);
@@ -383,7 +383,7 @@ async fn open_tree(fs: &Gfs, directory: &str, options: &MountOptions) -> Result<
     let view =
         KernelView { root: root.id, owner, group, users: IdSwap::default(), groups: IdSwap::default() };
     let rights = Rights::of(fs.identity().await?.user);
-    Ok(Arc::new(Tree::new(fs.clone(), rights.adjust_view(view), rights, options)))
+    Ok(Arc::new(Tree::new(fs.clone(), directory, rights.adjust_view(view, options.others), rights, options)))
 }
 
 /// A file system whose calls this process receives.
@@ -440,5 +440,7 @@ async fn run_ticks(tree: Arc<SetOnce<Arc<Tree>>>, notifier: Notifier) {
     loop {
         tokio::time::sleep(TICK).await;
         tree.files.save_due_and_evict_idle();
+        tree.files.hold_long_open_files();
+        tree.pins.release_old();
     }
 }

@@ -4,7 +4,7 @@
 
 use std::fs::File as LocalFile;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 
 use crate::errno::{is_conflict, is_not_found};
 use crate::kept::{self, KeptChanges, KeptFileInfo};
+use crate::rights::Rights;
 
 /// Maximum number of bytes of the original name in the name of an `.unsaved` file.
 const NAME_BYTES: usize = 150;
@@ -28,9 +29,19 @@ enum RestoreOutcome {
     Deleted,
 }
 
-/// Stores all changes that earlier mounts of this cluster have kept on this machine.
-pub(crate) async fn store_and_remove_kept_changes(fs: Gfs) {
-    let Some(directory) = kept::directory_for_cluster(fs.cluster_id()) else { return };
+/// Stores the changes that earlier mounts of this cluster have kept on this machine for the same user.
+pub(crate) async fn store_and_remove_kept_changes(fs: &Gfs, rights: &Rights) {
+    let Some(of_cluster) = kept::directory_for_cluster(fs.cluster_id()) else { return };
+    let of_user = kept::directory_for_user(&of_cluster, rights.restricted_name());
+    if of_user != of_cluster {
+        // Older releases keep all changes here. Root may have mounted for many users.
+        let is_root = rustix::process::geteuid().is_root();
+        store_directory(fs, of_cluster, |about| !is_root || rights.is_user(about.owner.unwrap_or(0))).await;
+    }
+    store_directory(fs, of_user, |_| true).await;
+}
+
+async fn store_directory(fs: &Gfs, directory: PathBuf, is_ours: impl Fn(&KeptFileInfo) -> bool) {
     let listed = spawn_blocking(move || kept::list_files(&directory)).await.map_err(io::Error::other);
     let files = match listed.and_then(|listed| listed) {
         Ok(files) => files,
@@ -47,7 +58,11 @@ pub(crate) async fn store_and_remove_kept_changes(fs: Gfs) {
             continue;
         };
         let file = &kept.about.path;
-        match store_kept(&fs, &kept).await {
+        if !is_ours(&kept.about) {
+            tracing::warn!(kept = %path.display(), "kept changes of another user's file wait for a mount of that user or an administrator");
+            continue;
+        }
+        match store_kept(fs, &kept).await {
             Ok(RestoreOutcome::Stored) => {
                 tracing::warn!(%file, "stored changes that an earlier mount had kept")
             }

@@ -37,12 +37,12 @@ impl Rights {
     }
 
     /// Adjusts the owners that the kernel sees, so that its permission checks agree with those of the masters.
-    pub(crate) fn adjust_view(&self, view: KernelView) -> KernelView {
+    pub(crate) fn adjust_view(&self, view: KernelView, allows_others: bool) -> KernelView {
         match self {
             Self::Full => view,
-            // Show the token's files as the mounting user's. Not if root mounts: root passes the kernel's checks
-            // anyway, and may be mounting on behalf of the token's user.
-            Self::User(user) if view.owner != 0 => KernelView {
+            // Show the token's files as the mounting user's. Not if root mounts for other users: the token's user may be
+            // one of them, and root passes the kernel's checks anyway.
+            Self::User(user) if view.owner != 0 || !allows_others => KernelView {
                 owner: 0,
                 group: 0,
                 users: IdSwap { cluster: user.uid, local: view.owner },
@@ -53,7 +53,15 @@ impl Rights {
         }
     }
 
-    fn is_user(&self, uid: u32) -> bool {
+    /// The name of the token's user or host, unless the token may do everything.
+    pub(crate) fn restricted_name(&self) -> Option<&str> {
+        match self {
+            Self::Full => None,
+            Self::User(user) | Self::Host(user) => Some(&user.name),
+        }
+    }
+
+    pub(crate) fn is_user(&self, uid: u32) -> bool {
         match self {
             Self::Full => true,
             Self::User(user) => uid == user.uid,
@@ -119,11 +127,14 @@ mod tests {
     #[test]
     fn files_of_the_token_show_as_those_of_the_mounting_user() {
         let alice = Rights::of(Some(User::new("alice", UserKind::User, 2001, 2002)));
-        let shown = alice.adjust_view(view(1000));
+        let shown = alice.adjust_view(view(1000), true);
         assert_eq!([2001, 1000, 7].map(|id| shown.users.apply(id)), [1000, 2001, 7]);
         assert_eq!((shown.groups.apply(2002), shown.owner, shown.group), (1000, 0, 0));
-        assert_eq!(alice.adjust_view(view(0)).users.apply(2001), 2001);
-        assert_eq!(Rights::of(None).adjust_view(view(1000)).owner, 1000);
+        assert_eq!(
+            [false, true].map(|others| alice.adjust_view(view(0), others).users.apply(2001)),
+            [0, 2001]
+        );
+        assert_eq!(Rights::of(None).adjust_view(view(1000), true).owner, 1000);
     }
 
     #[test]

@@ -114,6 +114,13 @@ impl FileState {
             (true, true) => AttributeDifference::Hidden,
         }
     }
+    /// Notes that the masters no longer serve the file. Programs that have it open see its last attributes.
+    pub(crate) fn mark_deleted(&mut self, asked: Instant) {
+        (self.stored.links, self.asked) = (0, Some(asked));
+    }
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.stored.links == 0
+    }
     pub(crate) fn mark_outdated(&mut self) {
         self.asked = None;
     }

@@ -1,14 +1,18 @@
 //! Carries out the kernel's calls for names and attributes.
 
+mod extended;
+mod open;
+mod outdated;
+
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::{Errno, FileAttr, FileType, Owner, RenameFlags, TimeOrNow};
 use futures::{StreamExt, TryStreamExt};
-use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Gfs, New, Remove};
+use gfs_client::fs::{Attributes, Cause, Changes, EntryId, Gfs, New, Remove};
 use parking_lot::Mutex;
-use rustix::fs::{Access as Wanted, OFlags, XattrFlags};
+use rustix::fs::{Access as Wanted, OFlags};
 use tokio::time::Instant;
 
 use crate::attributes::{FRESH, KernelView, MODE, SET_GID, split_device, utf8_name, without_set_id_bits};
@@ -16,13 +20,14 @@ use crate::claims::Claims;
 use crate::directory::OpenDirectory;
 use crate::directory_cache::{CachedLookup, DirectoryCache, NAMES_MAX};
 use crate::errno::{
-    KernelResult, cause_of_refusal, into_errno, into_errno_of_owner, is_denied, is_not_found, is_too_large,
-    to_errno,
+    KernelResult, cause_of_refusal, into_errno, into_errno_of_owner, is_not_found, is_too_large, to_errno,
 };
-use crate::files::{Access, Caching, OpenFiles};
+use crate::files::{Access, OpenFiles};
 use crate::inode::{Inode, truncate};
 use crate::kept::KeptFileInfo;
+use crate::kernel_names::{Caller, KernelNames};
 use crate::options::MountOptions;
+use crate::pins::Pins;
 use crate::recent::RecentMap;
 use crate::rights::Rights;
 use crate::space::{BLOCK_BYTES, SpaceCache};
@@ -30,27 +35,43 @@ use crate::state::AttributeReport;
 use crate::unannounced::UnannouncedFile;
 use crate::update::AttributeUpdate;
 
-/// Maximum number of directories whose set-gid bits are remembered. The masters are asked about others.
-const GROUPS_MAX: usize = 50_000;
-/// Prefixes of the extended attributes that the mount stores. Others, such as `security.`, are refused: this
-/// host's kernel would act on them, but other hosts would not.
-const NAMESPACES: [&str; 2] = ["user.", TRUSTED];
-const TRUSTED: &str = "trusted.";
+/// Maximum number of directories whose settings are remembered. The masters are asked about others.
+const DIRECTORIES_MAX: usize = 50_000;
+/// Maximum number of symbolic links whose targets are remembered.
+const TARGETS_MAX: usize = 500;
+/// How often a lookup starts again because the file was replaced before its length was known.
+const LOOKUP_ATTEMPTS: u32 = 32;
 
 /// A mounted directory tree.
 #[derive(Debug)]
 pub(crate) struct Tree {
     pub(crate) fs: Gfs,
+    /// The path of the mounted directory in the cluster.
+    path: String,
     pub(crate) view: KernelView,
     pub(crate) files: OpenFiles,
     pub(crate) space: SpaceCache,
-    rights: Rights,
+    pub(crate) rights: Rights,
     claims: Claims,
-    /// For each directory, the group that its new entries inherit if it has a set-gid bit. Locked briefly, never across
-    /// `.await`.
-    groups: Mutex<RecentMap<EntryId, Option<u32>>>,
+    kernel_names: KernelNames,
+    pub(crate) pins: Pins,
+    /// Locked briefly, never across `.await`.
+    directories: Mutex<RecentMap<EntryId, DirectorySettings>>,
+    /// The targets of symbolic links, which never change. A link can be replaced between its lookup and `readlink`.
+    /// Locked briefly, never across `.await`.
+    targets: Mutex<RecentMap<EntryId, String>>,
     /// Whether `close` returns before the data is saved.
     pub(crate) closes_fast: bool,
+}
+
+/// What a directory passes on to its entries.
+#[derive(Clone, Copy, Debug)]
+struct DirectorySettings {
+    /// The group of new entries, if the directory has a set-gid bit.
+    group: Option<u32>,
+    trash: Option<Duration>,
+    parent: Option<EntryId>,
+    seen: Instant,
 }
 
 /// An entry with the attributes that are reported to the kernel.
@@ -84,24 +105,27 @@ pub(crate) struct NewEntry {
 }
 
 impl Tree {
-    pub(crate) fn new(fs: Gfs, view: KernelView, rights: Rights, options: &MountOptions) -> Self {
-        let closes_fast = options.closes_fast;
-        let files = OpenFiles::new(fs.clone(), view, options);
-        let space = SpaceCache::default();
-        let claims = Claims::default();
-        let groups = Mutex::new(RecentMap::new(GROUPS_MAX));
-        Self { fs, view, files, space, rights, claims, groups, closes_fast }
+    pub(crate) fn new(fs: Gfs, path: &str, view: KernelView, rights: Rights, options: &MountOptions) -> Self {
+        Self {
+            files: OpenFiles::new(fs.clone(), view, options),
+            fs,
+            path: path.trim_end_matches('/').to_owned(),
+            view,
+            space: SpaceCache::default(),
+            rights,
+            claims: Claims::default(),
+            kernel_names: KernelNames::default(),
+            pins: Pins::default(),
+            directories: Mutex::new(RecentMap::new(DIRECTORIES_MAX)),
+            targets: Mutex::new(RecentMap::new(TARGETS_MAX)),
+            closes_fast: options.closes_fast,
+        }
     }
     fn directory_cache(&self) -> &DirectoryCache {
         &self.files.shared.directories
     }
 
-    /// Looks up a name for the kernel, perhaps from the directory cache.
-    pub(crate) async fn look_up(&self, directory: EntryId, name: &str) -> KernelResult<KernelEntry> {
-        let found = self.look_up_cached(directory, name).await?;
-        self.files.shared.names.insert(found.entry.id, (directory, name));
-        Ok(found)
-    }
+    /// Looks up a name, perhaps in the directory cache.
     async fn look_up_cached(&self, directory: EntryId, name: &str) -> KernelResult<KernelEntry> {
         let new = self.files.shared.unannounced.find((directory, name));
         if let Some(new) = new.filter(|new| new.is_unannounced()) {
@@ -111,20 +135,22 @@ impl Tree {
         if let CachedLookup::List(asked) = look {
             match self.fetch_and_cache_listing(directory, asked).await {
                 // Names can be looked up in a directory that may be searched, but not listed.
-                Err(Errno::EACCES) => return self.fetch_entry((directory, name)).await,
+                Err(Errno::EACCES) => return self.fetch_named((directory, name)).await,
                 listed => listed?,
             }
             look = self.directory_cache().look_up(directory, name, Instant::now());
         }
         match look {
             CachedLookup::Missing if self.is_free((directory, name)) => Err(Errno::ENOENT),
-            CachedLookup::Found(entry, left) => match self.files.find(entry.id) {
-                None => Ok(self.to_kernel_entry(*entry, Validity::both(left))),
-                Some(file) if file.is_current() => Ok(self.inode_to_kernel_entry(&file, left)),
-                Some(_) => self.fetch_entry((directory, name)).await,
-            },
-            CachedLookup::Missing | CachedLookup::Ask | CachedLookup::List(_) => {
-                self.fetch_entry((directory, name)).await
+            CachedLookup::Found(entry, left) if !self.pins.contains(entry.id) => {
+                match self.files.find(entry.id) {
+                    None => Ok(self.to_kernel_entry(*entry, Validity::both(left))),
+                    Some(file) if file.is_current() => Ok(self.inode_to_kernel_entry(&file, left)),
+                    Some(_) => self.fetch_named((directory, name)).await,
+                }
+            }
+            CachedLookup::Missing | CachedLookup::Found(..) | CachedLookup::Ask | CachedLookup::List(_) => {
+                self.fetch_named((directory, name)).await
             }
         }
     }
@@ -159,15 +185,58 @@ impl Tree {
         }
     }
 
+    /// The attributes of an entry for `stat`.
+    pub(crate) async fn stat(
+        &self,
+        caller: Caller,
+        id: EntryId,
+        is_for_read: bool,
+    ) -> KernelResult<KernelEntry> {
+        let began = Instant::now();
+        let stat = async {
+            let shown = self.attributes(id, is_for_read).await?;
+            // The call may be an `fstat`, which the kernel does not repeat. The mount only knows which files are open.
+            if shown.entry.is_file() && !self.files.find(id).is_some_and(|file| file.is_open()) {
+                self.check_still_named(&shown.entry, began)?;
+            }
+            Ok(shown)
+        };
+        self.refuse_if_gone(caller, id, stat.await)
+    }
+    pub(crate) async fn read_link(&self, id: EntryId) -> KernelResult<String> {
+        if let Some(target) = self.targets.lock().find(&id) {
+            return Ok(target.clone());
+        }
+        let link = self.fs.attributes(id).await.map_err(into_errno)?;
+        if link.is_symlink() { Ok(link.target) } else { Err(Errno::EINVAL) }
+    }
+
     pub(crate) async fn parent_of(&self, id: EntryId) -> KernelResult<KernelEntry> {
         let above = self.fs.attributes(id).await.map_err(into_errno)?.parent;
         self.attributes(above.filter(|_| id != self.view.root).ok_or(Errno::ENOENT)?, false).await
     }
 
     /// Asks the masters for an entry. The result includes unsaved changes of this mount.
-    pub(crate) async fn fetch_entry(&self, at: impl Into<At>) -> KernelResult<KernelEntry> {
+    async fn fetch_entry(&self, id: EntryId) -> KernelResult<KernelEntry> {
         let asked = Instant::now();
-        let mut entry = self.fs.attributes(at).await.map_err(into_errno)?;
+        let entry = self.fs.attributes(id).await.map_err(into_errno)?;
+        self.complete_report(AttributeReport { entry, asked }).await
+    }
+    /// Like [`Tree::fetch_entry`], for the entry that has a name.
+    async fn fetch_named(&self, at: (EntryId, &str)) -> KernelResult<KernelEntry> {
+        for _ in 0..LOOKUP_ATTEMPTS {
+            let asked = Instant::now();
+            let entry = self.fs.attributes(at).await.map_err(into_errno)?;
+            match self.complete_report(AttributeReport { entry, asked }).await {
+                Err(Errno::ENOENT) => {}
+                found => return found,
+            }
+        }
+        Err(Errno::ESTALE)
+    }
+    /// Adds the length of a file if the masters don't know it.
+    async fn complete_report(&self, report: AttributeReport) -> KernelResult<KernelEntry> {
+        let AttributeReport { mut entry, asked } = report;
         self.directory_cache().cache_attributes(&entry, asked);
         if entry.is_file() && entry.length.is_none() {
             entry.length = Some(self.fs.file_by_id(entry.id).len().await.map_err(into_errno)?);
@@ -182,13 +251,12 @@ impl Tree {
     ) -> KernelResult<impl Iterator<Item = (KernelEntry, u64)>> {
         self.files.announce_new_files(Some(listing.id)).await;
         let asked = Instant::now();
-        let (entries, behind) = listing.read_from(&self.fs, position, count).await?;
+        let entries = listing.read_from(&self.fs, position, count).await?.into_iter();
         Ok(entries
-            .into_iter()
-            .map(move |entry| self.report_to_kernel_entry(AttributeReport { entry, asked }))
-            .zip(behind))
+            .map(move |(entry, next)| (self.report_to_kernel_entry(AttributeReport { entry, asked }), next)))
     }
-    pub(crate) async fn check_may_list(&self, directory: EntryId) -> KernelResult<()> {
+    pub(crate) async fn check_may_list(&self, caller: Caller, directory: EntryId) -> KernelResult<()> {
+        self.refuse_if_replaced(caller, directory, Instant::now()).await?;
         if self.rights.is_full() {
             return Ok(());
         }
@@ -205,46 +273,6 @@ impl Tree {
         }
         Ok(())
     }
-    /// Opens a file. Returns the number of the handle.
-    pub(crate) async fn open(
-        &self,
-        id: EntryId,
-        access: Access,
-        wanted: Wanted,
-    ) -> KernelResult<(u64, Caching)> {
-        self.files.announce_file(id).await;
-        let present = self.files.find(id);
-        let asked = Instant::now();
-        let found = match &present {
-            Some(present) => present.file.attributes().await.map(|entry| (present.file.clone(), entry)),
-            None => self.fs.open_with_attributes(id, &[]).await,
-        };
-        let is_held = present.as_ref().is_some_and(|present| present.is_held());
-        let (file, mut entry) = match found {
-            Ok(found) if found.1.links > 0 || is_held => found,
-            Err(error) if !is_not_found(&error) => return Err(into_errno(error)),
-            // Another host has just deleted or replaced the file, so writes to it would be lost. After `ESTALE`,
-            // the kernel looks the name up again and opens the file that has it now.
-            Ok(_) | Err(_) => {
-                self.directory_cache().record_change(id);
-                return Err(Errno::ESTALE);
-            }
-        };
-        // Check the rights against unsaved attributes, if any: a program may just have changed the mode.
-        let unsaved = present.filter(|present| !self.rights.is_full() && present.is_unsaved());
-        let unsaved =
-            unsaved.map(|present| present.visible_attributes().0).filter(|seen| self.rights.owns(seen));
-        self.rights.check(unsaved.as_ref().unwrap_or(&entry), wanted)?;
-        if access == Access::Write {
-            self.clear_set_id_bits_of_other(&mut entry).await?;
-        }
-        if entry.length.is_none() {
-            entry.length = Some(file.len().await.map_err(into_errno)?);
-        }
-        let opened = self.files.open(file, &AttributeReport { entry, asked }, access);
-        self.invalidate_if_different(id);
-        Ok(opened)
-    }
     /// Notes that the kernel gets these attributes.
     pub(crate) fn record_answer(&self, shown: &KernelEntry) {
         self.files.shared.notices.record_answer(&shown.attributes, shown.validity.attributes);
@@ -259,6 +287,7 @@ impl Tree {
     }
     pub(crate) async fn create(
         self: &Arc<Self>,
+        caller: Caller,
         (directory, new_name): (EntryId, &OsStr),
         wanted: &NewEntry,
         flags: OFlags,
@@ -280,6 +309,7 @@ impl Tree {
             // and opens the file. The kernel would skip that check if we reported the file as just created.
             Err(Errno::EEXIST) if !flags.contains(OFlags::EXCL) => {
                 self.directory_cache().record_name_change((directory, utf8_name(new_name)?), None);
+                self.try_refuse_name(caller, (directory, utf8_name(new_name)?), false);
                 Err(Errno::ESTALE)
             }
             Err(error) => Err(error),
@@ -307,6 +337,7 @@ impl Tree {
         let Some((file, entry)) = drawn else { return Ok(None) };
         self.directory_cache().record_unannounced(at, entry.id);
         self.files.shared.names.insert(entry.id, at);
+        self.kernel_names.record_made(at, &entry);
         let directory = at.0;
         let name = at.1.to_owned();
         let claim = Mutex::new(Some(claim));
@@ -320,7 +351,9 @@ impl Tree {
     pub(crate) fn kept_file_info(&self, id: EntryId) -> KeptFileInfo {
         let places = &self.files.shared.names;
         let path = places.path(id, self.view.root);
-        let place = places.find(id);
+        // The later mount may show another directory.
+        let path = if path.starts_with('/') { format!("{}{path}", self.path) } else { path };
+        let place = places.find(id).or_else(|| self.kernel_names.name_of(id));
         let place = place.map(|(directory, name)| (directory.raw(), name));
         let about = KeptFileInfo { file: id.raw(), path, place, ..KeptFileInfo::default() };
         let Some(file) = self.files.find(id) else { return about };
@@ -373,7 +406,11 @@ impl Tree {
         self.to_kernel_entry(seen, Validity { attributes: fresh, name: named })
     }
     fn to_kernel_entry(&self, entry: Attributes, validity: Validity) -> KernelEntry {
-        self.cache_inherited_group(&entry);
+        if entry.is_directory() {
+            self.remember_directory(&entry);
+        } else if entry.is_symlink() {
+            self.targets.lock().insert(entry.id, entry.target.clone());
+        }
         let attributes = self.view.to_file_attr(&entry, entry.length.unwrap_or(0));
         KernelEntry { entry, attributes, validity }
     }
@@ -388,18 +425,21 @@ impl Tree {
         Ok(self.report_to_kernel_entry(report))
     }
 
-    fn cache_inherited_group(&self, entry: &Attributes) {
-        if entry.is_directory() {
-            self.groups.lock().insert(entry.id, self.inherited_group(entry));
-        }
+    fn remember_directory(&self, directory: &Attributes) -> DirectorySettings {
+        let group = (directory.mode & SET_GID != 0).then(|| self.view.group_or_default(directory));
+        let settings = DirectorySettings {
+            group,
+            trash: directory.trash,
+            parent: directory.parent,
+            seen: Instant::now(),
+        };
+        self.directories.lock().insert(directory.id, settings);
+        settings
     }
-    /// The group that new entries in a directory inherit, if it has a set-gid bit.
-    fn inherited_group(&self, directory: &Attributes) -> Option<u32> {
-        (directory.mode & SET_GID != 0).then(|| self.view.group_or_default(directory))
-    }
-    /// Called when the kernel has dropped an entry from its cache.
-    pub(crate) fn forget(&self, id: EntryId) {
+    /// Called when the kernel has dropped `count` answers with an entry from its cache.
+    pub(crate) fn forget(&self, id: EntryId, count: u64) {
         self.files.forget_pages(id);
+        self.kernel_names.forget(id, count);
     }
 
     async fn initial_attributes(
@@ -407,10 +447,10 @@ impl Tree {
         directory: EntryId,
         wanted: &NewEntry,
     ) -> KernelResult<AttributeUpdate> {
-        let known = self.groups.lock().find(&directory).copied();
+        let known = self.directories.lock().find(&directory).copied();
         let inherited = match known {
-            Some(inherited) => inherited,
-            None => self.inherited_group(&self.attributes(directory, false).await?.entry),
+            Some(known) => known.group,
+            None => self.remember_directory(&self.attributes(directory, false).await?.entry).group,
         };
         let is_directory = wanted.kind == FileType::Directory;
         let set_gid = if is_directory && inherited.is_some() { SET_GID } else { 0 };
@@ -461,6 +501,7 @@ impl Tree {
             Ok(entry) => {
                 self.directory_cache().record_creation((directory, utf8_name(new_name)?), &entry, asked);
                 self.files.shared.names.insert(entry.id, (directory, utf8_name(new_name)?));
+                self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
                 if entry.is_directory() {
                     self.claims.record_new_directory(entry.id, Instant::now());
                 }
@@ -476,6 +517,7 @@ impl Tree {
 
     pub(crate) async fn link(
         &self,
+        caller: Caller,
         id: EntryId,
         (directory, new_name): (EntryId, &OsStr),
     ) -> KernelResult<KernelEntry> {
@@ -486,7 +528,13 @@ impl Tree {
             .record_name_change((directory, utf8_name(new_name)?), linked.is_ok().then_some(id));
         self.directory_cache().record_change(id);
         match linked {
-            Ok(entry) => self.apply_own_change(AttributeReport { entry, asked }).await,
+            Ok(entry) => {
+                self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
+                self.apply_own_change(AttributeReport { entry, asked }).await
+            }
+            Err(error) if is_not_found(&error) && self.is_gone(id).await => {
+                self.refuse_if_gone(caller, id, Err(Errno::ENOENT))
+            }
             Err(error) if is_too_large(&error) => Err(Errno::EMLINK),
             Err(error) if matches!(cause_of_refusal(&error), Some(Cause::IsADirectory { .. })) => {
                 Err(Errno::EPERM)
@@ -527,6 +575,9 @@ impl Tree {
         let removed = only_kind(self.fs.remove(at)).await;
         self.directory_cache().record_name_change(at, None);
         self.files.invalidate_link_counts();
+        if removed.as_ref().err().is_none_or(is_not_found) {
+            self.kernel_names.remove(at);
+        }
         removed.map_err(into_errno)
     }
     /// Called before a name is removed. If it is the last name of an open file, keeps the file usable.
@@ -541,7 +592,7 @@ impl Tree {
         }
         match self.fs.attributes(at).await {
             Ok(entry) => match find_open(entry.id).filter(|_| entry.links <= 1) {
-                Some(open) => open.hold().await,
+                Some(open) => open.hold_for_unlink().await,
                 None => Ok(()),
             },
             Err(error) if is_not_found(&error) => Ok(()),
@@ -590,7 +641,13 @@ impl Tree {
         self.directory_cache().record_name_change(target, moved.as_ref().ok().map(|entry| entry.id));
         self.directory_cache().forget_directory_attributes(target);
         self.files.invalidate_link_counts();
+        // The kernel also drops both names after `ENOENT`.
+        if moved.as_ref().err().is_none_or(is_not_found) {
+            self.kernel_names.remove(source);
+            self.kernel_names.remove(target);
+        }
         let entry = moved.map_err(into_errno)?;
+        self.kernel_names.record_renamed(target, &entry);
         self.directory_cache().record_change(entry.id);
         self.files.shared.names.insert(entry.id, target);
         if let Some(file) = self.files.find(entry.id) {
@@ -599,6 +656,21 @@ impl Tree {
         Ok(())
     }
 
+    /// Like [`Tree::set_attributes`], for a call that may have named the entry by a path.
+    pub(crate) async fn set_attributes_by_name(
+        &self,
+        id: EntryId,
+        update: AttributeUpdate,
+    ) -> KernelResult<KernelEntry> {
+        let began = Instant::now();
+        if update.length.is_some() {
+            // Don't cut a replaced file: programs may still be reading it.
+            self.files.announce_file(id).await;
+            self.check_still_named(&self.fs.attributes(id).await.map_err(into_errno)?, began)?;
+        }
+        let changed = self.set_attributes(id, update).await?;
+        self.check_still_named(&changed.entry, began).map(|()| changed)
+    }
     /// Saves earlier writes, then sets attributes.
     pub(crate) async fn set_attributes(
         &self,
@@ -608,6 +680,10 @@ impl Tree {
         let open = self.files.find(id);
         if !self.rights.is_full() {
             self.prepare_restricted_update(id, &update).await?;
+        }
+        if update.modified.is_some() && open.is_none() {
+            // A new file changes the time of its directory when it reaches the masters.
+            self.files.announce_new_files(Some(id)).await;
         }
         if let Some(length) = update.length {
             let is_changed = match &open {
@@ -679,70 +755,4 @@ impl Tree {
         }
         Ok(())
     }
-
-    pub(crate) async fn extended_value(&self, id: EntryId, key: &OsStr) -> KernelResult<Vec<u8>> {
-        let key = storable_xattr_name(key)?;
-        self.files.announce_file(id).await;
-        let value = self.fs.extended_value(id, key).await.map_err(into_errno)?;
-        value.map(|value| value.to_vec()).ok_or(Errno::NO_XATTR)
-    }
-    /// The names of all extended attributes, each with a NUL at its end. Only root sees those of `trusted.`, as with any
-    /// file system.
-    pub(crate) async fn extended_names(&self, id: EntryId, is_root: bool) -> KernelResult<Vec<u8>> {
-        self.files.announce_file(id).await;
-        let all = match self.fs.extended(id).await {
-            // On Linux, listing attribute names needs no permission, so `ls -l` doesn't expect an error.
-            Err(error) if is_denied(&error) => return Ok(Vec::new()),
-            all => all.map_err(into_errno)?,
-        };
-        let is_shown = |name: &str| is_root || !name.starts_with(TRUSTED);
-        let names = all.keys().filter(|name| storable_xattr_name(OsStr::new(name)).is_ok() && is_shown(name));
-        Ok(names.flat_map(|name| name.bytes().chain([0])).collect())
-    }
-    pub(crate) async fn set_extended(
-        &self,
-        id: EntryId,
-        key: &OsStr,
-        value: Vec<u8>,
-        flags: i32,
-    ) -> KernelResult<()> {
-        let flags = XattrFlags::from_bits_retain(flags.cast_unsigned());
-        let set = self.fs.set_extended(id, storable_xattr_name(key)?, value);
-        let set = match (flags.contains(XattrFlags::CREATE), flags.contains(XattrFlags::REPLACE)) {
-            (false, false) => set,
-            (true, false) => set.only_new(),
-            (false, true) => set.only_existing(),
-            (true, true) => return Err(Errno::EINVAL),
-        };
-        self.files.announce_file(id).await;
-        let asked = Instant::now();
-        let set = set.await;
-        self.directory_cache().record_change(id);
-        match set {
-            Ok(entry) => self.apply_own_change(AttributeReport { entry, asked }).await.map(drop),
-            Err(error) if is_not_found(&error) && flags.contains(XattrFlags::REPLACE) => Err(Errno::NO_XATTR),
-            Err(error) if is_too_large(&error) => Err(Errno::ENOSPC),
-            Err(error) if storable_xattr_name(key)?.starts_with(TRUSTED) => Err(into_errno_of_owner(error)),
-            Err(error) => Err(to_errno(&error)),
-        }
-    }
-    pub(crate) async fn remove_extended(&self, id: EntryId, key: &OsStr) -> KernelResult<()> {
-        let key = storable_xattr_name(key)?;
-        self.files.announce_file(id).await;
-        let asked = Instant::now();
-        let removed = self.fs.remove_extended(id, key).await;
-        self.directory_cache().record_change(id);
-        match removed {
-            Ok(entry) => self.apply_own_change(AttributeReport { entry, asked }).await.map(drop),
-            Err(error) if is_not_found(&error) => Err(Errno::NO_XATTR),
-            Err(error) => Err(to_errno(&error)),
-        }
-    }
-}
-
-/// Checks that the cluster stores extended attributes of this name, and returns the name.
-fn storable_xattr_name(key: &OsStr) -> KernelResult<&str> {
-    let key = utf8_name(key)?;
-    let is_stored = NAMESPACES.iter().any(|space| key.starts_with(space));
-    if is_stored { Ok(key) } else { Err(Errno::ENOTSUP) }
 }

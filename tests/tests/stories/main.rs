@@ -27,6 +27,7 @@ mod mixed;
 mod monitoring;
 mod mount;
 mod mount_life;
+mod mount_names;
 mod passes;
 mod permissions;
 mod reboots;

@@ -1,0 +1,59 @@
+//! The fuzz target of this crate: files with kept changes. `fuzz/src/lib.rs` explains how it runs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use gfs_fuzz::{Dice, Target};
+
+use crate::kept::{KeptChanges, KeptFileInfo};
+
+const TARGET: Target = Target::new("kept", kept);
+
+/// Maximum number of writes in a generated description.
+const WRITES_MAX: u64 = 5;
+
+/// Any file is read or refused, without a panic. What was read is read in the same way after it was written back.
+fn kept(data: &[u8]) {
+    check_file(data.to_vec());
+    // Random changes hardly ever pass the checksum or leave valid JSON, so also supply these.
+    check_file(with_checksum(data.to_vec()));
+    check_file(with_checksum(with_valid_description(Dice::new(data))));
+}
+
+fn with_checksum(mut content: Vec<u8>) -> Vec<u8> {
+    content.extend(crc32fast::hash(&content).to_le_bytes());
+    content
+}
+
+/// The content of a file whose description names any offsets and lengths.
+fn with_valid_description(mut dice: Dice<'_>) -> Vec<u8> {
+    let writes = (0..dice.below(WRITES_MAX)).map(|_| (dice.number(), dice.number())).collect();
+    let about = serde_json::to_vec(&KeptFileInfo { writes, ..KeptFileInfo::default() }).unwrap();
+    let length = if dice.coin() { dice.small_number() } else { u32::try_from(about.len()).unwrap() };
+    [b"gfs-kept\x01\0\0\0".as_slice(), &length.to_le_bytes(), &about, dice.rest()].concat()
+}
+
+fn check_file(file: Vec<u8>) {
+    let Some(kept) = KeptChanges::parse(&Bytes::from(file)) else { return };
+    let lengths = kept.writes.iter().map(|(offset, data)| (*offset, data.len() as u64));
+    assert!(lengths.eq(kept.about.writes.iter().copied()));
+    assert!(kept.about.writes.iter().all(|(offset, length)| offset.checked_add(*length).is_some()));
+    let mut written = Vec::new();
+    kept.encode(&mut written).unwrap();
+    assert_eq!(KeptChanges::parse(&written.into()), Some(kept));
+}
+
+#[test]
+fn fuzz_targets_pass_on_corpus_and_random_input() {
+    gfs_fuzz::check(&TARGET);
+}
+
+/// The long run of `make fuzz`, without coverage: the target exists only in this crate's tests.
+#[test]
+#[ignore = "runs for a while; make fuzz calls it"]
+fn fuzz_targets_pass_a_long_run() {
+    let seconds = std::env::var("GFS_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
+    if std::env::var("GFS_FUZZ_TARGET").ok().is_none_or(|only| only == TARGET.name) {
+        gfs_fuzz::drive(&TARGET, Duration::from_secs(seconds.unwrap_or(20)));
+    }
+}

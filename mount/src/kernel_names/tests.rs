@@ -1,0 +1,84 @@
+//! Tests of the refusals for outdated names.
+
+use gfs_client::{Entry, EntryKind};
+use gfs_proto::time::UnixMs;
+
+use super::*;
+
+const OLD: (EntryId, &str) = (EntryId::ROOT, "old");
+const NEW: (EntryId, &str) = (EntryId::ROOT, "new");
+const THREAD: Caller = Caller(7);
+
+fn entry(id: u64, kind: EntryKind) -> Attributes {
+    let (id, never) = (EntryId::from_raw(id), UnixMs::from_raw(0));
+    let name = String::new();
+    Entry { id, kind, name, created: never, modified: never, replication: 3, chunk_count: 0 }.into()
+}
+
+/// Answers a lookup as the mount does. Returns how long the name is valid; `None` for `ESTALE`.
+fn look_up(names: &KernelNames, at: (EntryId, &str), found: &Attributes) -> Option<Duration> {
+    let lookup = names.begin_lookup(THREAD, at);
+    if names.has_moved(&lookup, found) && names.try_refuse(THREAD, at, lookup.revalidated.is_some()) {
+        names.remove(at);
+        return None;
+    }
+    Some(names.finish_lookup(&lookup, found, FRESH))
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_for_a_moved_file_is_refused_once() {
+    let (names, file) = (KernelNames::default(), entry(9, EntryKind::File));
+    assert_eq!(look_up(&names, OLD, &file), Some(FRESH));
+    let uncached = Some(Duration::ZERO);
+    assert_eq!([(); 2].map(|()| look_up(&names, NEW, &file)), [None, uncached]);
+    // The next call begins with a revalidation, whose refusal the kernel ignores.
+    assert_eq!([(); 3].map(|()| look_up(&names, NEW, &file)), [None, None, uncached]);
+    tokio::time::advance(REPEATED_WITHIN).await;
+    assert_eq!(look_up(&names, NEW, &file), Some(FRESH));
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_call_is_not_refused_for_another_reason() {
+    let names = KernelNames::default();
+    let (replaced, replacing) = (entry(8, EntryKind::File), entry(9, EntryKind::File));
+    look_up(&names, NEW, &replaced);
+    look_up(&names, OLD, &replacing);
+    assert!(names.try_refuse(THREAD, NEW, false), "the open of the replaced file");
+    assert_eq!([(); 2].map(|()| look_up(&names, NEW, &replacing)), [Some(Duration::ZERO); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_rename_to_one_target_is_refused() {
+    let names = KernelNames::default();
+    for file in [8, 9].map(|id| entry(id, EntryKind::File)) {
+        look_up(&names, OLD, &file);
+        assert_eq!(look_up(&names, NEW, &file), None);
+        // The second attempt misses the old name.
+        names.remove(OLD);
+        names.end_call(THREAD);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hard_links_and_forgotten_names_are_no_moves() {
+    let (names, mut file) = (KernelNames::default(), entry(9, EntryKind::File));
+    file.links = 2;
+    assert_eq!([OLD, NEW].map(|at| look_up(&names, at, &file)), [Some(FRESH); 2]);
+    file.change += 1;
+    names.forget(file.id, 1);
+    assert!(names.has_moved(&names.begin_lookup(THREAD, OLD), &file));
+    names.forget(file.id, 1);
+    assert_eq!(look_up(&names, OLD, &file), Some(FRESH));
+}
+
+#[tokio::test(start_paused = true)]
+async fn cached_path_ends_at_an_expired_name() {
+    let names = KernelNames::default();
+    let [top, middle, bottom] = [5, 6, 7].map(|id| entry(id, EntryKind::Directory));
+    look_up(&names, OLD, &top);
+    tokio::time::advance(FRESH + IN_USE).await;
+    look_up(&names, (top.id, "a"), &middle);
+    look_up(&names, (middle.id, "b"), &bottom);
+    assert_eq!(names.cached_path(bottom.id, Instant::now()), Some((top.id, "a/b".to_owned())));
+    assert_eq!(names.cached_path(top.id, Instant::now()), None);
+}
