@@ -224,8 +224,11 @@ impl Lengths {
             Err(Rejected::NoSuchChunk { .. }) => return Ok(None),
             found => found?,
         };
-        let written = self.ensure_primary_and_fetch_length(reign, &chunk).await?;
-        Ok(Some(written).filter(|written| written.point != recorded))
+        match self.ensure_primary_and_fetch_length(reign, &chunk).await {
+            Ok(written) => Ok(Some(written).filter(|written| written.point != recorded)),
+            Err(_) if matches!(self.context.chunk(handle), Err(Rejected::NoSuchChunk { .. })) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Queues a primary's report of what was written to a chunk. If the queue is full, the next heartbeat repeats the

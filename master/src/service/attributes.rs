@@ -83,9 +83,30 @@ pub(super) fn kind_to_message(entry: &Entry) -> pb::FileKind {
     }
 }
 
-/// An entry as clients see it.
+/// An entry of `view` as clients see it.
 pub(super) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attributes, Rejected> {
-    let settled = entry.length().is_some() && !may_have_unrecorded_writes(view, entry)?;
+    Ok(entry_to_attributes(entry, is_settled(view, entry)?))
+}
+
+/// The entry in the result of a command, as clients see it. `view` is a later state, in which others may have changed
+/// or deleted the entry. The command has happened nevertheless, so this can't fail.
+pub(super) fn describe_committed_entry(view: &ReadView, entry: &Entry) -> pb::Attributes {
+    let is_still_settled =
+        |present: Entry| present.length() == entry.length() && is_settled(view, &present) == Ok(true);
+    let settled = if entry.chunk_count == 0 {
+        entry.length().is_some()
+    } else {
+        read::entry(view, entry.id).is_ok_and(is_still_settled)
+    };
+    entry_to_attributes(entry, settled)
+}
+
+/// Whether the length of an entry is exact. The entry must have been read from `view`.
+fn is_settled(view: &ReadView, entry: &Entry) -> Result<bool, Rejected> {
+    Ok(entry.length().is_some() && !may_have_unrecorded_writes(view, entry)?)
+}
+
+fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
     let more = &entry.more;
     let replication = if entry.is_directory() { more.replication } else { entry.replication };
     let (target, device) = match &entry.kind {
@@ -95,7 +116,7 @@ pub(super) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attri
             (String::new(), 0)
         }
     };
-    Ok(pb::Attributes {
+    pb::Attributes {
         id: entry.id.raw(),
         kind: kind_to_message(entry).into(),
         name: entry.name().to_owned(),
@@ -117,7 +138,7 @@ pub(super) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attri
         device,
         settled,
         extended: Vec::new(),
-    })
+    }
 }
 
 pub(super) fn check_extended_names(names: &[String]) -> Result<&[String]> {

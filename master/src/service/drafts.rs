@@ -62,10 +62,10 @@ impl pb::drafts_server::Drafts for Service {
         self.parts.drafts.record_published(published().map(|file| (file.handle, &*file.members)));
         let view = self.caller_view();
         let describe = |entry: &Option<Framed<Entry>>| {
-            let file = entry.as_ref().map(|entry| attributes::describe_entry(&view, &entry.0)).transpose()?;
-            Ok(pb::FileReply { file, rev, chunks: Vec::new() })
+            let file = entry.as_ref().map(|entry| attributes::describe_committed_entry(&view, &entry.0));
+            pb::FileReply { file, rev, chunks: Vec::new() }
         };
-        Ok(Response::new(pb::PublishAllReply { files: made.iter().map(describe).collect::<Result<_>>()? }))
+        Ok(Response::new(pb::PublishAllReply { files: made.iter().map(describe).collect() }))
     }
 
     async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::FileReply> {

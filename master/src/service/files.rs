@@ -162,16 +162,17 @@ impl pb::files_server::Files for Service {
         let index = ChunkIndex::from_raw(request.index);
         let chunk = |view: &ReadView| {
             rights::check_file(view, file, DataUse::Write)?;
-            Ok(read::file_chunks(view, file, index, 1)?.into_iter().next())
+            Ok((read::file_by_id(view, file)?, read::file_chunks(view, file, index, 1)?.into_iter().next()))
         };
-        let (chunk, _) = self.read_state(None, chunk).await?;
+        let ((before, chunk), _) = self.read_state(None, chunk).await?;
         let handle = ChunkHandle::from_raw(request.handle);
         let chunk = chunk.map(|(_, chunk)| chunk).filter(|chunk| chunk.handle == handle);
         let chunk = chunk.ok_or(Error::NoSuchChunk { handle })?;
         let written = self.parts.lengths.ensure_primary_and_fetch_length(&reign, &chunk).await?;
         let command = Command::NoteWrites { writes: vec![written], is_final: false };
         let rev = self.propose_mutation(request.request, command).await?.rev;
-        let entry = read::file_by_id(&self.node.view(), file).map_err(Error::from)?;
+        // The file may have been deleted for good since the command.
+        let entry = read::file_by_id(&self.node.view(), file).unwrap_or(before);
         self.file_reply(CommittedCommand { rev, applied: Applied::Entry { entry } })
     }
 
@@ -331,7 +332,7 @@ impl Service {
             other => return Err(convert::unexpected_answer_error(&other).into()),
         };
         let view = self.caller_view();
-        let mut file = attributes::describe_entry(&view, &entry).map_err(Error::from)?;
+        let mut file = attributes::describe_committed_entry(&view, &entry);
         // With hard links, the stored name may be in a directory that the caller may not search. If so, hide it.
         if entry.more.further_names > 0 && reach::check_main_name(&view, &entry).is_err() {
             (file.name, file.parent) = (String::new(), 0);

@@ -95,6 +95,8 @@ struct Survey {
 impl Survey {
     fn check_next_chunks(&mut self, cluster: &Cluster, view: &dyn View, now: Moment) -> Result<(), Rejected> {
         let Some(from) = self.from else { return Ok(()) };
+        // Since the last step, the file may have been moved and its former directory deleted.
+        self.file = None;
         let rows = read::chunks_of_files(view, from, STEP_CHUNKS)?;
         let last = rows.last().filter(|_| rows.len() == STEP_CHUNKS);
         self.from = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));

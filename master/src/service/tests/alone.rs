@@ -5,6 +5,8 @@ use std::path::Path;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId, Term};
 use gfs_proto::path::FilePath;
+use gfs_proto::pb::drafts_server::Drafts as _;
+use gfs_proto::pb::files_server::Files as _;
 use gfs_proto::pb::master_server::Master as _;
 use gfs_proto::pb::registry_server::Registry as _;
 use gfs_proto::size::ChunkBytes;
@@ -293,4 +295,55 @@ async fn rename_is_one_log_entry() {
     assert_eq!((entries, place().as_deref()), (1, Some("/f")));
     let (renamed, entries) = rename(2, "/g").await;
     assert_eq!((renamed.is_ok(), entries, place().as_deref()), (true, 1, Some("/g")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_change_succeeds_after_its_file_is_gone() {
+    let alone = Alone::start(tempfile::tempdir().unwrap()).await;
+    alone.lead().await;
+    alone.propose(Command::RaiseLevel { level: crate::state::command::LEVEL }).await;
+    let server = alone.register(1, None).await;
+    let open = pb::OpenSessionRequest { nonce: vec![7; 16].into() };
+    let client = alone.service.open_session(Request::new(open)).await.unwrap().into_inner().client;
+    let opened = alone.propose(Command::OpenDrafts { count: 3, given_up: Vec::new() }).await;
+    let Applied::Reserved { handle } = opened else { panic!("{opened}") };
+    let at = |path: &str| Some(pb::Address { base: 0, path: path.into(), follow: false });
+    let small = |path, draft| pb::PublishRequest {
+        target: at(path),
+        length: 5,
+        handle: handle.raw() + draft,
+        servers: vec![server],
+        changes: Some(pb::Changes { replication: Some(1), ..Default::default() }),
+        ..Default::default()
+    };
+    // Each call of this closure sends the same requests.
+    let change_all = async || {
+        let service = &alone.service;
+        let group =
+            pb::PublishAllRequest { request: id(client, 1), files: vec![small("/a", 0), small("/kept", 1)] };
+        let mut replies = service.publish_all(Request::new(group)).await.unwrap().into_inner().files;
+        let single = pb::PublishRequest { request: id(client, 2), ..small("/b", 2) };
+        replies.push(service.publish(Request::new(single)).await.unwrap().into_inner());
+        let rename = pb::MoveRequest {
+            request: id(client, 3),
+            source: at("/b"),
+            target: at("/c"),
+            ..Default::default()
+        };
+        replies.push(service.r#move(Request::new(rename)).await.unwrap().into_inner());
+        let changes = Some(pb::Changes { mode: Some(0o600), ..Default::default() });
+        let change = pb::ChangeRequest { request: id(client, 4), at: at("/c"), changes, condition: None };
+        replies.push(service.change(Request::new(change)).await.unwrap().into_inner());
+        replies.into_iter().map(|reply| reply.file.unwrap()).collect::<Vec<_>>()
+    };
+    let first = change_all().await;
+    assert!(first.iter().all(|file| file.settled && file.length == Some(5)));
+    alone.propose(Command::Truncate { file: EntryId::from_raw(first[0].id), length: 0, cut: None }).await;
+    let remove =
+        pb::RemoveRequest { request: id(client, 5), at: at("/c"), forever: true, ..Default::default() };
+    alone.service.remove(Request::new(remove)).await.unwrap();
+    alone.propose(Command::CollectTrash { limit: 100 }).await;
+    assert!(read::entry(&alone.node.view(), EntryId::from_raw(first[2].id)).is_err());
+    let expected = first.into_iter().map(|file| pb::Attributes { settled: file.name == "kept", ..file });
+    assert_eq!(change_all().await, expected.collect::<Vec<_>>());
 }
