@@ -14,6 +14,8 @@ use crate::exit::{self, IfFound, error_with_advice, failed_with};
 
 /// Maximum number of files that one command restores below a directory. Their paths are kept in memory.
 const RESTORED_MAX: usize = 1_000_000;
+/// Maximum number of entries that are being removed from the trash. The masters commit waiting requests with one sync.
+const REMOVALS_AT_A_TIME: usize = 128;
 
 pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
     let path = &*normalize_path(&args.path);
@@ -194,17 +196,20 @@ async fn kind_of(session: &Session, trashed: &Trashed) -> Result<Kind, Error> {
 /// Deletes entries of the trash for good, without waiting until they expire (GFS §4.4).
 pub(crate) async fn empty(session: &Session, args: &TrashEmpty) -> Result<()> {
     let path = &*normalize_path(&args.path);
-    let mut trash = session.fs.trash(path).stream();
-    let mut count = 0;
-    while let Some(trashed) = trash.try_next().await? {
-        if args.id.is_some_and(|id| id != trashed.entry.id.raw()) {
-            continue;
-        }
+    let is_meant = |trashed: &Trashed| args.id.is_none_or(|id| id == trashed.entry.id.raw());
+    let trash = session.fs.trash(path).stream().try_filter(|trashed| std::future::ready(is_meant(trashed)));
+    let removals = trash.map_err(anyhow::Error::from).map_ok(|trashed| async move {
         let kind = if session.json { kind_of(session, &trashed).await? } else { Kind::File };
         // The entry may have been restored, or have expired, in the meantime.
-        if session.fs.remove_from_trash(trashed.entry.id).await.if_found()?.is_some() {
+        let removed = session.fs.remove_from_trash(trashed.entry.id).await.if_found()?;
+        anyhow::Ok(removed.map(|()| as_json(&trashed, kind)))
+    });
+    let mut removals = std::pin::pin!(removals.try_buffered(REMOVALS_AT_A_TIME));
+    let mut count = 0;
+    while let Some(removed) = removals.try_next().await? {
+        if let Some(line) = removed {
             count += 1;
-            session.print(&as_json(&trashed, kind), String::new)?;
+            session.print(&line, String::new)?;
         }
     }
     if count == 0 && args.id.is_some() {
