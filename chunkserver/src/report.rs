@@ -41,7 +41,8 @@ impl ChangeJournal {
         self.by_age.insert(self.last, (handle, change));
         self.removed += usize::from(change == Change::Removed);
         while self.removed > REMOVED_MAX {
-            let oldest = self.by_age.iter().find(|(_, (_, change))| *change == Change::Removed);
+            // Start at the floor: before it are only replicas that exist, perhaps millions.
+            let oldest = self.by_age.range(self.floor..).find(|(_, (_, change))| *change == Change::Removed);
             let Some((&number, &(handle, _))) = oldest else { break };
             self.remove_change(number);
             self.by_chunk.remove(&handle);
@@ -94,6 +95,16 @@ mod tests {
         let (rest, reached) = journal.changes_since(reached, 2).unwrap();
         assert_eq!((rest, reached), (vec![(chunk(2), Change::Removed)], journal.last_change()));
         assert_eq!(journal.changes_since(reached, 2).unwrap().0, []);
+    }
+
+    #[test]
+    fn old_removals_are_forgotten_and_old_replicas_stay() {
+        let mut journal = ChangeJournal::default();
+        let count = REMOVED_MAX as u64;
+        for raw in 0..3 * count {
+            journal.record(chunk(raw), if raw < count { Change::Changed } else { Change::Removed });
+        }
+        assert_eq!((journal.floor, journal.by_chunk.len()), (ChangeNumber(2 * count), 2 * REMOVED_MAX));
     }
 
     #[test]
