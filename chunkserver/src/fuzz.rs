@@ -184,6 +184,7 @@ impl Bench {
             base: (0..dice.below(4)).map(|_| server(dice)).collect(),
             primary: server(dice),
             writer: dice.coin(),
+            keeps_readers: dice.coin(),
             fresh: dice.coin(),
             accepted: dice.coin(),
             chunk_bytes: ChunkBytes::try_from(CHUNK_BYTES_MIN).unwrap_or(ChunkBytes::DEFAULT),

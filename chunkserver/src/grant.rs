@@ -1,8 +1,6 @@
-//! The leader's orders about one chunk: storing a version, activation, exclusion, local copy, deletion
-//! (docs/protocol.md).
+//! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/protocol.md).
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId, Uuid};
@@ -35,7 +33,9 @@ impl Chunkserver {
             let participation = Replica::decide_participation(us, handle, here, &grant)?;
             let stored = match participation {
                 Participation::AlreadyStored => {
-                    let held = state.replica(handle)?.summary();
+                    let replica = state.replica(handle)?;
+                    replica.refuse_earlier_readers_unless_kept(&grant);
+                    let held = replica.summary();
                     return Ok((held.partial, held.restored));
                 }
                 Participation::Fresh => self.store.create(handle, version),
@@ -206,34 +206,6 @@ impl Chunkserver {
         });
         Ok(inspected.unwrap_or_default())
     }
-
-    /// Deletes a replica that the leader calls garbage, unless this server has stored a newer version in the meantime.
-    pub(crate) fn delete_replica(&self, request: &pb::DeleteReplicaRequest) -> Result<bool> {
-        self.check_order_and_note_term(request.head.clone())?;
-        let handle = ChunkHandle::from_raw(request.handle);
-        let version_max = ChunkVersion::from_raw(request.version_max);
-        if self.find_chunk(handle).is_none() {
-            return Ok(false);
-        }
-        let deleted = self.with_chunk_or_create(handle, |state| {
-            if state.replica.is_none() {
-                return Ok(false);
-            }
-            let deleted =
-                self.store.delete(handle, version_max).map_err(|error| self.to_wire_error(&error))?;
-            if deleted {
-                state.mark_removed();
-                self.record_change(handle, Change::Removed);
-                self.failures.lock().remove(&handle);
-            }
-            Ok(deleted)
-        })?;
-        if deleted {
-            tracing::debug!(%handle, %version_max, "replica deleted");
-            self.deleted_count.fetch_add(1, Ordering::Relaxed);
-        }
-        Ok(deleted)
-    }
 }
 
 /// Refuses a copy if its handle is in use at another version. Repeating the same order is allowed.
@@ -276,6 +248,7 @@ pub(crate) fn parse_grant(request: &pb::StoreVersionRequest) -> Result<Grant> {
         base: request.base.iter().copied().map(ServerId::from_raw).collect(),
         primary: ServerId::from_raw(request.primary),
         writer: request.writer,
+        keeps_readers: request.keeps_readers,
         fresh: request.fresh,
         accepted: request.accepted,
         chunk_bytes: ChunkBytes::parse(request.chunk_bytes.into()).map_err(Error::bad_argument)?,

@@ -16,6 +16,7 @@ mod expiry;
 mod farewell;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod garbage;
 mod grant;
 mod handler;
 mod heartbeat;

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use futures::stream::{StreamExt, TryStreamExt};
 use gfs_proto::access::{Caller, Mode, closed_error, current_call};
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
 use gfs_proto::link::{Peer, Range};
 use gfs_proto::net::blocking;
 use gfs_proto::{Error, Result, Retry, fault, pb};
@@ -154,6 +154,9 @@ impl Chunkserver {
             }
         };
         let others = grant.members.iter().filter(|member| member.server != us);
+        let committed = chunk.with_state_inline(|state| {
+            state.replica.as_ref().is_some_and(|replica| replica.has_adopted_committed_content(version))
+        });
         let request = pb::AdoptRequest {
             cluster: self.identity()?.0.to_string(),
             handle: chunk.handle.raw(),
@@ -162,6 +165,7 @@ impl Chunkserver {
             primary: grant.primary().map(Into::into),
             origin: adopted.raw(),
             copy_bytes_per_second: rate,
+            committed,
             ..Default::default()
         };
         fault::try_reach("reconcile::before_adopts").await?;
@@ -332,13 +336,19 @@ impl Chunkserver {
             request.primary.ok_or_else(|| Error::bad_argument("the adopt request names no primary"))?;
         let primary = Peer::from(&primary);
         let rate = request.copy_bytes_per_second;
+        let committed = request.committed;
         // Runs as its own task, so that the copy continues if the caller gives up. When the caller repeats
         // the request, the work is already done.
         let server = self.clone();
         let handle = chunk.handle;
         let work = async move {
             let source = FetchSource { peer: &primary, bytes_per_second: rate };
-            server.adopt_content(&chunk, version, content.into(), origin, Some(source)).await
+            server.adopt_content(&chunk, version, content.into(), origin, Some(source)).await?;
+            // With this knowledge the replica serves readers during the next repair, when no primary is active.
+            if committed {
+                server.mark_committed(handle, version, Serial::default());
+            }
+            Ok(())
         };
         let work = tokio::spawn(work.in_current_span());
         let done = async {
@@ -389,6 +399,8 @@ impl Chunkserver {
             state.replica(chunk.handle)?.on_adopted(adopted, same);
             state.wake_waiters_and_drop_tickets();
             self.record_change(chunk.handle, Change::Changed);
+            // An adoption clears the commit mark on the disk.
+            self.schedule_commit_mark(chunk.handle);
             Ok(())
         };
         self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(finish))

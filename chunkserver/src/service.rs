@@ -36,8 +36,9 @@ impl Service for ControlService {
         &self,
         request: Request<pb::DeleteReplicaRequest>,
     ) -> Reply<pb::DeleteReplicaReply> {
-        let deleted = self.0.delete_replica(&request.into_inner())?;
-        Ok(Response::new(pb::DeleteReplicaReply { deleted }))
+        let server = self.0.clone();
+        let delete = move || server.delete_replicas(&request.into_inner());
+        Ok(Response::new(self.0.environment.workers.run(delete).await??))
     }
 
     async fn copy_replica(&self, request: Request<pb::CopyReplicaRequest>) -> Reply<pb::CopyReplicaReply> {

@@ -182,7 +182,7 @@ struct Server {
 }
 
 /// Several chunkservers, a master and a client.
-struct Cluster {
+pub(crate) struct Cluster {
     master: Master,
     master_address: String,
     servers: Vec<Server>,
@@ -273,7 +273,7 @@ impl Cluster {
         ChunkserverClient::connect(format!("http://{}", self.peer(server).address)).await.unwrap()
     }
 
-    fn head(server: u64) -> Option<pb::OrderHead> {
+    pub(crate) fn head(server: u64) -> Option<pb::OrderHead> {
         Some(pb::OrderHead { cluster: CLUSTER.to_string(), term: 1, server })
     }
 
@@ -292,6 +292,7 @@ impl Cluster {
                 fresh: base.is_empty(),
                 accepted: false,
                 member_uuids: Vec::new(),
+                keeps_readers: false,
                 chunk_bytes: CHUNK_BYTES,
             };
             self.control(*server).await.store_version(request).await?;

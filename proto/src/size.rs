@@ -25,6 +25,8 @@ pub const PAYLOAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
 pub const DRAFT_BYTES_MAX: u32 = 1024 * 1024;
 /// Maximum number of files that one call makes or looks up.
 pub const GROUP_MAX: usize = 64;
+/// Maximum number of replicas that one order deletes. A chunkserver needs far less than the order's timeout for them.
+pub const DELETIONS_MAX: usize = 512;
 /// Default number of replicas (GFS §2.3).
 pub const REPLICATION_DEFAULT: u32 = 3;
 /// Largest number of replicas that a file may ask for.

@@ -163,9 +163,13 @@ impl Stage {
                 .map(drop),
             3 => server.activate(&pb::ActivateRequest { head, handle, version }),
             4 => server.exclude(&pb::ExcludeRequest { head, handle, version }).map(drop),
-            5 => server
-                .delete_replica(&pb::DeleteReplicaRequest { head, handle, version_max: version })
-                .map(drop),
+            5 => {
+                let other = pb::GarbageReplica { handle: number(dice, 4), version_max: version };
+                let more = dice.coin().then_some(other).into_iter().collect();
+                server
+                    .delete_replicas(&pb::DeleteReplicaRequest { head, handle, version_max: version, more })
+                    .map(drop)
+            }
             6 => {
                 let (copy, copy_version) = (number(dice, 4), number(dice, 8));
                 let length = dice.coin().then(|| u32::try_from(dice.below(2000)).unwrap_or_default());
@@ -230,6 +234,7 @@ impl Stage {
             content: (dice.below(16) > 0).then_some(content),
             primary: (dice.below(16) > 0).then(|| replica(dice)),
             origin: number(dice, 8),
+            committed: dice.coin(),
         };
         let content = request.content.clone().map(Content::from);
         if self.server.adopt(request).await.is_ok() {
@@ -370,5 +375,6 @@ fn grant(
         chunk_bytes: if dice.below(16) > 0 { CHUNK_BYTES_MIN } else { dice.small_number() },
         accepted: dice.below(8) == 0,
         member_uuids: Vec::new(),
+        keeps_readers: dice.coin(),
     }
 }

@@ -17,6 +17,8 @@ pub(crate) struct Grant {
     pub(crate) primary: ServerId,
     /// Whether mutations are allowed. If not, this grant revokes the lease.
     pub(crate) writer: bool,
+    /// Whether this server goes on serving readers of earlier versions, although the grant has no writer.
+    pub(crate) keeps_readers: bool,
     /// Whether the chunk is new: all members start empty.
     pub(crate) fresh: bool,
     /// An operator has accepted the primary's content, although it may have lost data.

@@ -226,15 +226,23 @@ impl Replica {
             self.progress = CommitProgress::starting_at(held.end, commit);
             self.validation.void_until = Some(now);
         }
-        // Reads that name an older version are normally still served, because the chunk is still the same part of
-        // the file. They are refused after a grant that revokes the lease: copy on write or a truncation may then
-        // replace this chunk in the file (guard copy_without_bump; trap T15).
-        if !grant.writer || starts_empty {
+        if starts_empty {
             self.readable_from = grant.version;
         }
+        self.refuse_earlier_readers_unless_kept(&grant);
         self.summary = held;
         self.grant = Some(grant);
         self.source = None;
+    }
+
+    /// Grant step 2, also if it is repeated: a new leader may resume a grant in order to truncate the chunk.
+    ///
+    /// Reads that name an older version are normally still served, because the chunk is still the same part of the file.
+    /// They are refused if copy on write or a truncation replaces it there (guard *copy_without_bump*; trap T15).
+    pub(crate) fn refuse_earlier_readers_unless_kept(&mut self, grant: &Grant) {
+        if !grant.writer && !grant.keeps_readers {
+            self.readable_from = grant.version;
+        }
     }
 
     /// Grant step 3, at the primary: returns the grant to reconcile, or `Done` if all members have adopted already.
@@ -270,6 +278,11 @@ impl Replica {
         let known = same && self.progress.is_all_committed();
         self.summary = held;
         self.progress = CommitProgress::starting_at(held.end, CommitState::committed_if(known));
+    }
+
+    /// Whether the content that this replica has adopted at `version` is known to be committed.
+    pub(crate) fn has_adopted_committed_content(&self, version: ChunkVersion) -> bool {
+        self.summary.adopted == version && self.progress.is_all_committed()
     }
 
     /// Grant step 3, at the primary: notes the source of the content that all members will adopt.

@@ -165,6 +165,7 @@ impl Bench {
             base: base.unwrap_or_else(|| members.clone()),
             primary: members[0],
             writer: !words.contains(&"reader"),
+            keeps_readers: words.contains(&"kept"),
             fresh: words.contains(&"fresh"),
             accepted: words.contains(&"accepted"),
             chunk_bytes: ChunkBytes::parse(4 * 65_536).unwrap(),
@@ -172,6 +173,7 @@ impl Bench {
         let here = self.replica.as_ref().map(|replica| replica.summary().version);
         let participation = Replica::decide_participation(self.us, CHUNK, here, &grant)?;
         if participation == Participation::AlreadyStored {
+            self.replica.as_mut().unwrap().refuse_earlier_readers_unless_kept(&grant);
             return Ok("known".into());
         }
         let before = self.replica.as_ref().map(Replica::summary).unwrap_or_default();

@@ -74,7 +74,7 @@ pub(crate) fn add_to_disk(
 }
 
 /// The remaining work after a replica was emptied.
-struct OldFileCleanup {
+pub(super) struct OldFileCleanup {
     sequence: u64,
     old: Option<Storage>,
     waiters: Vec<Completion>,
@@ -108,7 +108,7 @@ fn clear_replica_content(
 }
 
 impl OldFileCleanup {
-    fn finish(self, disk: &Arc<Disk>, handle: ChunkHandle) -> Result<()> {
+    pub(super) fn finish(self, disk: &Arc<Disk>, handle: ChunkHandle) -> Result<()> {
         self.waiters.iter().for_each(|waiter| waiter.finish(Err(Error::AdoptionOvertaken { handle })));
         disk.log.wait_durable(self.sequence)?;
         fault::at("store::emptied::before_file");
@@ -216,11 +216,22 @@ fn sync_log_for_repeated_order(disk: &Disk, sequence: u64, summary: ReplicaState
 
 /// Removes a replica if its version is at most `version_max`.
 pub(crate) fn delete(disk: &Arc<Disk>, chunk: &Arc<Chunk>, version_max: ChunkVersion) -> Result<bool> {
+    let cleanup = log_deletion(disk, chunk, version_max, AppendOptions::with_sync())?;
+    cleanup.map_or(Ok(false), |cleanup| cleanup.finish(disk, chunk.handle).map(|()| true))
+}
+
+/// Like [`delete`], but doesn't wait for the log. The caller makes sure that it is synced, and finishes the cleanup.
+pub(super) fn log_deletion(
+    disk: &Disk,
+    chunk: &Arc<Chunk>,
+    version_max: ChunkVersion,
+    options: AppendOptions,
+) -> Result<Option<OldFileCleanup>> {
     let mut permit = disk.log.reserve(SMALL_RECORD_BYTES)?;
     let handle = chunk.handle;
     let mut state = chunk.state.lock();
     if state.removed || state.meta.version > version_max {
-        return Ok(false);
+        return Ok(None);
     }
     let old = disk.storage_of(chunk, &state);
     let waiters = std::mem::take(&mut state.sync_waiters);
@@ -228,10 +239,8 @@ pub(crate) fn delete(disk: &Arc<Disk>, chunk: &Arc<Chunk>, version_max: ChunkVer
     state.removed = true;
     state.overlays.clear();
     let record = Record::Delete { handle };
-    let sequence = disk.log_record(chunk, &mut state, &mut permit, &record, AppendOptions::with_sync());
+    let sequence = disk.log_record(chunk, &mut state, &mut permit, &record, options);
     // Remove the chunk from the list while it is locked, so that no lookup finds a chunk that is being removed.
     disk.chunks.write().remove(&handle);
-    drop(state);
-    OldFileCleanup { sequence, old, waiters }.finish(disk, handle)?;
-    Ok(true)
+    Ok(Some(OldFileCleanup { sequence, old, waiters }))
 }

@@ -33,6 +33,7 @@ impl Cluster {
             fresh: false,
             accepted,
             member_uuids: Vec::new(),
+            keeps_readers: false,
             chunk_bytes: CHUNK_BYTES,
         };
         let stored = self.control(server).await.store_version(request).await?.into_inner();

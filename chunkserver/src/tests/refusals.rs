@@ -55,6 +55,7 @@ async fn failed_copies_leave_nothing_and_can_be_repeated() {
         fresh: false,
         accepted: false,
         member_uuids: Vec::new(),
+        keeps_readers: false,
         chunk_bytes: CHUNK_BYTES,
     };
     assert!(control.store_version(joiner).await.unwrap().into_inner().partial);
@@ -196,6 +197,7 @@ async fn a_waiting_adoption_does_not_block_a_newer_one() {
         fresh: false,
         accepted: false,
         member_uuids: Vec::new(),
+        keeps_readers: false,
         chunk_bytes: CHUNK_BYTES,
     };
     let mut joins = cluster.control(3).await;

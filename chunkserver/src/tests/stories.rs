@@ -324,8 +324,12 @@ async fn a_deletion_does_not_remove_a_newer_version() {
     cluster.grant(1, &[1], &[]).await.unwrap();
     cluster.grant(2, &[1], &[1]).await.unwrap();
     let mut control = cluster.control(1).await;
-    let order =
-        |version_max| pb::DeleteReplicaRequest { head: Cluster::head(1), handle: CHUNK.raw(), version_max };
+    let order = |version_max| pb::DeleteReplicaRequest {
+        head: Cluster::head(1),
+        handle: CHUNK.raw(),
+        version_max,
+        more: Vec::new(),
+    };
     assert!(!control.delete_replica(order(1)).await.unwrap().into_inner().deleted);
     assert!(control.delete_replica(order(2)).await.unwrap().into_inner().deleted);
     assert!(!control.delete_replica(order(2)).await.unwrap().into_inner().deleted);
@@ -440,3 +444,30 @@ async fn members_agree_after_forgetting_expired_sessions() {
 }
 
 const PAUSE: Duration = Duration::from_millis(20);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_member_serves_readers_during_the_next_repair() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.grant(1, &[1], &[]).await.unwrap();
+    let mutation = cluster.mutation(1);
+    cluster.append(1, &mutation, b"cold").await.unwrap();
+    cluster.grant(2, &[1, 2], &[1]).await.unwrap();
+    // Server 1 is lost before anybody has read from server 2. No primary is active until server 3 has its copy.
+    let repair = pb::StoreVersionRequest {
+        head: Cluster::head(2),
+        handle: CHUNK.raw(),
+        version: 3,
+        members: vec![cluster.peer(2).into(), cluster.peer(3).into()],
+        base: vec![2],
+        primary: 2,
+        keeps_readers: true,
+        chunk_bytes: CHUNK_BYTES,
+        ..Default::default()
+    };
+    let mut control = cluster.control(2).await;
+    control.store_version(repair.clone()).await.unwrap();
+    assert_eq!(cluster.read(2, 2).await, &b"cold"[..]);
+    // A new leader resumes the grant for a truncation.
+    control.store_version(pb::StoreVersionRequest { keeps_readers: false, ..repair }).await.unwrap();
+    assert!(matches!(cluster.read_once(2, 2).await, Err(Error::VersionMismatch { .. })));
+}

@@ -49,6 +49,7 @@ pub(crate) fn lead(server: &Chunkserver, handle: u64) {
         fresh: true,
         accepted: false,
         member_uuids: Vec::new(),
+        keeps_readers: false,
         chunk_bytes: CHUNK_BYTES,
     };
     server.store_version(request).unwrap();
@@ -73,7 +74,8 @@ pub(crate) fn append_to(server: &Chunkserver, handle: u64, serial: u64) -> crate
 /// Orders the server to delete a replica.
 pub(crate) fn delete(server: &Chunkserver, handle: u64) -> gfs_proto::Result<bool> {
     let head = Cluster::head(1);
-    server.delete_replica(&pb::DeleteReplicaRequest { head, handle, version_max: 9 })
+    let request = pb::DeleteReplicaRequest { head, handle, version_max: 9, more: Vec::new() };
+    Ok(server.delete_replicas(&request)?.deleted)
 }
 
 /// Reports the other member as failed.
@@ -98,8 +100,7 @@ fn failures_at_ended_versions_are_not_reported() {
         if handle % 2 == 0 {
             server.exclude(&pb::ExcludeRequest { head, handle, version }).unwrap();
         } else {
-            let delete = pb::DeleteReplicaRequest { head, handle, version_max: version };
-            assert!(server.delete_replica(&delete).unwrap());
+            assert!(delete(&server, handle).unwrap());
         }
     }
     lead(&server, 2000);

@@ -40,9 +40,11 @@ const OWN_PAUSE: Duration = Duration::from_millis(1500);
 /// Maximum number of chunks that one heartbeat answer may deny to a server, that is, forbid it to serve. If there
 /// are more, the heartbeat is not answered.
 const DENIED_MAX: usize = 1 << 20;
-/// While a server has more replicas than this to delete, the leader removes no expired trash, because that
-/// would give the server even more to delete.
-const DELETION_BACKLOG_MAX: usize = 100_000;
+/// While a server has more replicas than this to delete, the leader removes expired trash slowly.
+const DELETION_BACKLOG_LONG: usize = 100_000;
+/// While a server has more replicas than this to delete, the leader removes no expired trash. At `DENIED_MAX` the
+/// server would stop serving reads.
+const DELETION_BACKLOG_MAX: usize = DENIED_MAX / 2;
 /// If a server's deletions have failed for this long, its backlog no longer delays the removal of expired trash.
 /// An operator has to look at that server.
 pub(crate) const DELETION_PATIENCE: Duration = Duration::from_secs(60);
@@ -84,6 +86,14 @@ pub(crate) struct TooFewRacks {
     pub(crate) since: Moment,
     /// End of the chunk's lease, if it has one. Until then a client may be writing.
     pub(crate) leased_until: Option<UnixMs>,
+}
+
+/// How many replicas wait for their deletion on the server that is furthest behind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DeletionBacklog {
+    Short,
+    Long,
+    Full,
 }
 
 /// Why the leader can't answer a heartbeat.
@@ -190,14 +200,26 @@ impl Cluster {
         Ok(server.denied.iter().map(|handle| handle.raw()).collect())
     }
 
-    /// Whether a live server has so many replicas to delete that the leader should remove no more expired trash.
-    /// Ignores servers whose deletions have been failing for `DELETION_PATIENCE`.
-    pub(crate) fn has_deletion_backlog(&self, now: Moment) -> bool {
+    /// The backlog of the live servers. Ignores servers whose deletions have been failing for `DELETION_PATIENCE`.
+    pub(crate) fn deletion_backlog(&self, now: Moment) -> DeletionBacklog {
         let refuses_deletions = |server: &Server| {
             server.deletions_failing_since.is_some_and(|since| now.since(since) >= DELETION_PATIENCE)
         };
-        let is_late = |server: &Server| server.is_alive(now) && server.denied.len() > DELETION_BACKLOG_MAX;
-        self.servers.values().any(|server| is_late(server) && !refuses_deletions(server))
+        let servers =
+            self.servers.values().filter(|server| server.is_alive(now) && !refuses_deletions(server));
+        match servers.map(|server| server.denied.len().saturating_sub(server.kept)).max().unwrap_or_default()
+        {
+            waiting if waiting > DELETION_BACKLOG_MAX => DeletionBacklog::Full,
+            waiting if waiting > DELETION_BACKLOG_LONG => DeletionBacklog::Long,
+            _ => DeletionBacklog::Short,
+        }
+    }
+
+    /// Records how many replicas a server may not serve, but has to keep. They are no part of its backlog.
+    pub(crate) fn record_kept_count(&mut self, id: ServerId, kept: usize) {
+        if let Some(server) = self.servers.get_mut(&id) {
+            server.kept = kept;
+        }
     }
 
     /// Records whether a server has answered an order to delete a replica.
@@ -430,9 +452,15 @@ impl Cluster {
         if chunk.members.contains(&id) || pending.is_some_and(|pending| pending.members.contains(&id)) {
             return Membership::Member;
         }
+        let own = self.servers.get(&id).and_then(|server| server.replicas.get(chunk.handle));
+        if own.is_some_and(|replica| replica.version > chunk.version) {
+            return Membership::NewerThanState;
+        }
+        let newest = self.version_newer_than_state(chunk);
         let is_good = |(other, server): &(&ServerId, &Server)| {
             // Trap T22: a server counts only after its full report.
             let replica = server.replicas.get(chunk.handle).filter(|_| server.has_full_report());
+            let replica = replica.filter(|replica| replica.version >= newest);
             server.is_alive(now) && replica.is_some_and(|replica| replica.is_current(chunk, **other))
         };
         let good = self.servers.iter().filter(is_good).count();

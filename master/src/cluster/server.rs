@@ -171,6 +171,8 @@ pub(crate) struct Server {
     pub(super) lost: BTreeMap<ChunkHandle, Moment>,
     /// Chunks that the server holds and may not serve; kept up to date as reports come and the state changes.
     pub(crate) denied: BTreeSet<ChunkHandle>,
+    /// How many of the `denied` replicas were no garbage in the sweep's last pass, such as orphans.
+    pub(super) kept: usize,
     reports: ReportProgress,
 }
 

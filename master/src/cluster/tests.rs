@@ -8,8 +8,8 @@ use gfs_proto::random::{Random, SeededRandom};
 use gfs_proto::time::Moment;
 
 use super::{
-    Cluster, DELETION_BACKLOG_MAX, DENIED_MAX, DiskSpace, HeartbeatRefusal, Registration, Report, ReportPart,
-    ReportedReplica, SILENCE, Server,
+    Cluster, DELETION_BACKLOG_LONG, DELETION_BACKLOG_MAX, DENIED_MAX, DeletionBacklog, DiskSpace,
+    HeartbeatRefusal, Registration, Report, ReportPart, ReportedReplica, SILENCE, Server,
 };
 use crate::state::{Chunk, MemoryState, PendingGrant};
 
@@ -219,11 +219,18 @@ fn too_much_garbage_leaves_a_heartbeat_unanswered() {
         let denied = &mut cluster.servers.get_mut(&server).unwrap().denied;
         *denied = (0..count as u64).map(ChunkHandle::from_raw).collect();
     };
-    deny(&mut cluster, DELETION_BACKLOG_MAX);
-    assert!(!cluster.has_deletion_backlog(at(0)));
+    deny(&mut cluster, DELETION_BACKLOG_LONG);
+    assert_eq!(cluster.deletion_backlog(at(0)), DeletionBacklog::Short);
+    deny(&mut cluster, DELETION_BACKLOG_LONG + 1);
+    assert_eq!(cluster.deletion_backlog(at(0)), DeletionBacklog::Long);
     deny(&mut cluster, DELETION_BACKLOG_MAX + 1);
-    assert!(cluster.has_deletion_backlog(at(0)) && ask(&mut cluster).is_ok());
-    assert!(!cluster.has_deletion_backlog(at(0).plus(SILENCE * 2)), "a silent server does not delay others");
+    assert_eq!(cluster.deletion_backlog(at(0)), DeletionBacklog::Full);
+    assert!(ask(&mut cluster).is_ok());
+    assert_eq!(
+        cluster.deletion_backlog(at(0).plus(SILENCE * 2)),
+        DeletionBacklog::Short,
+        "a silent server does not delay others"
+    );
     deny(&mut cluster, DENIED_MAX + 1);
     assert_eq!(ask(&mut cluster), Err(HeartbeatRefusal::DeniesTooMany));
 }
@@ -358,7 +365,9 @@ fn only_reported_replicas_on_live_servers_count_as_good() {
     let outsider = ServerId::from_raw(4);
     let good = |cluster: &Cluster, now| match cluster.membership_of(outsider, Some(&chunk()), now) {
         Membership::Outsider { good_elsewhere, .. } => good_elsewhere,
-        other @ (Membership::NoSuchChunk | Membership::Member) => panic!("{other:?}"),
+        other @ (Membership::NoSuchChunk | Membership::Member | Membership::NewerThanState) => {
+            panic!("{other:?}")
+        }
     };
     assert_eq!(good(&cluster, at(0)), 3);
     // Trap T22: a server that registered anew counts only after its full report.

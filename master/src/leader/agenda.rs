@@ -68,12 +68,12 @@ impl From<RepairPurpose> for RepairRequest {
 
 impl RepairPlanner<'_> {
     /// Plans a repair of a chunk, unless the servers that it needs are busy with other copies.
-    pub(super) fn plan_repair(&mut self, handle: ChunkHandle, wanted: RepairRequest) -> Result<PlanOutcome> {
+    pub(super) fn plan_repair(&mut self, handle: ChunkHandle, wanted: RepairRequest) -> PlanOutcome {
         let RepairRequest { purpose, leaves, joins } = wanted;
         if self.traffic.free_slots() == 0 || self.jobs.iter().any(|(planned, _)| *planned == handle) {
-            return Ok(PlanOutcome::Later);
+            return PlanOutcome::Later;
         }
-        let chunk = read::chunk(self.view, handle)?;
+        let Some(chunk) = self.chunk_unless_deleted(handle) else { return PlanOutcome::Later };
         for candidate in &mut self.candidates {
             let is_meant = joins.is_none_or(|joins| joins == candidate.server);
             candidate.busy =
@@ -88,7 +88,7 @@ impl RepairPlanner<'_> {
         };
         let Ok(mut choice) = choose(&options) else {
             let is_any_busy = self.candidates.iter().any(|candidate| candidate.busy);
-            return Ok(if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible });
+            return if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible };
         };
         let can_send = |choice: &ChosenMembers| {
             choice.joiners().is_empty()
@@ -102,7 +102,7 @@ impl RepairPlanner<'_> {
             choice = choose(&options).unwrap_or(choice);
         }
         if !can_send(&choice) {
-            return Ok(PlanOutcome::Later);
+            return PlanOutcome::Later;
         }
         let copy = PlannedCopy {
             from: choice.primary,
@@ -111,7 +111,13 @@ impl RepairPlanner<'_> {
         };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
         self.add_job(handle, RepairJob { purpose, copy, leaves, avoid_as_primary, began: self.now });
-        Ok(PlanOutcome::Planned)
+        PlanOutcome::Planned
+    }
+
+    /// The soft state may not know yet that a chunk was deleted. The step must go on nevertheless: the repairs that it
+    /// has planned already hold their share of the traffic until they end.
+    fn chunk_unless_deleted(&self, handle: ChunkHandle) -> Option<Chunk> {
+        read::chunk(self.view, handle).ok()
     }
 
     fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
@@ -237,7 +243,7 @@ impl RepairPlanner<'_> {
         weak: Vec<(RepairRank, ChunkHandle)>,
         running: Option<RepairStage>,
         backoffs: &mut RepairBackoffs,
-    ) -> Result<()> {
+    ) {
         let mut first = running;
         for (rank, handle) in weak {
             // Guard third_before_second: less urgent repairs wait for more urgent ones. So every chunk gets its second
@@ -245,28 +251,22 @@ impl RepairPlanner<'_> {
             if first.is_some_and(|first| first < rank.stage) {
                 break;
             }
-            match self.plan_repair(handle, RepairPurpose::Add(rank.stage).into())? {
+            match self.plan_repair(handle, RepairPurpose::Add(rank.stage).into()) {
                 PlanOutcome::Planned | PlanOutcome::Later => first = Some(rank.stage),
                 PlanOutcome::Impossible => backoffs.record_failure(handle, self.now),
             }
         }
-        Ok(())
     }
 
-    fn plan_surplus_removals(
-        &mut self,
-        chunks: Vec<ChunkHandle>,
-        backoffs: &mut RepairBackoffs,
-    ) -> Result<()> {
+    fn plan_surplus_removals(&mut self, chunks: Vec<ChunkHandle>, backoffs: &mut RepairBackoffs) {
         for handle in chunks {
-            let chunk = read::chunk(self.view, handle)?;
+            let Some(chunk) = self.chunk_unless_deleted(handle) else { continue };
             let leaves = surplus_members(self.cluster, &chunk, &self.candidates, self.now, self.wall);
             let wanted = RepairRequest { leaves, ..RepairPurpose::Trim.into() };
-            if wanted.leaves.is_empty() || self.plan_repair(handle, wanted)? == PlanOutcome::Impossible {
+            if wanted.leaves.is_empty() || self.plan_repair(handle, wanted) == PlanOutcome::Impossible {
                 backoffs.record_failure(handle, self.now);
             }
         }
-        Ok(())
     }
 }
 
@@ -340,7 +340,7 @@ impl Repairer {
             }
         }
         let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
-        planner.plan_missing_replicas(weak, running.filter_map(|job| job.purpose.stage()).min(), backoffs)?;
+        planner.plan_missing_replicas(weak, running.filter_map(|job| job.purpose.stage()).min(), backoffs);
         let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();
         let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =
@@ -352,11 +352,11 @@ impl Repairer {
         let has_other_work = !is_idle || !surplus.is_empty() || !moved.is_empty();
         let imbalance = balance.measure_imbalance(cluster, under_way, chunk_bytes, now);
         if !has_other_work {
-            planner.plan_moves(imbalance, balance, moves, chunk_bytes, is_eligible)?;
+            planner.plan_moves(imbalance, balance, moves, chunk_bytes, is_eligible);
         }
-        planner.plan_surplus_removals(surplus, backoffs)?;
+        planner.plan_surplus_removals(surplus, backoffs);
         for handle in moved {
-            if planner.plan_repair(handle, RepairPurpose::Move.into())? == PlanOutcome::Impossible {
+            if planner.plan_repair(handle, RepairPurpose::Move.into()) == PlanOutcome::Impossible {
                 backoffs.record_failure(handle, now);
             }
         }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
@@ -152,8 +151,8 @@ impl RepairPlanner<'_> {
         under_way: usize,
         chunk_bytes_max: u32,
         is_open: impl Fn(ChunkHandle) -> bool,
-    ) -> Result<()> {
-        let Some(mut imbalance) = imbalance else { return Ok(()) };
+    ) {
+        let Some(mut imbalance) = imbalance else { return };
         let Self { cluster, view, .. } = *self;
         let mut free_slots = MOVES_MAX.saturating_sub(under_way);
         let mut searches = SEARCHED_MAX;
@@ -184,7 +183,7 @@ impl RepairPlanner<'_> {
                     leaves: BTreeSet::from([from]),
                     joins: Some(to),
                 };
-                if self.plan_repair(handle, wanted)? == PlanOutcome::Planned {
+                if self.plan_repair(handle, wanted) == PlanOutcome::Planned {
                     imbalance.record_move(from, to, replica.length.into());
                     free_slots -= 1;
                 } else {
@@ -200,6 +199,5 @@ impl RepairPlanner<'_> {
                 balance.resting.insert(from, self.now);
             }
         }
-        Ok(())
     }
 }

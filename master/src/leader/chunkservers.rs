@@ -10,6 +10,13 @@ use gfs_proto::{Result, pb};
 use super::seams::{Orders, Reply, ServerAddress, SoftState};
 use crate::cluster::Reign;
 
+/// A replica to delete, with the version that its server has reported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct GarbageReplica {
+    pub(super) handle: ChunkHandle,
+    pub(super) version: ChunkVersion,
+}
+
 /// Sends orders to chunkservers by id. Looks up the address, and adds the order's header: cluster, term and server id.
 pub(crate) struct Chunkservers {
     orders: Arc<dyn Orders>,
@@ -85,17 +92,23 @@ impl Chunkservers {
         self.orders.copy_replica(self.soft.address_of(server), request)
     }
 
-    /// Deletes a replica, unless its version is above `version_max`, which means that it has joined a grant meanwhile.
-    pub(super) fn delete_replica(
+    /// Deletes replicas, except those whose version is higher by now, because they have joined a grant. Returns for
+    /// each whether it was deleted. A server of an older release answers only for the first one.
+    pub(super) async fn delete_replicas(
         &self,
         reign: &Reign,
         server: ServerId,
-        handle: ChunkHandle,
-        version_max: ChunkVersion,
-    ) -> Reply<'_, bool> {
+        garbage: &[GarbageReplica],
+    ) -> Result<Vec<bool>> {
+        let mut more = garbage.iter().map(|replica| pb::GarbageReplica {
+            handle: replica.handle.raw(),
+            version_max: replica.version.raw(),
+        });
+        let Some(pb::GarbageReplica { handle, version_max }) = more.next() else { return Ok(Vec::new()) };
         let head = self.order_head(reign, server);
-        let request = pb::DeleteReplicaRequest { head, handle: handle.raw(), version_max: version_max.raw() };
-        self.orders.delete(self.soft.address_of(server), request)
+        let request = pb::DeleteReplicaRequest { head, handle, version_max, more: more.collect() };
+        let reply = self.orders.delete(self.soft.address_of(server), request).await?;
+        Ok(std::iter::once(reply.deleted).chain(reply.more_deleted).take(garbage.len()).collect())
     }
 
     pub(super) fn probe(&self, reign: &Reign, target: ServerAddress) -> Reply<'_, ()> {

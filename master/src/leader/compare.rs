@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 
 use super::options::GrantOptions;
 use super::parts::LeaderParts;
+use super::repair::Repairer;
 use super::writers::is_file_writable;
 use crate::cluster::Reign;
 
-/// No further grant for restored replicas starts while this many grants are under way.
+/// No further grant for restored replicas starts while this many grants other than repairs are under way.
 const RUNNING_MAX: usize = 64;
 
 /// Starts the next grants that are needed because a member's data directory or the masters' state was restored
@@ -21,10 +22,11 @@ const RUNNING_MAX: usize = 64;
 pub(super) fn start_grants_for_restored(
     parts: &LeaderParts,
     reign: &Reign,
+    repairer: &Repairer,
     compared: &Mutex<ChunkHandle>,
 ) -> Result<()> {
     let LeaderParts { context, grants, .. } = parts;
-    let room = RUNNING_MAX.saturating_sub(grants.running_count());
+    let room = RUNNING_MAX.saturating_sub(repairer.count_other_grants());
     let from = *compared.lock();
     let next: Vec<_> =
         context.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());

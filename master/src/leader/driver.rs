@@ -16,6 +16,7 @@ use super::freeze::FreezeGates;
 use super::level::check_level;
 use super::older::OlderReplicas;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
+use super::readers::EarlierReaders;
 use crate::cluster::Reign;
 use crate::plan::grant::ChosenMembers;
 use crate::raft::level::BEFORE_FILES;
@@ -246,7 +247,8 @@ impl GrantDriver {
         let Some(pending) = chunk.pending.clone() else {
             return Err(Setback::Overtaken(Error::NoReplica { handle }));
         };
-        self.store_version_on_all(reign, &chunk, &pending).await?;
+        let readers = EarlierReaders::decide(&*self.context.log.view(), &self.gates, &chunk, &pending)?;
+        self.store_version_on_all(reign, &chunk, &pending, readers).await?;
         fault::try_reach("grant::stored").await?;
         let mut sources = Vec::new();
         if !pending.fresh {
@@ -261,7 +263,8 @@ impl GrantDriver {
         // grant that leaves out a server must not wait: if it were abandoned meanwhile, that server could serve its old
         // version again. So it goes on, and the truncation starts another grant.
         let leaves_out = chunk.members.iter().any(|server| !pending.members.contains(server));
-        if !pending.writer && !leaves_out {
+        // Guard cut_with_readers_kept: nor does a grant wait that began before the truncation, and has kept the readers.
+        if !pending.writer && !leaves_out && readers == EarlierReaders::Refused {
             self.gates.check_in_and_wait_if_frozen(handle, pending.version).await;
         }
         if options.for_client {
@@ -279,12 +282,13 @@ impl GrantDriver {
         reign: &Reign,
         chunk: &Chunk,
         pending: &PendingGrant,
+        readers: EarlierReaders,
     ) -> Result<(), Setback> {
         let is_base = |server: &ServerId| pending.fresh || pending.base.contains(server);
         let (base, joiners): (Vec<ServerId>, Vec<ServerId>) =
             pending.members.iter().partition(|at| is_base(at));
-        self.store_version_on(reign, chunk, pending, &base).await?;
-        self.store_version_on(reign, chunk, pending, &joiners).await
+        self.store_version_on(reign, chunk, pending, readers, &base).await?;
+        self.store_version_on(reign, chunk, pending, readers, &joiners).await
     }
 
     /// Grant step 2 for some members: tells them in parallel to store the version.
@@ -293,6 +297,7 @@ impl GrantDriver {
         reign: &Reign,
         chunk: &Chunk,
         pending: &PendingGrant,
+        readers: EarlierReaders,
         servers: &[ServerId],
     ) -> Result<(), Setback> {
         let members: Vec<pb::Replica> =
@@ -320,6 +325,7 @@ impl GrantDriver {
                 fresh: pending.fresh,
                 chunk_bytes,
                 accepted: accepted == Some(*server),
+                keeps_readers: readers.are_kept_by(chunk, *server),
             };
             self.context.servers.store_version(reign, *server, request)
         }))

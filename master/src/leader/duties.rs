@@ -23,7 +23,7 @@ use super::seams::{Log, SoftState};
 use super::sweep::Sweeper;
 use super::trash::TrashSize;
 use super::writers::is_file_writable;
-use crate::cluster::Reign;
+use crate::cluster::{DeletionBacklog, Reign};
 use crate::raft::Node;
 use crate::state::fill::FILL_ROWS_MAX;
 use crate::state::{Applied, Command, Rejected, Server, goal, read};
@@ -36,16 +36,15 @@ const EXTENSIONS_MAX: usize = 1024;
 const FAILURES_MAX: usize = 1024;
 /// How often the leader looks for abandoned grants and silent primaries.
 const STALLED_PERIOD: Duration = Duration::from_millis(500);
-/// While this many grants are under way, the leader resumes no abandoned grant.
+/// While this many grants other than repairs are under way, the leader resumes no abandoned grant.
 const RESUMED_MAX: usize = 64;
 /// How often the leader probes chunkservers that have not answered at their address yet.
 const REACH_PERIOD: Duration = Duration::from_secs(1);
 /// How often repair and the sweep (the deletion of garbage replicas) take a step.
 const REPAIR_PERIOD: Duration = Duration::from_millis(100);
 pub(super) const SWEEP_PERIOD: Duration = Duration::from_secs(1);
-/// Maximum number of replicas that a step of the sweep examines on one server, and of chunks that a search for
-/// silent primaries examines.
-pub(super) const SWEEP_BATCH: usize = 2000;
+/// Maximum number of chunks that a search for silent primaries examines.
+pub(super) const SEARCH_BATCH: usize = 2000;
 /// How often the leader looks for an unfinished snapshot.
 const BUILD_PERIOD: Duration = Duration::from_millis(50);
 /// How often the leader records what clients have written, and asks for the lengths of chunks whose leases have ended.
@@ -164,9 +163,13 @@ impl Duties {
         tokio::join!(
             ticking!("leases", LEASES_PERIOD, duties.handle_heartbeat_requests(reign).await),
             ticking!("care", STALLED_PERIOD, duties.resume_grants_and_fix_primaries(reign)),
-            ticking!("compare", STALLED_PERIOD, start_grants_for_restored(parts, reign, &duties.compared)),
+            ticking!(
+                "compare",
+                STALLED_PERIOD,
+                start_grants_for_restored(parts, reign, &duties.repairer, &duties.compared)
+            ),
             ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
-            ticking!("repair", REPAIR_PERIOD, duties.repairer.start_due_repairs(reign)),
+            ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),
             ticking!("sweep", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
             ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
             ticking!("expiry", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
@@ -238,7 +241,7 @@ impl Duties {
     /// Resumes pending grants that were abandoned, as when a leader died, and replaces silent primaries of leased
     /// chunks.
     pub(super) fn resume_grants_and_fix_primaries(&self, reign: &Reign) -> Result<()> {
-        let mut room = RESUMED_MAX.saturating_sub(self.parts.grants.running_count());
+        let mut room = RESUMED_MAX.saturating_sub(self.repairer.count_other_grants());
         let from = self.positions.lock().pending;
         let pending = read::pending_grants(&*self.log.view(), from, RESUMED_MAX)?;
         // A grant can keep failing while a server is silent, so the next tick continues after these chunks.
@@ -283,8 +286,8 @@ impl Duties {
                 .weak_chunks()
                 .iter_from(positions.weak)
                 .filter(|(_, weak)| weak.live > 0 && weak.leased_until.is_some_and(|end| end > wall));
-            let looked_at: Vec<ChunkHandle> = in_use.map(|(handle, _)| handle).take(SWEEP_BATCH).collect();
-            let last = looked_at.last().filter(|_| looked_at.len() == SWEEP_BATCH);
+            let looked_at: Vec<ChunkHandle> = in_use.map(|(handle, _)| handle).take(SEARCH_BATCH).collect();
+            let last = looked_at.last().filter(|_| looked_at.len() == SEARCH_BATCH);
             let mut next = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
             let is_silent = |handle: &ChunkHandle| {
                 let lease = read::chunk(view, *handle).ok().and_then(|chunk| chunk.lease);
@@ -364,14 +367,15 @@ impl Duties {
         Ok(())
     }
 
-    /// Removes expired trash until none is left or the next tick is due. Stops while a server has too many
-    /// replicas to delete, because each heartbeat answer to that server lists all of them.
+    /// Removes expired trash until none is left or the next tick is due. Slows down while a server has many replicas to
+    /// delete, because each heartbeat answer to that server lists all of them.
     async fn collect_trash(&self) -> Result<()> {
         let begun = self.clock.moment();
-        let is_late = || self.soft.with(|cluster, _, now| cluster.has_deletion_backlog(now));
-        for _ in 0..EXPIRY_ROUNDS_MAX {
-            if is_late() {
-                break;
+        for round in 0..EXPIRY_ROUNDS_MAX {
+            match self.soft.with(|cluster, _, now| cluster.deletion_backlog(now)) {
+                DeletionBacklog::Short => {}
+                DeletionBacklog::Long if round == 0 => {}
+                DeletionBacklog::Long | DeletionBacklog::Full => break,
             }
             fault::try_reach("leader::before_collect").await?;
             let collected = self.log.propose(Command::CollectTrash { limit: EXPIRY_BATCH }).await??;

@@ -49,6 +49,10 @@ impl FreezeGates {
         Ok(frozen)
     }
 
+    pub(super) fn is_closed(&self, handle: ChunkHandle) -> bool {
+        self.0.lock().contains_key(&handle)
+    }
+
     /// Called by a revocation before its second commit: waits if the chunk is frozen.
     // Guard cut_before_store: a truncation changes the file only during this wait. By then every replica has the new
     // version, so it refuses readers that have cached the old version.

@@ -13,6 +13,7 @@ use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::chunkservers::GarbageReplica;
 use super::copy::{ChunkPosition, chunk_at};
 use super::duties::Duties;
 use super::lease::{ClientLease, FailureHint};
@@ -144,10 +145,15 @@ impl Orders for Anybody {
             self.answer(request.handle, pb::CopyReplicaReply::default()).await.map(|reply| reply.length)
         })
     }
-    fn delete(&self, _: ServerAddress, request: pb::DeleteReplicaRequest) -> BoxFuture<'_, Result<bool>> {
+    fn delete(
+        &self,
+        _: ServerAddress,
+        request: pb::DeleteReplicaRequest,
+    ) -> BoxFuture<'_, Result<pb::DeleteReplicaReply>> {
         Box::pin(async move {
-            let usual = pb::DeleteReplicaReply { deleted: true };
-            Ok(self.answer(request.handle, usual).await?.deleted)
+            let usual =
+                pb::DeleteReplicaReply { deleted: true, more_deleted: vec![true; request.more.len()] };
+            self.answer(request.handle, usual).await
         })
     }
     fn inspect(
@@ -260,7 +266,17 @@ async fn step(
                 .handle_failure_report(reign, server, handle, version, BTreeSet::from([server]))
                 .await,
         ),
-        7 => drop(duties.sweeper.delete_garbage(reign, &[(server, handle, version)]).await),
+        7 => {
+            if let Ok(outcomes) =
+                parts.servers.delete_replicas(reign, server, &[GarbageReplica { handle, version }; 2]).await
+            {
+                assert!(
+                    (1..=2).contains(&outcomes.len()),
+                    "the sweep must advance, and stay within its page"
+                );
+            }
+            drop(duties.sweeper.sweep_servers(reign, &|| Ok(())).await);
+        }
         8 => {
             duties.request_extension(handle, version);
             duties.add_failure_report(server, handle, version, ServerId::from_raw(1));

@@ -164,7 +164,16 @@ impl Grants {
         reign: &Reign,
         chunks: impl Iterator<Item = ChunkHandle>,
     ) -> Result<FrozenChunks> {
-        let frozen = self.gates.close_all(chunks)?;
+        let chunks: Vec<ChunkHandle> = chunks.collect();
+        // Let running repairs end first. Otherwise readers of the frozen chunks would wait for their copies.
+        for handle in chunks.iter().copied().filter(|handle| self.is_running(*handle)) {
+            if !self.gates.is_closed(handle)
+                && let Err(error) = self.run_or_await_grant(reign, handle, GrantOptions::read_only()).await
+            {
+                tracing::debug!(%handle, %error, "grant before a truncation failed");
+            }
+        }
+        let frozen = self.gates.close_all(chunks.into_iter())?;
         let gates: Vec<(ChunkHandle, Arc<FreezeGate>)> =
             frozen.chunks.iter().map(|(handle, gate)| (*handle, gate.clone())).collect();
         let arrive = |(handle, gate): (ChunkHandle, Arc<FreezeGate>)| async move {

@@ -24,6 +24,7 @@ mod orders;
 mod parts;
 mod primaries;
 mod reach;
+mod readers;
 mod repair;
 mod seams;
 mod snapshot;

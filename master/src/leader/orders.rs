@@ -96,9 +96,13 @@ impl Orders for GrpcOrders {
         let send = async move |mut client: Client| client.copy_replica(request).await;
         Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send).map_ok(|reply| reply.length))
     }
-    fn delete(&self, to: ServerAddress, request: pb::DeleteReplicaRequest) -> Reply<'_, bool> {
+    fn delete(
+        &self,
+        to: ServerAddress,
+        request: pb::DeleteReplicaRequest,
+    ) -> Reply<'_, pb::DeleteReplicaReply> {
         let send = async move |mut client: Client| client.delete_replica(request).await;
-        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send).map_ok(|reply| reply.deleted))
+        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
     }
     fn inspect(
         &self,

@@ -40,6 +40,10 @@ pub(super) struct Repairs {
     finished: FinishedCounts,
 }
 
+/// While repairs end quickly, the next ones begin after this time, and not only at the next tick.
+const REFILL_PAUSE: Duration = Duration::from_millis(20);
+/// Maximum number of times that one tick starts repairs.
+const REFILLS_MAX: usize = 5;
 /// How often the number of finished repairs is logged.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
 
@@ -155,6 +159,28 @@ impl Repairs {
 impl Repairer {
     pub(super) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Arc<Self> {
         Arc::new(Self { context, grants, repairs: Mutex::default() })
+    }
+
+    /// The number of grants under way that are no repairs.
+    pub(super) fn count_other_grants(&self) -> usize {
+        self.grants.running_count().saturating_sub(self.repairs.lock().under_way.len())
+    }
+
+    /// Starts repairs, and further ones for as long as some end at once. Small chunks are copied within milliseconds.
+    pub(super) async fn start_repairs_as_others_end(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+        let under_way = || self.repairs.lock().under_way.len();
+        for _ in 0..REFILLS_MAX {
+            self.start_due_repairs(reign)?;
+            let before = under_way();
+            if before == 0 {
+                break;
+            }
+            tokio::time::sleep(REFILL_PAUSE).await;
+            if under_way() == before || reign.over.is_cancelled() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<()> {

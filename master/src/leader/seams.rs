@@ -106,8 +106,12 @@ pub(crate) trait Orders: Send + Sync {
     fn exclude(&self, to: ServerAddress, request: pb::ExcludeRequest) -> Reply<'_, pb::ExcludeReply>;
     /// Copies a replica locally, for a copy on write or a truncated file; returns the length of the copy.
     fn copy_replica(&self, to: ServerAddress, request: pb::CopyReplicaRequest) -> Reply<'_, u32>;
-    /// Deletes a replica that is garbage; returns whether it is gone.
-    fn delete(&self, to: ServerAddress, request: pb::DeleteReplicaRequest) -> Reply<'_, bool>;
+    /// Deletes replicas that are garbage.
+    fn delete(
+        &self,
+        to: ServerAddress,
+        request: pb::DeleteReplicaRequest,
+    ) -> Reply<'_, pb::DeleteReplicaReply>;
     fn inspect(
         &self,
         to: ServerAddress,

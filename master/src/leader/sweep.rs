@@ -2,33 +2,54 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
 
+use super::chunkservers::GarbageReplica;
 use super::context::Context;
-use super::duties::{SWEEP_BATCH, SWEEP_PERIOD};
+use super::duties::SWEEP_PERIOD;
 use super::parts::LeaderParts;
 use crate::cluster::{Cluster, Reign};
 use crate::plan::sweep::{KeepReason, keep_reason_from_membership};
 use crate::raft::Node;
 use crate::state::{DraftRange, Rejected, View, read};
 
-/// Maximum number of replicas that a step deletes on one server. Also limits the damage of a mistake (trap T23).
-pub(super) const DELETIONS_MAX: usize = 256;
+/// Maximum number of pages that a step examines on one server. A page has up to `DELETIONS_MAX` replicas, and one order
+/// deletes its garbage. Also limits the damage of a mistake (trap T23).
+pub(super) const PAGES_MAX: usize = 64;
+/// A page ends when its garbage has this size, because a disk needs time to free large files.
+const PAGE_BYTES_MAX: u64 = 256 << 20;
+/// A step ends on a server after this many replicas that have to stay, so that these cost little.
+const KEPT_MAX: usize = 2000;
 
-/// A replica to delete: its server, its chunk, the version reported.
-type GarbageReplica = (ServerId, ChunkHandle, ChunkVersion);
+/// Some of the replicas that a server may not serve.
+#[derive(Debug, Default)]
+pub(super) struct SweptPage {
+    pub(super) garbage: Vec<GarbageReplica>,
+    /// Number of replicas that have to stay.
+    kept: usize,
+    /// Where the next page begins; `None` after the last one.
+    next: Option<ChunkHandle>,
+}
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum DeletionOutcome {
-    Done,
-    /// The server has no such replica, or a newer one.
-    Spared,
-    Failed,
+/// A pass over all replicas that a server may not serve. It can take many steps.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pass {
+    next: ChunkHandle,
+    /// Number of replicas so far that have to stay.
+    kept: usize,
+}
+
+/// What a step has done on one server.
+#[derive(Debug)]
+struct ServerStep {
+    server: ServerId,
+    ends: Moment,
+    deleted: usize,
 }
 
 struct SweepInputs<'a> {
@@ -42,13 +63,12 @@ struct SweepInputs<'a> {
 pub(super) struct Sweeper {
     context: Arc<Context>,
     parts: Arc<LeaderParts>,
-    /// Where the next sweep of each server starts.
-    swept: Mutex<BTreeMap<ServerId, ChunkHandle>>,
+    passes: Mutex<BTreeMap<ServerId, Pass>>,
 }
 
 impl Sweeper {
     pub(super) fn new(parts: Arc<LeaderParts>) -> Self {
-        Self { context: parts.context.clone(), parts, swept: Mutex::default() }
+        Self { context: parts.context.clone(), parts, passes: Mutex::default() }
     }
 
     pub(super) async fn sweep_garbage(&self, node: &Node, reign: &Reign) -> Result<()> {
@@ -58,65 +78,90 @@ impl Sweeper {
             return Ok(());
         }
         node.until_applied(index.index).await?;
-        let garbage = self.find_garbage()?;
-        node.view().check()?;
-        self.delete_garbage(reign, &garbage).await
+        self.sweep_servers(reign, &|| node.view().check()).await
     }
 
-    /// Deletes garbage on all servers in parallel. On each server, deleting stops when a deletion fails or
-    /// the next step is due. `garbage` is sorted by server.
-    pub(super) async fn delete_garbage(&self, reign: &Reign, garbage: &[GarbageReplica]) -> Result<()> {
-        let begun = self.context.clock.moment();
-        let deleted = &AtomicU64::new(0);
-        let deleting = garbage.chunk_by(|one, other| one.0 == other.0).map(|garbage| async move {
-            for (server, handle, version) in garbage.iter().copied() {
-                let is_over = self.context.clock.moment().since(begun) >= SWEEP_PERIOD;
-                if is_over || reign.over.is_cancelled() {
-                    break;
-                }
-                match self.delete_replica(reign, server, handle, version).await? {
-                    DeletionOutcome::Done => {
-                        deleted.fetch_add(1, Ordering::Relaxed);
-                    }
-                    DeletionOutcome::Spared => {}
-                    DeletionOutcome::Failed => break,
-                }
-            }
-            Ok(())
+    /// Takes a step on all servers in parallel. `check_state` fails if a read of the state has failed: a chunk may then
+    /// only seem to be deleted.
+    pub(super) async fn sweep_servers(
+        &self,
+        reign: &Reign,
+        check_state: &(dyn Fn() -> Result<()> + Sync),
+    ) -> Result<()> {
+        let mut steps: Vec<ServerStep> = self.context.soft.with(|cluster, _, now| {
+            let step =
+                |server: &ServerId| ServerStep { server: *server, ends: now.plus(SWEEP_PERIOD), deleted: 0 };
+            cluster.servers().keys().map(step).collect()
         });
-        let swept = futures::future::try_join_all(deleting).await.map(drop);
-        let replicas = deleted.load(Ordering::Relaxed);
+        let sweeping = steps.iter_mut().map(|step| self.sweep_server(reign, step, check_state));
+        let swept = futures::future::try_join_all(sweeping).await.map(drop);
+        let replicas: usize = steps.iter().map(|step| step.deleted).sum();
         if replicas > 0 {
             tracing::info!(replicas, "garbage deleted");
         }
         swept
     }
 
-    /// The next garbage to delete, starting where the last step ended.
-    pub(super) fn find_garbage(&self) -> Result<Vec<GarbageReplica>> {
-        let mut swept = self.swept.lock();
+    /// Continues the pass over a server until it ends, an order fails, or the next step is due.
+    async fn sweep_server(
+        &self,
+        reign: &Reign,
+        step: &mut ServerStep,
+        check_state: &(dyn Fn() -> Result<()> + Sync),
+    ) -> Result<()> {
+        let server = step.server;
+        let mut kept = 0;
+        for _ in 0..PAGES_MAX {
+            let pass = self.passes.lock().get(&server).copied().unwrap_or_default();
+            let Some(page) = self.find_garbage(server, pass.next)? else { break };
+            check_state()?;
+            let answered = self.delete_garbage(reign, step, &page.garbage).await?;
+            // The pass goes on behind a page that has failed, so that one bad disk doesn't hold up the others.
+            let left = answered.and_then(|answered| page.garbage.get(answered));
+            let next = left.map(|left| left.handle).or(page.next);
+            let total = pass.kept + if left.is_some() { 0 } else { page.kept };
+            self.passes
+                .lock()
+                .insert(server, next.map(|next| Pass { next, kept: total }).unwrap_or_default());
+            if next.is_none() {
+                self.context.soft.with(|cluster, _, _| cluster.record_kept_count(server, total));
+            }
+            kept += page.kept;
+            if next.is_none() || answered.is_none() || kept >= KEPT_MAX || self.is_over(reign, step) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_over(&self, reign: &Reign, step: &ServerStep) -> bool {
+        reign.over.is_cancelled() || self.context.clock.moment() >= step.ends
+    }
+
+    /// Examines one page of a server's replicas. `None` if the server gets no orders now.
+    pub(super) fn find_garbage(&self, id: ServerId, from: ChunkHandle) -> Result<Option<SweptPage>> {
         self.context.soft.with(|cluster, view, now| {
+            let server =
+                cluster.server(id).filter(|server| server.is_usable(now) && server.has_full_report());
+            let Some(server) = server else { return Ok(None) };
             let next_handle = read::next_chunk_handle(view)?;
             let inputs = SweepInputs { cluster, view, now, next_handle, drafts: read::draft_ranges(view)? };
-            let mut garbage = Vec::new();
-            for (id, server) in cluster.servers() {
-                if !server.is_usable(now) || !server.has_full_report() {
-                    continue;
+            let mut page = SweptPage::default();
+            let mut bytes = 0;
+            for (count, &handle) in server.denied.range(from..).enumerate() {
+                if count >= DELETIONS_MAX || bytes >= PAGE_BYTES_MAX {
+                    page.next = Some(handle);
+                    break;
                 }
-                let from = swept.remove(id).unwrap_or_default();
-                let found_before = garbage.len();
-                for (count, handle) in server.denied.range(from..).enumerate() {
-                    if count >= SWEEP_BATCH || garbage.len() - found_before >= DELETIONS_MAX {
-                        swept.insert(*id, *handle);
-                        break;
-                    }
-                    let Some(replica) = server.replicas.get(*handle) else { continue };
-                    if self.reason_to_keep(&inputs, *id, *handle, replica.version)?.is_none() {
-                        garbage.push((*id, *handle, replica.version));
-                    }
+                let Some(replica) = server.replicas.get(handle) else { continue };
+                if self.reason_to_keep(&inputs, id, handle, replica.version)?.is_some() {
+                    page.kept += 1;
+                } else {
+                    page.garbage.push(GarbageReplica { handle, version: replica.version });
+                    bytes += u64::from(replica.length);
                 }
             }
-            Ok(garbage)
+            Ok(Some(page))
         })
     }
 
@@ -149,32 +194,41 @@ impl Sweeper {
         Ok(reason.or_else(|| self.parts.copies.is_reserved(handle).then_some(KeepReason::UnfinishedCopy)))
     }
 
-    async fn delete_replica(
+    /// Deletes garbage with one order, or with one for each replica on a server of an older release. Returns for how many
+    /// replicas the server has answered until the step's end; `None` if an order has failed.
+    async fn delete_garbage(
         &self,
         reign: &Reign,
-        server: ServerId,
-        handle: ChunkHandle,
-        version: ChunkVersion,
-    ) -> Result<DeletionOutcome> {
-        fault::try_reach("leader::before_delete").await?;
-        let answer = self.parts.servers.delete_replica(reign, server, handle, version).await;
-        self.context.soft.with(|cluster, _, now| {
-            cluster.record_deletion_outcome(server, answer.is_ok(), now);
-            if answer == Ok(true) {
-                cluster.record_deleted_replica(server, handle, version);
+        step: &mut ServerStep,
+        garbage: &[GarbageReplica],
+    ) -> Result<Option<usize>> {
+        let server = step.server;
+        let mut answered = 0;
+        while answered < garbage.len() && !reign.over.is_cancelled() {
+            let rest = &garbage[answered..];
+            fault::try_reach("leader::before_delete").await?;
+            let answer = self.parts.servers.delete_replicas(reign, server, rest).await;
+            self.context.soft.with(|cluster, _, now| {
+                cluster.record_deletion_outcome(server, answer.is_ok(), now);
+                let outcomes = rest.iter().zip(answer.iter().flatten());
+                for (&GarbageReplica { handle, version }, _) in outcomes.filter(|(_, deleted)| **deleted) {
+                    tracing::debug!(%handle, %server, %version, "garbage deleted");
+                    cluster.record_deleted_replica(server, handle, version);
+                    step.deleted += 1;
+                }
+            });
+            match answer {
+                Ok(outcomes) => answered += outcomes.len(),
+                Err(error @ Error::StaleTerm { .. }) => return Err(error),
+                Err(error) => {
+                    tracing::debug!(%server, %error, "garbage not deleted yet");
+                    return Ok(None);
+                }
             }
-        });
-        match answer {
-            Ok(true) => {
-                tracing::debug!(%handle, %server, %version, "garbage deleted");
-                Ok(DeletionOutcome::Done)
-            }
-            Ok(false) => Ok(DeletionOutcome::Spared),
-            Err(error @ Error::StaleTerm { .. }) => Err(error),
-            Err(error) => {
-                tracing::debug!(%handle, %server, %error, "garbage not deleted yet");
-                Ok(DeletionOutcome::Failed)
+            if self.is_over(reign, step) {
+                break;
             }
         }
+        Ok(Some(answered))
     }
 }

@@ -14,6 +14,7 @@ mod lost;
 mod older;
 mod order;
 mod reach;
+mod readers;
 mod record;
 mod reign;
 mod repair;
@@ -43,6 +44,11 @@ fn server(raw: u64) -> ServerId {
 }
 fn without(raw: &[u64]) -> GrantOptions {
     GrantOptions::writable().avoiding(raw.iter().copied().map(server).collect())
+}
+/// The first replicas that the sweep would delete on a server.
+fn garbage_on(duties: &Duties, raw: u64) -> Vec<ChunkHandle> {
+    let page = duties.sweeper.find_garbage(server(raw), ChunkHandle::default()).unwrap();
+    page.unwrap_or_default().garbage.iter().map(|replica| replica.handle).collect()
 }
 fn check(stage: &Stage, expected: &Expect) {
     expected.assert_eq(&stage.servers.trace());
@@ -374,7 +380,7 @@ async fn stale_replica_is_garbage_only_after_the_repair() {
     let duties = stage.duties();
     stage.parts.grants.run_or_await_grant(&stage.reign, handle, without(&[3])).await.unwrap();
     // Guard T21: only two other replicas are good, and the goal is three, so the stale one is kept.
-    assert_eq!(duties.sweeper.find_garbage().unwrap(), []);
+    assert_eq!(garbage_on(&duties, 3), []);
     stage.servers.trace();
     let options = GrantOptions { wanted_members: WantedMembers::Goal, ..without(&[3]) };
     stage.parts.grants.run_or_await_grant(&stage.reign, handle, options).await.unwrap();
@@ -387,7 +393,7 @@ async fn stale_replica_is_garbage_only_after_the_repair() {
         s1: reconcile v3
         s1: activate v3"#]],
     );
-    assert_eq!(duties.sweeper.find_garbage().unwrap(), [(server(3), handle, ChunkVersion::from_raw(1))]);
+    assert_eq!(garbage_on(&duties, 3), [handle]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,6 +8,8 @@ pub(crate) enum Membership {
     NoSuchChunk,
     /// The server is a confirmed member or a member of the pending grant.
     Member,
+    /// The replica has a higher version than the state has given out for its chunk.
+    NewerThanState,
     Outsider {
         /// Whether a grant is under way.
         pending: bool,
@@ -31,6 +33,8 @@ pub(crate) enum KeepReason {
     /// The masters' state may have been restored from a copy that is older than this replica. An operator decides what
     /// happens to the replica (docs/decisions/0026).
     Orphan,
+    /// The masters' state was restored from an older copy, and this replica may be the only one with the later writes.
+    NewerThanState,
     UnpublishedDraft,
     /// The replica belongs to a running copy on write or truncation, whose new chunk is not in the state yet.
     UnfinishedCopy,
@@ -45,6 +49,8 @@ pub(crate) fn keep_reason_from_membership(
 ) -> Option<KeepReason> {
     match membership {
         Membership::Member => Some(KeepReason::Member),
+        // Guard newest_swept: the members that the state names may all be older than this replica.
+        Membership::NewerThanState => Some(KeepReason::NewerThanState),
         // Trap T23: a handle that this state has not given out yet may belong to a chunk that is newer than the state.
         // Trap T24: a lower handle without a chunk is garbage, because handles are logged before any server learns of
         // them, and are never reused.

@@ -5,13 +5,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ServerId;
+use gfs_proto::size::BLOCK_BYTES;
 use gfs_proto::time::Moment;
 
-/// Maximum number of copies under way at one time in the whole cluster. Each copy needs two commits of the masters.
-const COPIES_MAX: usize = 64;
-/// Maximum number of copies that one server sends at one time, and maximum number that it receives. The limit
-/// is high, because copies of small chunks mostly wait for syncs.
-const COPIES_PER_SERVER_MAX: usize = 16;
+/// Number of slots for copies in the whole cluster. Each copy needs two commits of the masters.
+const SLOTS_MAX: usize = 256;
+/// Number of slots for the copies that one server sends, and for those that it receives. There are many, because copies
+/// of small chunks mostly wait for syncs.
+const SLOTS_PER_SERVER_MAX: usize = 64;
+/// A copy of up to one block takes one slot: such replicas share their syncs. A larger one has a file of its own to
+/// sync, and takes this many.
+const LARGE_COPY_SLOTS: usize = 4;
 /// Maximum total size of the copies that one server has under way; a single copy may be larger. With more, a slow
 /// disk could not finish before the orders time out.
 const BYTES_PER_SERVER_MAX: u64 = 128 << 20;
@@ -35,6 +39,10 @@ pub(crate) struct PlannedCopy {
 }
 
 impl PlannedCopy {
+    fn slots(&self) -> usize {
+        if self.bytes <= BLOCK_BYTES.into() { 1 } else { LARGE_COPY_SLOTS }
+    }
+
     fn bytes_by_server(&self) -> impl Iterator<Item = (ServerId, Direction, u64)> {
         let sent = self.bytes.saturating_mul(self.to.len() as u64);
         let out = (!self.to.is_empty()).then_some((self.from, Direction::Out, sent));
@@ -45,7 +53,7 @@ impl PlannedCopy {
 #[derive(Debug, Default)]
 pub(crate) struct CopyTraffic {
     lanes: BTreeMap<(ServerId, Direction), ServerTraffic>,
-    copies: usize,
+    slots: usize,
 }
 
 /// The copies that one server sends, or those that it receives.
@@ -53,31 +61,31 @@ pub(crate) struct CopyTraffic {
 struct ServerTraffic {
     /// When the bytes of all copies begun so far will have been transferred, at the allowed rate.
     busy_until: Moment,
-    copies: usize,
+    slots: usize,
     bytes: u64,
 }
 
 impl CopyTraffic {
-    /// How many more copies may begin now.
+    /// Copies may begin while there are free slots.
     pub(crate) fn free_slots(&self) -> usize {
-        COPIES_MAX.saturating_sub(self.copies)
+        SLOTS_MAX.saturating_sub(self.slots)
     }
 
     /// Whether a server may begin another copy in this direction.
     pub(crate) fn can_start_copy(&self, server: ServerId, direction: Direction, now: Moment) -> bool {
         self.lanes.get(&(server, direction)).is_none_or(|lane| {
-            let is_full = lane.copies >= COPIES_PER_SERVER_MAX
-                || (lane.copies > 0 && lane.bytes >= BYTES_PER_SERVER_MAX);
+            let is_full =
+                lane.slots >= SLOTS_PER_SERVER_MAX || (lane.slots > 0 && lane.bytes >= BYTES_PER_SERVER_MAX);
             !is_full && lane.busy_until.since(now) < AHEAD
         })
     }
 
     /// Records the start of a copy: its servers count as busy for as long as its bytes take at `bytes_per_second`.
     pub(crate) fn start_copy(&mut self, copy: &PlannedCopy, bytes_per_second: u64, now: Moment) {
-        self.copies += 1;
+        self.slots += copy.slots();
         for (server, direction, bytes) in copy.bytes_by_server() {
             let lane = self.lanes.entry((server, direction)).or_default();
-            lane.copies += 1;
+            lane.slots += copy.slots();
             lane.bytes = lane.bytes.saturating_add(bytes);
             let micros = u128::from(bytes) * 1_000_000 / u128::from(bytes_per_second.max(1));
             let takes = Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX));
@@ -86,13 +94,13 @@ impl CopyTraffic {
     }
 
     pub(crate) fn finish_copy(&mut self, copy: &PlannedCopy, now: Moment) {
-        self.copies = self.copies.saturating_sub(1);
+        self.slots = self.slots.saturating_sub(copy.slots());
         for (server, direction, bytes) in copy.bytes_by_server() {
             let Some(lane) = self.lanes.get_mut(&(server, direction)) else { continue };
-            lane.copies = lane.copies.saturating_sub(1);
+            lane.slots = lane.slots.saturating_sub(copy.slots());
             lane.bytes = lane.bytes.saturating_sub(bytes);
         }
-        self.lanes.retain(|_, lane| lane.copies > 0 || lane.busy_until > now);
+        self.lanes.retain(|_, lane| lane.slots > 0 || lane.busy_until > now);
     }
 }
 
@@ -149,7 +157,8 @@ mod tests {
         // takes ten seconds.
         assert_eq!(received(64 * MIB, u64::MAX, Duration::from_secs(10)), 2 * 6 * 64 * MIB);
         assert_eq!(received(1 << 30, u64::MAX, Duration::from_secs(10)), 6 << 30);
-        assert_eq!(received(1, u64::MAX, Duration::from_secs(10)), 16 * 6);
+        assert_eq!(received(MIB, u64::MAX, Duration::from_secs(10)), 16 * 6 * MIB);
+        assert_eq!(received(1, u64::MAX, Duration::from_secs(10)), 64 * 6);
     }
 
     #[test]
@@ -167,7 +176,7 @@ mod tests {
         );
         assert!(traffic.can_start_copy(server(1), Direction::In, now), "server 1 may receive while it sends");
         traffic.finish_copy(&copy(1, &[2, 3], MIB), second(2));
-        assert!(traffic.lanes.is_empty() && traffic.free_slots() == COPIES_MAX);
+        assert!(traffic.lanes.is_empty() && traffic.free_slots() == SLOTS_MAX);
     }
 
     #[test]
@@ -175,6 +184,6 @@ mod tests {
         let mut traffic = CopyTraffic::default();
         traffic.start_copy(&copy(1, &[], MIB), 1, Moment::default());
         assert!(traffic.can_start_copy(server(1), Direction::Out, Moment::default()));
-        assert_eq!(traffic.free_slots(), COPIES_MAX - 1);
+        assert_eq!(traffic.free_slots(), SLOTS_MAX - LARGE_COPY_SLOTS);
     }
 }

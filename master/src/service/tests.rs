@@ -61,7 +61,7 @@ impl Chunkserver for Yes {
         &self,
         _: Request<pb::DeleteReplicaRequest>,
     ) -> Result<Response<pb::DeleteReplicaReply>, Status> {
-        Ok(Response::new(pb::DeleteReplicaReply { deleted: true }))
+        Ok(Response::new(pb::DeleteReplicaReply { deleted: true, ..Default::default() }))
     }
     async fn copy_replica(
         &self,

@@ -25,6 +25,7 @@ fn grant(members: &[u64], base: &[u64], accepted: bool) -> Grant {
         base: base.iter().copied().map(server).collect(),
         primary: server(members[0]),
         writer: false,
+        keeps_readers: false,
         fresh: false,
         accepted,
         chunk_bytes: ChunkBytes::DEFAULT,

@@ -415,6 +415,7 @@ fn grant_adopts_the_base_replica_with_most_mutations() {
         base: vec![server(1), server(2), server(3)],
         primary: server(2),
         writer: true,
+        keeps_readers: false,
         fresh: false,
         accepted: false,
         chunk_bytes: ChunkBytes::DEFAULT,

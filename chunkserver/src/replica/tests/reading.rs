@@ -389,3 +389,27 @@ fn older_version_is_readable_until_the_lease_is_revoked() {
             read v3 0 0 -> up to 0"#]],
     );
 }
+
+#[test]
+fn older_version_is_readable_during_a_repair() {
+    check(
+        &mut member(),
+        "store v2 s1,s2 reader kept
+         read v1 0 0
+         store v2 s1,s2 reader
+         read v1 0 0
+         store v2 s1,s2 reader kept
+         store v3 s1,s2 reader kept
+         read v1 0 0
+         read v2 0 0",
+        &expect![[r#"
+            store v2 s1,s2 reader kept -> Base
+            read v1 0 0 -> up to 0
+            store v2 s1,s2 reader -> known
+            read v1 0 0 -> REFUSED c7: v1 was requested, the replica has v2
+            store v2 s1,s2 reader kept -> known
+            store v3 s1,s2 reader kept -> Base
+            read v1 0 0 -> REFUSED c7: v1 was requested, the replica has v3
+            read v2 0 0 -> up to 0"#]],
+    );
+}

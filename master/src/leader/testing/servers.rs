@@ -35,6 +35,8 @@ pub(in crate::leader) enum Mood {
     CutOff,
     /// Has not learnt yet that its last mutation is committed.
     Uninformed,
+    /// Runs a release that deletes one replica with each order, and takes 10 ms for that.
+    Older,
 }
 
 /// The chunkservers, and the orders that they have received.
@@ -56,6 +58,8 @@ pub(in crate::leader) struct Servers {
     mutations: Mutex<BTreeMap<u64, u64>>,
     /// Copies, each with the file for which it was made.
     copies: Mutex<BTreeMap<u64, EntryId>>,
+    /// By chunk and server: the last version for which the server was told to refuse readers of earlier ones.
+    readable_from: Mutex<BTreeMap<(u64, u64), u64>>,
     woken: tokio::sync::Notify,
 }
 
@@ -87,6 +91,10 @@ impl Servers {
     pub(in crate::leader) fn copy_for(&self, copy: ChunkHandle, server: u64, file: EntryId) {
         self.copies.lock().insert(copy.raw(), file);
         self.stored.lock().insert((copy.raw(), 2, server));
+    }
+    /// Whether a server was told to refuse readers that name this version.
+    pub(in crate::leader) fn refuses(&self, server: u64, handle: ChunkHandle, version: ChunkVersion) -> bool {
+        self.readable_from.lock().get(&(handle.raw(), server)).is_some_and(|from| version.raw() < *from)
     }
     /// The orders that the chunkservers have received since the last call.
     pub(in crate::leader) fn trace(&self) -> String {
@@ -150,6 +158,9 @@ impl Orders for Servers {
             let use_ = if request.writer { "" } else { ", no writer" };
             self.record(format!("{}: store v{} {kind}{use_}", target.server, request.version));
             self.stored.lock().insert((request.handle, request.version, target.server.raw()));
+            if !request.writer && !request.keeps_readers {
+                self.readable_from.lock().insert((request.handle, target.server.raw()), request.version);
+            }
             if request.accepted {
                 self.accepted.lock().insert((request.handle, request.version, target.server.raw()));
             }
@@ -250,14 +261,15 @@ impl Orders for Servers {
         &self,
         target: ServerAddress,
         request: pb::DeleteReplicaRequest,
-    ) -> BoxFuture<'_, Result<bool>> {
+    ) -> BoxFuture<'_, Result<pb::DeleteReplicaReply>> {
         Box::pin(async move {
-            self.reach(&target).await?;
-            self.record(format!(
-                "{}: delete c{} up to v{}",
-                target.server, request.handle, request.version_max
-            ));
-            Ok(true)
+            let mut more = request.more.len();
+            if self.reach(&target).await? == Mood::Older {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                more = 0;
+            }
+            self.record(format!("{}: delete c{} and {more} more", target.server, request.handle));
+            Ok(pb::DeleteReplicaReply { deleted: true, more_deleted: vec![true; more] })
         })
     }
     fn inspect(

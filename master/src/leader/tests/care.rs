@@ -2,7 +2,7 @@
 //! when its reign ends.
 
 use super::*;
-use crate::leader::duties::SWEEP_BATCH;
+use crate::leader::duties::SEARCH_BATCH;
 use crate::state::{Chunk, read};
 
 #[tokio::test(start_paused = true)]
@@ -30,7 +30,7 @@ async fn silent_primary_is_replaced_despite_many_weak_chunks() {
         Ok(Applied::Reserved { handle }) => handle,
         other => panic!("{other:?}"),
     };
-    let before: Vec<ChunkHandle> = (0..SWEEP_BATCH).map(reserve).collect();
+    let before: Vec<ChunkHandle> = (0..SEARCH_BATCH).map(reserve).collect();
     stage.pass(Duration::from_secs(10)).await;
     let handle = stage.leased_chunk().await;
     stage.servers.set(1, Mood::Dead);
@@ -43,7 +43,7 @@ async fn silent_primary_is_replaced_despite_many_weak_chunks() {
             cluster.record_adoption(weak, chunk.confirmed, &[server(2)], now);
             cluster.update_chunk(weak, Some(&chunk), now);
         }
-        assert_eq!(cluster.weak_chunks().len(), SWEEP_BATCH + 1);
+        assert_eq!(cluster.weak_chunks().len(), SEARCH_BATCH + 1);
     });
     let duties = stage.duties();
     (0..2).for_each(|_| duties.resume_grants_and_fix_primaries(&stage.reign).unwrap());

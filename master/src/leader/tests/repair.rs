@@ -103,8 +103,8 @@ async fn old_replica_stays_until_the_new_one_is_whole() {
 
 #[tokio::test(start_paused = true)]
 async fn repair_waits_for_a_busy_server_in_another_rack() {
-    // Server 5 takes at most 16 copies at a time, so it is busy when the last chunks need a place.
-    let (stage, duties, handles) = two_racks(20).await;
+    // Server 5 takes at most 64 copies at a time, so it is busy when the last chunks need a place.
+    let (stage, duties, handles) = two_racks(70).await;
     stage.register(5);
     stage.set_rack(5, "r2");
     stage.servers.set(4, Mood::Dead);
@@ -133,4 +133,34 @@ async fn chunks_that_no_server_can_take_are_counted() {
     assert_eq!(without_place(&stage), (1, 1));
     stage.register(5);
     assert_eq!(without_place(&stage), (0, 1), "the new server can take it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_tick_repairs_hundreds_of_small_chunks() {
+    let (stage, duties, handles) = two_racks(300).await;
+    stage.servers.set(4, Mood::Dead);
+    for _ in 0..15 {
+        stage.pass(Duration::from_secs(1)).await;
+        stage.soft.with(|cluster, view, now| cluster.tick(view, now));
+    }
+    duties.repairer.start_repairs_as_others_end(&stage.reign).await.unwrap();
+    assert_eq!(handles.iter().filter(|handle| is_on(&stage, **handle, 3)).count(), 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_chunk_does_not_hold_up_other_repairs() {
+    let (stage, duties, handles) = two_racks(1).await;
+    stage.servers.set(4, Mood::Dead);
+    stage.pass(Duration::from_secs(5)).await;
+    // The state has lost this chunk, and the soft state has not heard of that yet.
+    let deleted = crate::state::Chunk { handle: ChunkHandle::from_raw(99), ..stage.chunk(handles[0]) };
+    let whole = ReportedReplica { version: ChunkVersion::from_raw(1), ..ReportedReplica::default() };
+    (1..=2).for_each(|raw| stage.reports(raw, deleted.handle, whole, 2));
+    stage.soft.with(|cluster, view, now| {
+        cluster.tick(view, now);
+        cluster.update_chunk(deleted.handle, Some(&deleted), now);
+    });
+    stage.pass(Duration::from_secs(11)).await;
+    duties.repairer.start_repairs_as_others_end(&stage.reign).await.unwrap();
+    assert!(is_on(&stage, handles[0], 3));
 }

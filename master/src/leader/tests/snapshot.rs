@@ -81,7 +81,7 @@ async fn first_write_copies_a_shared_chunk_and_raises_its_version() {
     assert_eq!(read::copy_origin(&*stage.view(), leased.handle), Ok(None));
     // The old chunk now belongs to the snapshot alone, and its replicas are still needed.
     let duties = stage.duties();
-    assert_eq!(duties.sweeper.find_garbage().unwrap(), []);
+    assert_eq!(garbage_on(&duties, 1), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,7 +97,7 @@ async fn server_that_fails_to_copy_is_no_member_of_the_copy() {
     let copy = ChunkHandle::from_raw(old.raw() + 1);
     let held = ReportedReplica { version: ChunkVersion::from_raw(1), ..ReportedReplica::default() };
     stage.reports(1, copy, held, 2);
-    assert_eq!(duties.sweeper.find_garbage().unwrap(), []);
+    assert_eq!(garbage_on(&duties, 1), []);
     let finding = async {
         loop {
             match stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, old, None).await {

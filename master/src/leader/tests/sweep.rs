@@ -2,11 +2,12 @@
 //! time, and does not delay the deletions on other servers.
 
 use gfs_proto::path::FilePath;
+use gfs_proto::size::DELETIONS_MAX;
 use gfs_proto::time::UnixMs;
 
 use super::*;
-use crate::cluster::{self, DELETION_PATIENCE};
-use crate::leader::sweep::DELETIONS_MAX;
+use crate::cluster::{self, DELETION_PATIENCE, DeletionBacklog};
+use crate::leader::sweep::PAGES_MAX;
 use crate::plan::health::Health;
 use crate::state::command::LEVEL;
 use crate::state::{Address, Changes, Condition, read};
@@ -19,12 +20,17 @@ fn reports_unknown(stage: &Stage, raw: u64, handles: &[ChunkHandle]) {
     stage.reports_all(raw, handles.iter().map(|handle| (*handle, held)).collect(), Vec::new(), 2);
 }
 
+/// Handles that were given out, and belong to no chunk.
 fn reserve(stage: &Stage, count: usize) -> Vec<ChunkHandle> {
-    let reserve = |_| match stage.propose(Command::ReserveChunk {}) {
-        Ok(Applied::Reserved { handle }) => handle,
-        other => panic!("{other:?}"),
-    };
-    (0..count).map(reserve).collect()
+    let opened =
+        stage.propose(Command::OpenDrafts { count: count.try_into().unwrap(), given_up: Vec::new() });
+    let Ok(Applied::Reserved { handle }) = opened else { panic!("{opened:?}") };
+    stage.propose(Command::OpenDrafts { count: 0, given_up: vec![handle] }).unwrap();
+    (handle.raw()..).take(count).map(ChunkHandle::from_raw).collect()
+}
+
+async fn sweep(stage: &Stage, duties: &Duties) {
+    stage.during(duties.sweeper.sweep_servers(&stage.reign, &|| Ok(()))).await.0.unwrap();
 }
 
 fn garbage_of(stage: &Stage, raw: u64) -> usize {
@@ -40,16 +46,85 @@ async fn unresponsive_server_does_not_stop_the_sweep() {
     // The server still sends heartbeats.
     stage.servers.set(1, Mood::Deaf);
     let begun = stage.now();
-    for left in [10, 0] {
-        duties.sweeper.delete_garbage(&stage.reign, &duties.sweeper.find_garbage().unwrap()).await.unwrap();
-        assert_eq!([1, 2, 3].map(|raw| garbage_of(&stage, raw)), [DELETIONS_MAX + 10, left, left]);
-    }
-    assert!(
-        stage.now().since(begun) <= Duration::from_secs(4),
-        "each step waits for one order to the unresponsive server"
-    );
+    sweep(&stage, &duties).await;
+    assert_eq!([1, 2, 3].map(|raw| garbage_of(&stage, raw)), [DELETIONS_MAX + 10, 0, 0]);
+    assert!(stage.now().since(begun) <= Duration::from_secs(2), "the step waits for one order only");
     stage.soft.with(|cluster, _, _| cluster.mark_suspect(server(1)));
-    assert_eq!(duties.sweeper.find_garbage().unwrap(), [], "a suspected server gets no orders");
+    assert_eq!(garbage_on(&duties, 1), [], "a suspected server gets no orders");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_step_deletes_many_replicas_with_few_orders() {
+    let stage = Stage::new(1);
+    let duties = stage.duties();
+    reports_unknown(&stage, 1, &reserve(&stage, PAGES_MAX * DELETIONS_MAX + 10));
+    sweep(&stage, &duties).await;
+    assert_eq!((garbage_of(&stage, 1), stage.servers.trace().lines().count()), (10, PAGES_MAX));
+    sweep(&stage, &duties).await;
+    assert_eq!(garbage_of(&stage, 1), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_order_deletes_few_large_replicas() {
+    let stage = Stage::new(1);
+    let large = ReportedReplica { version: VERSION, length: 64 << 20, ..ReportedReplica::default() };
+    stage.reports_all(
+        1,
+        reserve(&stage, 6).into_iter().map(|handle| (handle, large)).collect(),
+        Vec::new(),
+        2,
+    );
+    sweep(&stage, &stage.duties()).await;
+    check(
+        &stage,
+        &expect![[r#"
+        s1: delete c1 and 3 more
+        s1: delete c5 and 1 more"#]],
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_server_gets_an_order_for_each_replica() {
+    let stage = Stage::new(2);
+    let duties = stage.duties();
+    let deleted = reserve(&stage, 250);
+    (1..=2).for_each(|raw| reports_unknown(&stage, raw, &deleted));
+    stage.servers.set(1, Mood::Older);
+    for left in [150, 50, 0] {
+        sweep(&stage, &duties).await;
+        assert_eq!([1, 2].map(|raw| garbage_of(&stage, raw)), [left, 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_deleted_after_a_failed_read_of_the_state() {
+    let stage = Stage::new(1);
+    reports_unknown(&stage, 1, &reserve(&stage, 3));
+    let swept = stage.duties().sweeper.sweep_servers(&stage.reign, &|| Err(Error::unavailable("disk"))).await;
+    assert!(swept.is_err());
+    assert_eq!(stage.servers.trace(), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_newer_than_the_state_is_never_garbage() {
+    // Guard newest_swept: after the masters' backup, the chunk has moved from servers 1, 2 and 3 to server 4.
+    for (partial, corrupt) in [(false, false), (true, false), (false, true)] {
+        let stage = Stage::new(5);
+        let duties = stage.duties();
+        let handle = stage.leased_chunk().await;
+        stage.parts.grants.run_or_await_grant(&stage.reign, handle, GrantOptions::writable()).await.unwrap();
+        stage.propose(Command::SkipIds {}).unwrap();
+        reports_unknown(&stage, 5, &[handle]);
+        assert_eq!(garbage_on(&duties, 5), [handle]);
+        let version = ChunkVersion::from_raw(7);
+        stage.reports(4, handle, ReportedReplica { version, partial, corrupt, ..Default::default() }, 2);
+        assert_eq!(garbage_on(&duties, 4), []);
+        stage.propose(Command::ReleaseSkipped {}).unwrap();
+        assert_eq!(garbage_on(&duties, 4), []);
+        if !partial && !corrupt {
+            assert_eq!(garbage_on(&duties, 5), [], "the outdated members are no good replicas");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,9 +136,7 @@ async fn orphans_are_kept_until_an_operator_releases_them() {
     let lost = read::next_chunk_handle(&*stage.view()).unwrap();
     stage.propose(Command::SkipIds {}).unwrap();
     reports_unknown(&stage, 1, &[deleted, lost]);
-    let garbage = || {
-        duties.sweeper.find_garbage().unwrap().into_iter().map(|(_, handle, _)| handle).collect::<Vec<_>>()
-    };
+    let garbage = || garbage_on(&duties, 1);
     let orphans = || stage.soft.with(|cluster, view, _| cluster.find_orphans(view, deleted, 10).unwrap());
     assert_eq!(garbage(), [deleted]);
     assert_eq!(orphans(), [(lost, vec![server(1)])]);
@@ -83,55 +156,55 @@ fn fill_trash(stage: &Stage, files: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trash_is_kept_while_a_server_has_much_to_delete() {
+async fn trash_expires_slowly_while_a_server_has_much_to_delete() {
     let stage = Stage::new(3);
     let duties = stage.duties();
-    let files = 1200;
-    fill_trash(&stage, files);
+    fill_trash(&stage, 2200);
     let left = || read::counters(&*stage.view()).unwrap().files - 1;
-    assert_eq!(left(), files);
-    // The trash has more files than one command removes, and a server has too many replicas to delete.
     let late: Vec<ChunkHandle> = (1..=100_001).map(ChunkHandle::from_raw).collect();
     reports_unknown(&stage, 1, &late);
     duties.expire_trash_sessions_and_plans().await.unwrap();
-    assert_eq!(left(), files);
+    assert_eq!(left(), 1200, "one command in each tick");
     stage.soft.with(|cluster, _, _| cluster.record_deleted_replica(server(1), late[0], VERSION));
     duties.expire_trash_sessions_and_plans().await.unwrap();
     assert_eq!(left(), 0);
 }
 
+fn backlog(stage: &Stage) -> DeletionBacklog {
+    stage.soft.with(|cluster, _, now| cluster.deletion_backlog(now))
+}
+
 #[tokio::test(start_paused = true)]
-async fn trash_is_kept_only_a_while_for_an_unresponsive_server() {
+async fn replicas_that_must_stay_do_not_slow_the_trash() {
+    let stage = Stage::new(1);
+    let duties = stage.duties();
+    stage.propose(Command::SkipIds {}).unwrap();
+    let orphans: Vec<ChunkHandle> = (1..=100_100).map(ChunkHandle::from_raw).collect();
+    reports_unknown(&stage, 1, &orphans);
+    assert_eq!(backlog(&stage), DeletionBacklog::Long);
+    for _ in 0..50 {
+        sweep(&stage, &duties).await;
+    }
+    assert_eq!((backlog(&stage), garbage_of(&stage, 1)), (DeletionBacklog::Short, orphans.len()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unresponsive_server_slows_the_trash_only_a_while() {
     let stage = Stage::new(3);
     let duties = stage.duties();
-    reserve(&stage, 10);
-    fill_trash(&stage, 10);
-    let left = || read::counters(&*stage.view()).unwrap().files - 1;
-    let late: Vec<ChunkHandle> = (1..=100_100).map(ChunkHandle::from_raw).collect();
+    let late: Vec<ChunkHandle> = (0..3).flat_map(|_| reserve(&stage, 50_000)).collect();
     reports_unknown(&stage, 1, &late);
     // The server still sends heartbeats.
     stage.servers.set(1, Mood::Deaf);
-    let begun = stage.now();
-    while left() > 0 {
-        stage
-            .during(duties.sweeper.delete_garbage(&stage.reign, &duties.sweeper.find_garbage().unwrap()))
-            .await
-            .0
-            .unwrap();
-        duties.expire_trash_sessions_and_plans().await.unwrap();
-        stage.pass(Duration::from_secs(1)).await;
-        assert!(stage.now().since(begun) < DELETION_PATIENCE * 2, "the trash waits for ever");
-    }
-    assert!(stage.now().since(begun) >= DELETION_PATIENCE, "the server needs time to restart");
+    sweep(&stage, &duties).await;
+    assert_eq!(backlog(&stage), DeletionBacklog::Long, "the server needs time to restart");
+    tokio::time::sleep(DELETION_PATIENCE).await;
+    stage.heartbeat(1);
+    assert_eq!(backlog(&stage), DeletionBacklog::Short);
     // Once the server obeys orders again, the trash waits for that server again.
-    fill_trash(&stage, 10);
-    stage.log.set_now(UnixMs::from_raw(20_000));
     stage.servers.set(1, Mood::Well);
-    while stage.servers.trace().is_empty() {
-        duties.sweeper.delete_garbage(&stage.reign, &duties.sweeper.find_garbage().unwrap()).await.unwrap();
-    }
-    duties.expire_trash_sessions_and_plans().await.unwrap();
-    assert_eq!(left(), 10);
+    sweep(&stage, &duties).await;
+    assert_eq!(backlog(&stage), DeletionBacklog::Long);
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,9 +242,7 @@ async fn draft_is_deleted_only_after_being_given_up() {
     stage.propose(Command::RaiseLevel { level: LEVEL }).unwrap();
     let drafts = stage.parts.drafts.allocate_handles(2).await.unwrap();
     reports_unknown(&stage, 1, &drafts);
-    let garbage = || {
-        duties.sweeper.find_garbage().unwrap().into_iter().map(|(_, handle, _)| handle).collect::<Vec<_>>()
-    };
+    let garbage = || garbage_on(&duties, 1);
     assert_eq!(garbage(), [], "the draft may still be published");
     // The file of one draft was published, and has been deleted for good since.
     stage.parts.drafts.record_published([(drafts[0], &[][..])]);
