@@ -47,7 +47,7 @@ fn call_of_ann() -> Call {
 fn change_of(path: &str) -> CallNotes {
     let subject =
         Subject { is_change: true, what: format!("mkdir {path}"), path: Some(path.into()), target: None };
-    CallNotes { subject: subject.into(), index: 12.into() }
+    CallNotes { subject: subject.into(), index: 12.into(), ..CallNotes::default() }
 }
 
 #[tokio::test]

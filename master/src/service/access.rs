@@ -76,7 +76,7 @@ impl pb::access_server::Access for Service {
         if was_open {
             let subject =
                 Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
-            let notes = CallNotes { subject: subject.into(), index: rev.into() };
+            let notes = CallNotes { subject: subject.into(), index: rev.into(), ..CallNotes::default() };
             self.record_call(&Call { address, ..Call::default() }, Method::AccessPrepare, Some(&notes), None);
         }
         Ok(Response::new(pb::RevReply { rev }))

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 
 use gfs_proto::Error;
 use gfs_proto::access::table::Method;
-use gfs_proto::access::{Call, CallNotes, Subject, current_call, with_call_notes};
+use gfs_proto::access::{Call, CallNotes, Lookup, Subject, current_call, with_call_notes};
 use gfs_proto::id::{EntryId, LogIndex};
 
 use super::Service;
-use crate::audit::{AuditLog, Audited};
-use crate::state::{Address, Command, Condition, SmallFile, read};
+use crate::audit::Audited;
+use crate::state::{Address, Command, Condition, SmallFile, walk};
 
 #[expect(clippy::too_many_lines, reason = "a line for each call")]
 fn audited(method: Method) -> Audited {
@@ -136,29 +136,36 @@ fn address_of_id(id: EntryId) -> Address {
     Address { base: id, ..Address::from(&gfs_proto::path::FilePath::root()) }
 }
 
+/// The address of a name: a symbolic link at its end is not followed.
+fn address_of_name(at: &Address) -> Address {
+    Address { follow: false, ..at.clone() }
+}
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands name no entry")]
 fn named_entries(command: &Command) -> NamedEntries {
     let one = |path| NamedEntries { path: Some(path), target: None };
+    let two = |path, target| NamedEntries { path: Some(path), target: Some(target) };
     match command {
-        Command::Mkdir { path, .. }
-        | Command::Create { path, .. }
-        | Command::Delete { path, .. }
-        | Command::Undelete { target: path, .. } => one(path.into()),
-        Command::Rename { source, target, .. } | Command::Snapshot { source, target } => {
-            NamedEntries { path: Some(source.into()), target: Some(target.into()) }
+        Command::Mkdir { path, .. } | Command::Create { path, .. } | Command::Delete { path, .. } => {
+            one(path.into())
         }
+        Command::Undelete { entry, target } => two(address_of_id(*entry), target.into()),
+        Command::Rename { source, target, .. } => two(source.into(), target.into()),
+        Command::Snapshot { source, target } => two(Address::from(source).following_links(), target.into()),
         Command::Make { at, .. }
         | Command::Remove { at, .. }
-        | Command::Change { at, .. }
-        | Command::SetExtended { at, .. }
         | Command::Publish { at, .. }
-        | Command::Add { at, .. } => one(at.clone()),
-        Command::Link { at: source, target }
-        | Command::Move { source, target, .. }
-        | Command::MoveIf { source, target, .. } => {
-            NamedEntries { path: Some(source.clone()), target: Some(target.clone()) }
+        | Command::Add { at, .. } => one(address_of_name(at)),
+        Command::Change { at, .. } | Command::SetExtended { at, .. } => one(at.clone()),
+        Command::Link { at, target } => two(at.clone(), address_of_name(target)),
+        Command::Move { source, target, .. } | Command::MoveIf { source, target, .. } => {
+            two(address_of_name(source), address_of_name(target))
         }
-        Command::AddChunk { file, .. } | Command::PublishInto { file, .. } => one(address_of_id(*file)),
+        Command::Expedite { entry }
+        | Command::AddChunk { file: entry, .. }
+        | Command::PublishInto { file: entry, .. }
+        | Command::Hold { file: entry, .. }
+        | Command::Claim { directory: entry, .. } => one(address_of_id(*entry)),
         _ => NamedEntries::default(),
     }
 }
@@ -188,20 +195,29 @@ impl Service {
         notes: Option<&CallNotes>,
         error: Option<&Error>,
     ) {
-        if let Some(log) = self.access.audit.get() {
-            log.record(call, method, audited(method), notes, error);
+        let Some(log) = self.access.audit.get() else { return };
+        if let Some(notes) = notes
+            && let Some(lookup) = notes.lookup.get()
+            && (log.has_reads() || matches!(error, Some(Error::Denied { .. })))
+        {
+            notes.subject.get_or_init(|| self.describe_lookup(lookup));
         }
+        log.record(call, method, audited(method), notes, error);
     }
 
     /// Writes a line for a file of `PublishAll`, as if it had been sent alone. `result` has the index of the log entry.
     pub(super) fn record_publication(&self, file: &SmallFile, result: Result<u64, &Error>) {
         with_call_notes(|_| {
             let SmallFile { at, length, handle, members, changes, .. } = file.clone();
-            let path = self.full_path(&at);
+            let path = self.real_path(&address_of_name(&at));
             let condition = Condition::default();
             let alone = Command::Publish { at, replace: false, condition, length, handle, members, changes };
             let subject = Subject { is_change: true, what: alone.to_string(), path, target: None };
-            let notes = CallNotes { subject: subject.into(), index: result.unwrap_or_default().into() };
+            let notes = CallNotes {
+                subject: subject.into(),
+                index: result.unwrap_or_default().into(),
+                ..CallNotes::default()
+            };
             self.record_in_audit_log(&current_call(), Method::DraftsPublish, Some(&notes), result.err());
         });
     }
@@ -214,8 +230,8 @@ impl Service {
             Subject {
                 is_change: self.leader.require_leadership().is_ok(),
                 what: command.to_string(),
-                path: path.and_then(|at| self.full_path(&at)),
-                target: target.and_then(|at| self.full_path(&at)),
+                path: path.and_then(|at| self.real_path(&at)),
+                target: target.and_then(|at| self.real_path(&at)),
             }
         });
     }
@@ -223,35 +239,31 @@ impl Service {
     /// Notes, for the audit log, that the call is about to change a file's content.
     pub(super) fn note_write(&self, file: EntryId, what: impl Display) {
         note_subject(|| {
-            let path = self.full_path(&address_of_id(file));
+            let path = self.real_path(&address_of_id(file));
             Subject { is_change: true, what: what.to_string(), path, target: None }
         });
     }
 
-    /// Notes what a lookup asks for, if the audit log records lookups.
-    pub(super) fn note_lookup(&self, verb: &str, at: impl FnOnce() -> Address) {
-        if self.access.audit.get().is_some_and(AuditLog::has_reads) {
-            note_subject(|| {
-                let at = at();
-                Subject {
-                    is_change: false,
-                    what: format!("{verb} {at}"),
-                    path: self.full_path(&at),
-                    target: None,
-                }
+    /// Notes what a lookup asks for. The audit log needs that if it records lookups, or if the call is refused.
+    pub(super) fn note_lookup(&self, verb: &'static str, at: impl FnOnce() -> Address) {
+        with_call_notes(|notes| {
+            notes.lookup.get_or_init(|| {
+                let Address { base, path, follow } = at();
+                Lookup { verb, base, path, follow }
             });
-        }
+        });
     }
-    pub(super) fn note_lookup_by_id(&self, verb: &str, entry: EntryId) {
+    pub(super) fn note_lookup_by_id(&self, verb: &'static str, entry: EntryId) {
         self.note_lookup(verb, || address_of_id(entry));
     }
 
-    /// Converts an `Address` (start directory and relative path) to a path from the root. Links are not resolved.
-    fn full_path(&self, at: &Address) -> Option<String> {
-        if at.start_directory() == EntryId::ROOT {
-            return Some(at.path.to_string());
-        }
-        let base = read::path_of(&self.node.view(), at.base).ok()??;
-        Some(if at.path.is_root() { base } else { format!("{base}{}", at.path) })
+    fn describe_lookup(&self, lookup: &Lookup) -> Subject {
+        let at = Address { base: lookup.base, path: lookup.path.clone(), follow: lookup.follow };
+        let what = format!("{} {at}", lookup.verb);
+        Subject { is_change: false, what, path: self.real_path(&at), target: None }
+    }
+
+    fn real_path(&self, at: &Address) -> Option<String> {
+        walk::real_path(&self.node.view(), at)
     }
 }

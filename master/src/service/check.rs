@@ -28,6 +28,7 @@ impl Service {
     ) -> Result<pb::CheckChunksReply> {
         self.leader.require_leadership()?;
         let (file, first, count) = requested_chunk_range(&request);
+        self.note_lookup_by_id("check", file);
         let found = |view: &ReadView| read_chunk_page(view, file, first, count);
         let ((chunk_count, chunks), rev) = self.read_state(None, found).await?;
         let counted = self.soft.has_all_reports()?;

@@ -117,6 +117,7 @@ impl pb::claims_server::Claims for Service {
         let directory = EntryId::from_raw(request.directory);
         let first_unacked = request.request.map_or(0, |request| request.first_unacked);
         let command = Command::Claim { directory, client: id.client, ids: request.ids };
+        self.note_command(&command);
         // If another client has the claim, don't end it: the two would keep taking the directory from each other.
         match self.propose_once(Some(id), first_unacked, command).await? {
             (rev, Ok(Applied::Claimed { first, is_empty })) => {

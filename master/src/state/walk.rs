@@ -7,11 +7,11 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
 use crate::state::codec::record;
-use crate::state::format::{Entry, EntryKind, Place};
+use crate::state::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Denial, Rejected};
-use crate::state::table::View;
+use crate::state::table::{Table, View};
 
 /// Maximum number of symbolic links followed for one path, as on Linux. A path with more links counts as a loop.
 pub const LINKS_MAX: u32 = 40;
@@ -215,6 +215,39 @@ pub(crate) fn resolve_existing_prefix(
 
 pub fn look_up(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
     resolve(view, at)?.pop().ok_or(Rejected::Damaged {})
+}
+
+/// The path from the root that an address means, without symbolic links. Names that lead to nothing stay as they are.
+/// A deleted entry has the path from which it was deleted. `None` if the address starts at an id without a path.
+pub fn real_path(view: &dyn View, at: &Address) -> Option<String> {
+    let mut walk = PathWalk::starting_at(view, at.start_directory()).ok()?;
+    let mut reached = 0;
+    let count = at.path.names().count();
+    for name in at.path.names() {
+        if walk.follow_names(std::iter::once(name), at.follow || reached + 1 < count).is_err() {
+            break;
+        }
+        reached += 1;
+    }
+    let (first, below) = walk.ancestors.split_first()?;
+    let names = below.iter().map(Entry::name).chain(at.path.names().skip(reached));
+    let mut path = present_or_former_path(view, first)?.trim_end_matches('/').to_owned();
+    path.extend(names.flat_map(|name| ["/", name]));
+    Some(if path.is_empty() { "/".to_owned() } else { path })
+}
+
+fn present_or_former_path(view: &dyn View, entry: &Entry) -> Option<String> {
+    if let Some(path) = read::path_of(view, entry.id).ok()? {
+        return Some(path);
+    }
+    let entries = directories_down_to(view, entry.id).ok()?;
+    let (top, below) = entries.split_first()?;
+    let Place::Trash { collect_at } = top.place else { return None };
+    let trashed: TrashRecord =
+        read::row(view, Table::Trash, &format::trash_key(collect_at, top.id)).ok()??;
+    let mut path = Some(trashed.path).filter(|path| !path.is_empty())?;
+    path.extend(below.iter().flat_map(|entry| ["/", entry.name()]));
+    Some(path)
 }
 
 /// The directories from the root down to `directory`.

@@ -15,8 +15,10 @@ use tower::Service;
 
 use super::table::Method;
 use super::{Caller, Credential, Gate, Mode, Token};
+use crate::id::EntryId;
 use crate::monitor::MonitoredRoutes;
 use crate::net::Origin;
+use crate::path::FilePath;
 use crate::{Error, Result};
 
 /// The call that a task is answering.
@@ -37,10 +39,22 @@ pub struct Subject {
     pub target: Option<String>,
 }
 
+/// What a call looks up. Most lookups get no record, so their [`Subject`] is made only when it is needed.
+#[derive(Debug)]
+pub struct Lookup {
+    pub verb: &'static str,
+    /// The entry at which `path` starts; 0 for the root.
+    pub base: EntryId,
+    pub path: FilePath,
+    /// Whether a symbolic link at the end of the path is followed.
+    pub follow: bool,
+}
+
 /// What a handler tells [`Authenticator::record_call`] about its call.
 #[derive(Debug, Default)]
 pub struct CallNotes {
     pub subject: OnceLock<Subject>,
+    pub lookup: OnceLock<Lookup>,
     /// The log index at which the call's result was decided, or 0.
     pub index: AtomicU64,
 }

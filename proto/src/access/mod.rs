@@ -32,8 +32,8 @@ pub use certify::{Applicant, InvitationSource, enroll, renew};
 pub use gate::{Gate, PassCheck, Policy};
 pub use host_names::parse_https_names;
 pub use layer::{
-    Authenticator, Call, CallNotes, CheckedRoutes, Subject, current_call, with_access_check, with_call_notes,
-    with_own_notes,
+    Authenticator, Call, CallNotes, CheckedRoutes, Lookup, Subject, current_call, with_access_check,
+    with_call_notes, with_own_notes,
 };
 pub use saved::{forget_credentials, is_readable_by_others, saved_masters};
 pub use secret::{Invitation, Token, random_secret};
