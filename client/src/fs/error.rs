@@ -11,7 +11,7 @@ use gfs_proto::outcome::Watch;
 use gfs_proto::{Error as Cause, Retry};
 
 use crate::record::RecordId;
-use crate::transfer::TransferError;
+use crate::transfer::{TransferError, is_unfinished};
 
 /// Result with this module's [`enum@Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -141,6 +141,18 @@ impl Error {
         error
     }
 
+    /// Gives the error of a call by id, or by the hidden name of an unfinished file, the path that the program knows
+    /// for the entry. An error that has another path keeps it.
+    #[must_use]
+    pub fn named(mut self, path: &str) -> Self {
+        let present = &self.0.path;
+        let is_telling = present.starts_with('/') && !present.rsplit('/').next().is_some_and(is_unfinished);
+        if path.starts_with('/') && !is_telling {
+            self.0.path.clear();
+        }
+        self.with_path(path)
+    }
+
     fn new(cause: ErrorSource) -> Self {
         let inner =
             ErrorDetails { cause, reason: None, may_have_happened: false, path: String::new(), record: None };
@@ -180,7 +192,18 @@ impl Error {
     /// Sets the path, unless the error has one already.
     pub(super) fn with_path(mut self, path: impl fmt::Display) -> Self {
         if self.0.path.is_empty() {
-            self.0.path = path.to_string();
+            let path = path.to_string();
+            self = self.with_refusal_of(&path);
+            self.0.path = path;
+        }
+        self
+    }
+    /// If the error is a refusal that names the entry at this path in another way, makes it name the path.
+    pub(super) fn with_refusal_of(mut self, path: &str) -> Self {
+        if let ErrorSource::Cluster(Cause::Denied { what }) = &mut self.0.cause
+            && let Some(reason) = reason_of_refusal(what, path)
+        {
+            *what = format!("{path}: {reason}");
         }
         self
     }
@@ -193,6 +216,28 @@ impl Error {
         self.0.record = Some(id);
         self
     }
+}
+
+/// The reason in the text of a refusal, if the text is about the entry at `path`. The masters name what they were
+/// asked for, or where they stopped: an id, one name, the directory, or the hidden name of an unfinished file.
+fn reason_of_refusal<'a>(what: &'a str, path: &str) -> Option<&'a str> {
+    let (directory, _) = path.rsplit_once('/').filter(|_| path.starts_with('/'))?;
+    let is_id = |subject: &str| {
+        let digits = subject.strip_prefix('e').and_then(|rest| rest.split(':').next());
+        digits.is_some_and(|digits| digits.parse::<u64>().is_ok())
+    };
+    let is_this = |subject: &str| {
+        let hidden =
+            subject.strip_prefix(directory).and_then(|rest| rest.strip_prefix('/')).unwrap_or(subject);
+        is_id(subject)
+            || is_unfinished(hidden)
+            || subject == directory
+            || path.split('/').any(|name| name == subject)
+    };
+    // Names and reasons can contain the separator, too.
+    let mut splits =
+        what.match_indices(": ").map(|(at, separator)| (&what[..at], &what[at + separator.len()..]));
+    splits.find(|(subject, _)| is_this(subject)).map(|(_, reason)| reason)
 }
 
 /// Whether earlier attempts may have succeeded despite this error. Any other error is the request's final answer: all
@@ -395,6 +440,24 @@ mod tests {
             assert_eq!(converted.kind(), std);
             assert_eq!(Cause::from(Error::from(converted)), cause);
         }
+    }
+
+    #[test]
+    fn refusals_name_the_path_of_the_call() {
+        let refusal = |what: &str| Error::from(Cause::Denied { what: what.to_owned() });
+        let hidden = crate::transfer::unfinished_name(7);
+        let expected = "permission denied: /a/b: c: no: ask";
+        for subject in
+            ["e12", "e12:/", "e12:/f", "a", "b: c", "/a", "/a/b: c", &hidden, &format!("/a/{hidden}")]
+        {
+            let error = refusal(&format!("{subject}: no: ask"));
+            assert_eq!(error.clone().with_path("/a/b: c").to_string(), expected);
+            assert_eq!(error.with_path("e12").named("/a/b: c").to_string(), expected);
+        }
+        for other in ["/target: no", "bob may not call Backup: only administrators"] {
+            assert_eq!(refusal(other).with_path("/f").to_string(), format!("/f: permission denied: {other}"));
+        }
+        assert_eq!(refusal("f: no").with_path("/f").named("/g").path(), Some("/f"));
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl Rename {
             options = options.replace_only(seen.condition()?);
         }
         let renamed = run_change(&from.to_string(), fs.core().move_to(&from, &to, options.clone())).await;
-        match renamed {
+        match renamed.map_err(|error| error.with_refusal_of(&to.to_string())) {
             Err(missing)
                 if parents && missing.kind() == ErrorKind::NotFound && fs.exists(from.clone()).await? =>
             {
