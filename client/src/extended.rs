@@ -49,6 +49,10 @@ pub struct Usage {
     /// Number of bytes that may still be added, if this directory or one above has a limit. `None` also from masters
     /// of an older release.
     pub bytes_left: Option<u64>,
+    /// Of a directory with a limit: the number of entries that were deleted below it, and still count for users.
+    pub trash_entries: u64,
+    /// The bytes of these entries.
+    pub trash_bytes: u64,
 }
 
 /// How many files are asked for their lengths at the same time.
@@ -174,6 +178,8 @@ impl Core {
             complete: reply.complete,
             replication: Some(reply.replication).filter(|count| *count > 0),
             bytes_left: reply.bytes_left,
+            trash_entries: reply.trash_entries,
+            trash_bytes: reply.trash_bytes,
         })
     }
 }

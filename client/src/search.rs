@@ -77,6 +77,12 @@ impl Search {
         self.0.after = path.into();
         self
     }
+    /// Also returns each directory that the search can't enter because the user may not list it, marked as
+    /// [`Found::closed`]. Without this, and on masters of an older release, the search passes over them.
+    pub fn report_closed(mut self) -> Self {
+        self.0.report_closed = true;
+        self
+    }
 }
 
 /// An entry that [`Gfs::find`](crate::fs::Gfs::find) has found.
@@ -87,11 +93,15 @@ pub struct Found {
     pub path: String,
     /// The attributes of the entry.
     pub attributes: Attributes,
+    /// Whether this is no match, but a directory that could not be entered: see [`Search::report_closed`]. If the
+    /// directory also matches, it is returned as a match first.
+    pub closed: bool,
 }
 
 impl Found {
     fn parse(found: pb::Found, freshness: pb::Freshness) -> Result<Self> {
-        Ok(Self { path: found.path, attributes: Attributes::parse_lookup(found.file, freshness)? })
+        let attributes = Attributes::parse_lookup(found.file, freshness)?;
+        Ok(Self { path: found.path, attributes, closed: found.closed })
     }
 }
 

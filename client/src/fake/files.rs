@@ -188,6 +188,7 @@ impl Files for FakeMaster {
             let found = found.map(|(path, spot)| pb::Found {
                 path: path[start.len()..].to_owned(),
                 file: Some(cluster.describe(&spot)),
+                closed: false,
             });
             let wanted = |found: &pb::Found| {
                 let file = found.file.as_ref().unwrap();

@@ -122,6 +122,10 @@ impl Find {
     pub fn after(self, path: impl Into<String>) -> Self {
         self.add_condition(|search| search.after(path))
     }
+    /// Also returns the directories that the user may not enter, as [`Search::report_closed`] describes.
+    pub fn report_closed(self) -> Self {
+        self.add_condition(Search::report_closed)
+    }
     /// The entries one after the other, for results that are too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Found>> {
         convert_errors(&self.at, self.fs.core().find(&self.at, self.search))

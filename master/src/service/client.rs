@@ -18,7 +18,7 @@ use crate::plan::placement::Urgency;
 use crate::raft::ReadView;
 use crate::state::rights::{self, DataUse};
 use crate::state::walk::Address;
-use crate::state::{Applied, Chunk, Command, check_quotas_for_growth, reach, read};
+use crate::state::{Applied, Chunk, Command, quota, reach, read};
 
 /// Default and maximum number of entries on a page.
 const PAGE_DEFAULT: u32 = 1000;
@@ -137,7 +137,7 @@ impl pb::master_server::Master for Service {
         let request = request.into_inner();
         let (entry, rev) = if request.id == 0 {
             let path = convert::parse_path(&request.path)?;
-            self.note_lookup("look up", || Address::from(&path));
+            self.note_lookup("look up", || Address::from(&path).following_links());
             self.read_state(request.freshness, |view| read::stat(view, &path)).await?
         } else {
             let id = EntryId::from_raw(request.id);
@@ -156,7 +156,7 @@ impl pb::master_server::Master for Service {
     async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListReply> {
         let request = request.into_inner();
         let path = convert::parse_path(&request.path)?;
-        self.note_lookup("list", || Address::from(&path));
+        self.note_lookup("list", || Address::from(&path).following_links());
         if !request.after.is_empty() {
             Name::parse(&request.after).map_err(|reason| Error::bad_path(&request.after, reason))?;
         }
@@ -211,13 +211,15 @@ impl pb::master_server::Master for Service {
         let lookup = |view: &ReadView| {
             let entry = rights::file_for(view, file, DataUse::Write)?;
             let existing = read::file_chunks(view, file, wanted, 1)?.into_iter().next();
-            if existing.is_none() {
+            if existing.is_some() {
+                quota::check_write(view, file, wanted)?;
+            } else {
                 // For the quota, count all chunks before the new one as full. Otherwise `truncate -s 1T` would evade
                 // any quota.
                 let start = u64::from(expected_count) * u64::from(read::settings(view)?.chunk_bytes.raw());
                 let bytes = start.saturating_sub(entry.length().unwrap_or(start));
                 if bytes > 0 {
-                    check_quotas_for_growth(view, &entry, bytes)?;
+                    quota::check_growth(view, &entry, bytes)?;
                 }
             }
             Ok((entry, existing))
@@ -248,7 +250,9 @@ impl pb::master_server::Master for Service {
         let reign = self.leader.require_leadership()?;
         let position = convert::parse_chunk_position(&request)?;
         let wanted = if request.reads { DataUse::Read } else { DataUse::Write };
-        if !request.reads {
+        if request.reads {
+            self.note_lookup_by_id("read", position.file);
+        } else {
             self.note_write(
                 position.file,
                 format_args!("write chunk {} of {}", request.index, position.file),
@@ -256,6 +260,9 @@ impl pb::master_server::Master for Service {
         }
         let chunk = |view: &ReadView| {
             rights::check_file(view, position.file, wanted)?;
+            if !request.reads {
+                quota::check_write(view, position.file, position.index)?;
+            }
             Ok(read::file_chunks(view, position.file, position.index, 1)?.into_iter().next())
         };
         let (chunk, rev) = self.read_state(None, chunk).await?;

@@ -18,8 +18,8 @@ use crate::state::find::Search;
 use crate::state::read::NameFilter;
 use crate::state::rights::{self, DataUse};
 use crate::state::{
-    Address, Applied, Command, Condition, Entry, extended, reach, read, replication_and_quota_left, walk,
-    writes,
+    Address, Applied, Command, Condition, Entry, extended, quota, reach, read, replication_and_quota_left,
+    walk, writes,
 };
 
 #[tonic::async_trait]
@@ -69,7 +69,12 @@ impl pb::files_server::Files for Service {
             let found = search.page(view, after.as_ref(), page_limit(request.limit))?;
             let mut items = Vec::with_capacity(found.items.len());
             for (path, entry) in found.items {
-                items.push(pb::Found { path, file: Some(attributes::describe_entry(view, &entry)?) });
+                let file = Some(attributes::describe_entry(view, &entry)?);
+                items.push(pb::Found { path, file, closed: false });
+            }
+            for closed in found.closed.into_iter().rev().filter(|_| request.report_closed) {
+                let file = Some(attributes::describe_entry(view, &closed.entry)?);
+                items.insert(closed.items_before, pb::Found { path: closed.path, file, closed: true });
             }
             Ok((items, found.next.unwrap_or_default()))
         };
@@ -160,6 +165,7 @@ impl pb::files_server::Files for Service {
         let reign = self.leader.require_leadership()?;
         let file = EntryId::from_raw(request.file);
         let index = ChunkIndex::from_raw(request.index);
+        self.note_lookup_by_id("record the length of", file);
         let chunk = |view: &ReadView| {
             rights::check_file(view, file, DataUse::Write)?;
             Ok((read::file_by_id(view, file)?, read::file_chunks(view, file, index, 1)?.into_iter().next()))
@@ -236,9 +242,11 @@ impl pb::files_server::Files for Service {
                 true => replication_and_quota_left(view, entry.id)?,
                 false => (entry.replication, None),
             };
-            Ok((entry, sums, is_complete, allowance))
+            let trash = quota::trash_sums(view, entry.id)?;
+            Ok((entry, sums, trash, is_complete, allowance))
         };
-        let ((entry, sums, complete, allowance), rev) = self.read_state(request.freshness, usage).await?;
+        let ((entry, sums, trash, complete, allowance), rev) =
+            self.read_state(request.freshness, usage).await?;
         Ok(Response::new(pb::UsageReply {
             files: sums.files,
             directories: sums.directories,
@@ -249,6 +257,8 @@ impl pb::files_server::Files for Service {
             rev,
             replication: allowance.0,
             bytes_left: allowance.1,
+            trash_entries: trash.entries(),
+            trash_bytes: trash.bytes,
         }))
     }
 }

@@ -3,6 +3,7 @@
 
 use gfs_proto::id::EntryId;
 
+use crate::state::attributes::FormerDirectory;
 use crate::state::codec::{record, sparse, tagged};
 use crate::state::format::Entry;
 
@@ -100,14 +101,21 @@ impl Actor {
 
     /// Whether the mode of an entry gives the actor all of the `wanted` bits.
     pub(crate) fn may(&self, entry: &Entry, wanted: u32) -> bool {
-        let allows = |shift: u32| (entry.mode() >> shift) & wanted == wanted;
-        let is_member = || self.is_in_group(entry.group_or_root());
+        self.may_by_mode(entry.mode(), self.owns(entry), entry.group_or_root(), wanted)
+    }
+    /// Whether the actor could search a directory that no longer exists.
+    pub(crate) fn could_search(&self, directory: &FormerDirectory) -> bool {
+        self.may_by_mode(directory.mode, self.is_user(directory.owner), directory.group, SEARCH)
+    }
+    fn may_by_mode(&self, mode: u32, is_owner: bool, group: u32, wanted: u32) -> bool {
+        let allows = |shift: u32| (mode >> shift) & wanted == wanted;
+        let is_member = || self.is_in_group(group);
         match self.kind {
             // As in POSIX, only the first match of owner, group and others counts, even if a later one allows more.
-            ActorKind::User {} if self.owns(entry) => allows(6),
+            ActorKind::User {} if is_owner => allows(6),
             ActorKind::User {} if is_member() => allows(3),
             ActorKind::User {} => allows(0),
-            ActorKind::Host {} => allows(0) || (allows(6) && self.owns(entry)) || (allows(3) && is_member()),
+            ActorKind::Host {} => allows(0) || (allows(6) && is_owner) || (allows(3) && is_member()),
             ActorKind::HostWithRoot {} => true,
         }
     }

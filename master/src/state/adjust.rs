@@ -8,6 +8,7 @@ use crate::state::extended;
 use crate::state::format::Entry;
 use crate::state::goal;
 use crate::state::namespace::{self, MovedEntry};
+use crate::state::quota;
 use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected};
@@ -25,6 +26,10 @@ pub(crate) fn change_attributes(
 ) -> Result<Applied, Rejected> {
     let named = walk::look_up(change.view(), at)?;
     let changes = &*rights::allowed_changes(change.view(), &named, changes, at)?;
+    if changes.trash_ms.is_some() {
+        let above = named.parent().map(|parent| tree::directories_down_to(change.view(), parent));
+        quota::check_trash_time(change, &above.transpose()?.unwrap_or_default(), Some(&named), changes, at)?;
+    }
     condition.check(&named)?;
     let mut entry = read_changeable_entry(change, &named)?;
     apply_changes(change, &mut entry, changes)?;
@@ -79,6 +84,9 @@ pub(crate) fn finish_move(
     let MovedEntry { slot, mut entry, replaced } = moved;
     let before = entry.clone();
     let changes = &*rights::changes_of_move(change.view(), &entry, changes, &slot.name)?;
+    // A file may take over the time of the file that it replaces.
+    let present = if entry.is_directory() { Some(&entry) } else { slot.entry.as_ref() };
+    quota::check_trash_time(change, &slot.ancestors, present, changes, &slot.name)?;
     if let Some(length) = length {
         rights::check_data(change.view(), &entry, DataUse::Write)?;
         writes::set_length_and_unwatch(change, &mut entry, length)?;
@@ -88,6 +96,9 @@ pub(crate) fn finish_move(
     }
     change.put_entry(&entry);
     tree::update_sums_for_new_length(change, &before, &entry)?;
+    if length.is_some() {
+        quota::check_final_length(change, &before, &entry)?;
+    }
     let replaced = replaced.map(|(old, _)| old);
     Ok(Applied::Moved { replaced, entry: entry.with_name_if_hard_linked(slot.parent, &slot.name) })
 }

@@ -50,6 +50,34 @@ sparse! {
         16 extended_bytes: u32,
         /// Whether a session has ever kept the file open with `Hold`. If not, there are no holder rows to look for.
         17 held: bool,
+        /// Of a deleted entry: the directories that were above it, from the root on. Stored from cluster version 9 on.
+        18 deleted_from: Vec<FormerDirectory>,
+        /// Of a deleted entry: the entries and bytes that it counts for the quotas of those directories.
+        19 counted_entries: u64,
+        20 counted_bytes: u64,
+    }
+}
+
+record! {
+    /// A directory above a deleted entry, as it was at the deletion. The entry may outlast it.
+    pub struct FormerDirectory {
+        id: EntryId,
+        owner: u32,
+        group: u32,
+        mode: u32,
+        had_quota: bool,
+    }
+}
+
+impl FormerDirectory {
+    pub(crate) fn of(directory: &Entry) -> Self {
+        Self {
+            id: directory.id,
+            owner: directory.owner_or_root(),
+            group: directory.group_or_root(),
+            mode: directory.mode(),
+            had_quota: directory.has_quota(),
+        }
     }
 }
 
@@ -67,6 +95,9 @@ sparse! {
 }
 
 impl Attributes {
+    pub(crate) fn forget_deletion(&mut self) {
+        (self.deleted_from, self.counted_entries, self.counted_bytes) = (Vec::new(), 0, 0);
+    }
     /// The attributes of a new copy of this entry. The copy has one name and nothing below it yet.
     pub(crate) fn for_copy(&self, change: u64) -> Self {
         Self {

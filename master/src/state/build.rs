@@ -19,6 +19,7 @@ use crate::state::command::Command;
 use crate::state::extended;
 use crate::state::format::{self, Chunk, Entry, Place, SnapshotBuild, TrashRecord};
 use crate::state::namespace::NameSlot;
+use crate::state::quota;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected};
 use crate::state::rights;
@@ -189,7 +190,7 @@ fn check_target(change: &Change<'_>, build: &SnapshotBuild) -> Result<(), Reject
     let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
     let entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     rights::check_add(change.view(), slot.directory()?, &build.target)?;
-    tree::check_quotas_for_move(change, &[], &slot.ancestors, &entry)
+    quota::check_move(change, &[], &slot.ancestors, &entry)
 }
 
 /// Cancels a snapshot because a lease can't be revoked, or because the masters' disks are nearly full.

@@ -17,6 +17,7 @@ use crate::state::format::{
     Server, ServerDirectories, Session, Settings, SnapshotBuild, Sums, TrashRecord, UncountedEntries,
     WatchedChunk, system,
 };
+use crate::state::quota;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected, Reply};
 use crate::state::session;
@@ -220,7 +221,13 @@ impl<'a> Change<'a> {
     }
     /// Sets the number and size of the entries below a directory.
     pub(crate) fn put_sums(&mut self, directory: EntryId, sums: Sums) {
-        let key = format::sums_key(directory);
+        self.put_or_remove_sums(format::sums_key(directory), sums);
+    }
+    /// Sets the number and size of the deleted entries that count for a directory's quota.
+    pub(crate) fn put_trash_sums(&mut self, directory: EntryId, sums: Sums) {
+        self.put_or_remove_sums(format::trash_sums_key(directory), sums);
+    }
+    fn put_or_remove_sums(&mut self, key: Vec<u8>, sums: Sums) {
         if sums != Sums::default() {
             self.overlay.put(Table::Entry, key, encode(&sums));
         } else if self.overlay.get(Table::Entry, &key).is_some() {
@@ -287,6 +294,10 @@ impl<'a> Change<'a> {
     }
     /// Removes a file or directory permanently.
     pub(crate) fn remove_entry(&mut self, entry: &Entry) -> Result<(), Rejected> {
+        quota::uncount_deleted(self, entry)?;
+        if entry.is_directory() {
+            self.put_trash_sums(entry.id, Sums::default());
+        }
         self.overlay.remove(Table::Entry, format::entry_key(entry.id));
         if entry.more.extended > 0 || entry.more.held {
             let from = format::extended_key(entry.id, "");

@@ -8,10 +8,10 @@ use crate::state::change::Change;
 use crate::state::extended;
 use crate::state::format::{Chunk, PendingGrant};
 use crate::state::lease;
+use crate::state::quota;
 use crate::state::read;
 use crate::state::reply::{Applied, GrantRule, Limit, Rejected};
 use crate::state::rights::{self, DataUse};
-use crate::state::tree;
 use crate::state::writes;
 
 /// Appends a chunk to a file, unless another client has added a chunk since the caller read the file.
@@ -45,7 +45,7 @@ pub(crate) fn add_chunk(
 
     if change.level_allows_attributes() {
         // The quotas must allow at least one more byte.
-        tree::check_quotas_for_growth(change.view(), &entry, 1)?;
+        quota::check_growth(change.view(), &entry, 1)?;
     }
     let handle = change.allocate_handle()?;
     let version = ChunkVersion::NONE.next();

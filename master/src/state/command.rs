@@ -32,6 +32,9 @@ use crate::state::walk::Address;
 /// - 8: tag 86
 /// - 9: tags from 87 on
 pub const LEVEL: u32 = 9;
+/// From this level on, deleted entries remember the directories that were above them, whose modes and quotas then
+/// apply to users.
+pub const USER_TRASH_LEVEL: u32 = 9;
 /// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
 pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a write removes what S3 gateways have stored about the content of the file.

@@ -12,6 +12,7 @@ use crate::state::extended;
 use crate::state::format::{Chunk, DraftRange, Entry, EntryKind};
 use crate::state::lease;
 use crate::state::namespace::{self, NameSlot, NewEntry};
+use crate::state::quota;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
 use crate::state::rights::{self, DataUse};
@@ -87,6 +88,7 @@ pub(crate) fn publish_file(change: &mut Change<'_>, file: &NewFile<'_>) -> Resul
         Some(old) => rights::check_remove(change.view(), slot.directory()?, old, file.at)?,
         None => rights::check_add(change.view(), slot.directory()?, file.at)?,
     }
+    quota::check_trash_time(change, &slot.ancestors, slot.entry.as_ref(), file.changes, file.at)?;
     build::check_not_frozen(change.view(), slot.parent)?;
     let replaced = slot.entry.as_ref().map(|old| old.id);
     if let Some(old) = slot.entry.clone() {
@@ -152,7 +154,7 @@ pub(crate) fn publish_into_empty_file(
         return Err(Rejected::Changed { entry: file });
     }
     build::check_not_frozen(change.view(), file)?;
-    tree::check_quotas_for_growth(change.view(), &old, length)?;
+    quota::check_growth(change.view(), &old, length)?;
     put_draft_as_chunk(change, &old, handle, members)?;
     let mut new = Entry { chunk_count: 1, ..old.clone() };
     new.more.length = Some(length);

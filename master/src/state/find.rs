@@ -37,8 +37,17 @@ pub struct Search<'a> {
 pub struct SearchPage {
     /// The entries that were found, with their paths. The path of the start is `/`.
     pub items: Vec<(String, Entry)>,
+    /// The directories that were not entered because the actor may not list them, in the order of the search.
+    pub closed: Vec<ClosedDirectory>,
     /// The path after which the next page begins; `None` on the last page.
     pub next: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClosedDirectory {
+    pub items_before: usize,
+    pub path: String,
+    pub entry: Entry,
 }
 
 impl Search<'_> {
@@ -78,8 +87,12 @@ impl Search<'_> {
             if self.matches_at_depth(depth, &entry) {
                 found.items.push((path.clone(), entry.clone()));
             }
+            if self.is_closed(view, &entry, depth) {
+                let items_before = found.items.len();
+                found.closed.push(ClosedDirectory { items_before, path: path.clone(), entry: entry.clone() });
+            }
             stack.extend(self.open_directory(view, &entry, path.clone(), depth, ""));
-            if found.items.len() >= limit.max(1) || visited >= VISITED_MAX {
+            if found.items.len().max(found.closed.len()) >= limit.max(1) || visited >= VISITED_MAX {
                 found.next = Some(path).filter(|_| !stack.is_empty());
                 break;
             }
@@ -97,6 +110,19 @@ impl Search<'_> {
         self.path.as_ref().is_none_or(|path| path.names().len() == depth as usize) && self.is_wanted(entry)
     }
 
+    /// Whether the search would enter this directory if the actor had the right.
+    fn is_closed(&self, view: &dyn View, entry: &Entry, depth: u32) -> bool {
+        let Some(actor) = view.actor().filter(|_| entry.is_directory() && depth < self.depth_max) else {
+            return false;
+        };
+        match self.path.as_ref().map(|path| path.names().get(depth as usize)) {
+            Some(None) => false,
+            // A pattern without wildcards names one entry, so the actor needs no right to list the directory.
+            Some(Some(pattern)) if pattern.literal().is_some() => !actor.may(entry, SEARCH),
+            Some(Some(_)) | None => !actor.may(entry, READ | SEARCH),
+        }
+    }
+
     /// Prepares a visit to the entries of a directory; `None` if none of them can match.
     fn open_directory(
         &self,
@@ -106,19 +132,13 @@ impl Search<'_> {
         depth: u32,
         after: &str,
     ) -> Option<OpenDirectory> {
-        if !entry.is_directory() || depth >= self.depth_max {
+        if !entry.is_directory() || depth >= self.depth_max || self.is_closed(view, entry, depth) {
             return None;
         }
         let pattern = match &self.path {
             Some(path) => Some(path.names().get(depth as usize)?.clone()),
             None => None,
         };
-        // A pattern without wildcards names one entry, so the actor needs no right to list the directory.
-        let wanted =
-            || if pattern.as_ref().and_then(Pattern::literal).is_some() { SEARCH } else { READ | SEARCH };
-        if view.actor().is_some_and(|actor| !actor.may(entry, wanted())) {
-            return None;
-        }
         // At the maximum depth, the search enters no directories, so it can skip all names that don't match.
         let is_last = depth + 1 == self.depth_max;
         let pattern = pattern.or_else(|| self.name.clone().filter(|_| is_last));

@@ -43,6 +43,7 @@
 //!             id(8) 02 name                         bytes of an extended attribute
 //!             id(8) 03 directory(8) name            nothing: a further name of a file
 //!             id(8) 04 client(8)                    nothing: a session that holds the file
+//!             id(8) 06                              Sums of the deleted entries that count for a directory's quota
 //! name        directory(8) name                     id of the entry
 //! file_chunk  file(8) index(4)                      handle
 //! chunk       handle(8)                             Chunk
@@ -558,6 +559,9 @@ pub(crate) fn entry_key(id: EntryId) -> Vec<u8> {
 }
 pub(crate) fn sums_key(directory: EntryId) -> Vec<u8> {
     concat(&entry_key(directory), &[0x01])
+}
+pub(crate) fn trash_sums_key(directory: EntryId) -> Vec<u8> {
+    concat(&entry_key(directory), &[0x06])
 }
 pub(crate) fn extended_key(entry: EntryId, name: &str) -> Vec<u8> {
     [&entry.raw().to_be_bytes(), &[0x02][..], name.as_bytes()].concat()

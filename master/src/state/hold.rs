@@ -8,6 +8,7 @@ use gfs_proto::id::{ClientId, EntryId};
 use crate::state::actor::Actor;
 use crate::state::change::Change;
 use crate::state::format::{self, Entry, Place, Session, TrashRecord};
+use crate::state::quota;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
 use crate::state::rights::{self, DataUse};
@@ -118,5 +119,6 @@ pub(crate) fn postpone_collection_if_held(
     change.detach_entry(&file);
     let collect_at = change.now().plus(HELD);
     change.put_in_trash(&mut file, &TrashRecord { collect_at, ..trashed.clone() });
+    quota::recount_deleted(change, &file)?;
     Ok(true)
 }

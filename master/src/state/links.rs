@@ -8,6 +8,7 @@ use crate::state::change::Change;
 use crate::state::claim;
 use crate::state::format::{Entry, Place};
 use crate::state::namespace::NameSlot;
+use crate::state::quota;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
 use crate::state::rights;
@@ -36,7 +37,7 @@ pub(crate) fn add_hard_link(
     build::check_not_frozen(change.view(), slot.parent)?;
     claim::check_not_claimed(change, slot.parent)?;
     build::check_not_frozen(change.view(), entry.id)?;
-    tree::check_quotas(change.view(), &slot.ancestors, entry.own_sums())?;
+    quota::check_addition(change.view(), &slot.ancestors, entry.own_sums())?;
     change.put_name(slot.parent, &slot.name, entry.id);
     change.put_further_name_row(entry.id, slot.parent, &slot.name);
     entry.more.further_names += 1;

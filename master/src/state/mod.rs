@@ -28,6 +28,7 @@ mod links;
 mod lost;
 mod member;
 mod namespace;
+pub mod quota;
 pub mod reach;
 pub mod read;
 pub mod reply;
@@ -64,7 +65,7 @@ pub use format::{
 };
 pub use reply::{Applied, Rejected, Reply};
 pub use table::{MemoryState, Overlay, Row, Table, View, Writes};
-pub(crate) use tree::{check_quotas_for_growth, replication_and_quota_left};
+pub(crate) use tree::replication_and_quota_left;
 pub use walk::Address;
 
 /// Result of a command: the changes to the state, and the answer.

@@ -18,6 +18,7 @@ use crate::state::command::KindFilter;
 use crate::state::extended;
 use crate::state::format::{Entry, EntryKind, Place};
 use crate::state::links;
+use crate::state::quota;
 use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Limit, Rejected};
@@ -169,6 +170,7 @@ pub(crate) fn make_entry(
         make_directories(change, &directory, &changes.owner_and_group_only())?;
     }
     let slot = NameSlot::find_free(change, at)?;
+    quota::check_trash_time(change, &slot.ancestors, None, changes, at)?;
     let entry = insert_entry(change, &slot.ancestors, NewEntry::without_content(&slot.name, kind, changes))?;
     Ok(Applied::Entry { entry })
 }
@@ -203,6 +205,7 @@ fn make_directories(change: &mut Change<'_>, at: &Address, changes: &Changes) ->
             return Err(Rejected::AlreadyExists { path: at.path.clone() });
         }
         let changes = if missing.peek().is_none() { changes.clone() } else { changes.owner_and_group_only() };
+        quota::check_trash_time(change, &ancestors, None, &changes, at)?;
         let new = NewEntry::without_content(name, EntryKind::Directory {}, &changes);
         let made = insert_entry(change, &ancestors, new)?;
         ancestors.push(made);
@@ -269,7 +272,7 @@ pub(crate) fn insert_entry(
     if change.level_allows_attributes() {
         entry.apply_changes(changes, now)?;
         extended::put_attributes(change, &mut entry, &changes.extended)?;
-        tree::check_quotas(change.view(), ancestors, entry.own_sums())?;
+        quota::check_addition(change.view(), ancestors, entry.own_sums())?;
     }
     change.put_in_directory(&mut entry, parent, name);
     tree::update_ancestors_after_add(change, ancestors, &entry)?;
@@ -402,7 +405,7 @@ pub(crate) fn move_entry(
     build::check_not_frozen(change.view(), from.parent)?;
     build::check_not_frozen(change.view(), to.parent)?;
     claim::check_not_claimed(change, to.parent)?;
-    tree::check_quotas_for_move(change, &from.ancestors, &to.ancestors, &entry)?;
+    quota::check_move(change, &from.ancestors, &to.ancestors, &entry)?;
     let replaced = match to.entry.clone() {
         Some(_) if !replace => return Err(Rejected::AlreadyExists { path: target.path.clone() }),
         Some(old) => Some((old.id, remove_replaced_entry(change, &to, old, &entry, &target.path)?)),

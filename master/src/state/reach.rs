@@ -5,7 +5,7 @@ use gfs_proto::id::EntryId;
 
 use crate::state::actor::{Actor, SEARCH, STICKY};
 use crate::state::change::Change;
-use crate::state::command::ACCESS_LEVEL;
+use crate::state::command::{ACCESS_LEVEL, USER_TRASH_LEVEL};
 use crate::state::format::{self, Entry, Place, TrashRecord, system};
 use crate::state::hold;
 use crate::state::read;
@@ -67,7 +67,7 @@ pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
     let Some(actor) = view.actor() else { return Ok(entry) };
     let mut best = match &entry.place {
         Place::Root {} => Reach::Open,
-        Place::Trash { .. } => reach_of_deleted(view, actor, &entry)?,
+        Place::Trash { .. } => reach_of_deleted(view, &entry)?,
         Place::In { parent, name } => reach_of_name(view, actor, *parent, name)?,
     };
     if best == Reach::Open {
@@ -96,11 +96,45 @@ pub(crate) fn check_main_name(view: &dyn View, entry: &Entry) -> Result<(), Reje
     }
 }
 
-/// Whether the actor may list, read, restore and expire a deleted entry.
-pub(crate) fn may_use_deleted(actor: &Actor, trashed: &TrashRecord, entry: &Entry) -> bool {
+/// Whether the view's caller may list, read, restore and expire a deleted entry.
+pub(crate) fn may_use_deleted(
+    view: &dyn View,
+    trashed: &TrashRecord,
+    entry: &Entry,
+) -> Result<bool, Rejected> {
+    let Some(actor) = view.actor() else { return Ok(true) };
     // An empty `path` marks a part of a tree being collected, or of an unfinished snapshot: always refuse it.
     let top = trashed.path.split('/').nth(1);
-    actor.owns(entry) && top.is_some_and(|top| !is_reserved(EntryId::ROOT, top))
+    if !actor.owns(entry) || top.is_none_or(|top| is_reserved(EntryId::ROOT, top)) {
+        return Ok(false);
+    }
+    if entry.more.deleted_from.is_empty() {
+        return Ok(
+            read::cluster_level(view)? < USER_TRASH_LEVEL || may_search_above(view, actor, &trashed.path)?
+        );
+    }
+    for former in &entry.more.deleted_from {
+        let present: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(former.id))?;
+        if !present.map_or_else(|| actor.could_search(former), |directory| actor.may(&directory, SEARCH)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether the actor may search those directories above a path that exist. An entry that was deleted before cluster
+/// version 9 has only its path.
+fn may_search_above(view: &dyn View, actor: &Actor, path: &str) -> Result<bool, Rejected> {
+    let mut next = Some(EntryId::ROOT);
+    for name in path.split('/').skip(1) {
+        let Some(id) = next else { break };
+        let above = read::entry(view, id).map_err(|_| Rejected::Damaged {})?;
+        if above.is_directory() && !actor.may(&above, SEARCH) {
+            return Ok(false);
+        }
+        next = read::child_id(view, id, name)?;
+    }
+    Ok(true)
 }
 
 /// Whether the actor can reach an entry from the root, and if not, why. Ordered from best to worst.
@@ -109,7 +143,7 @@ enum Reach {
     Open,
     /// The actor can't search a directory above the entry.
     Closed,
-    /// The entry is in the trash of another user.
+    /// The entry is in the trash, and the actor may not use it there.
     Deleted,
 }
 
@@ -123,11 +157,11 @@ impl Reach {
     }
 }
 
-fn reach_of_deleted(view: &dyn View, actor: &Actor, entry: &Entry) -> Result<Reach, Rejected> {
+fn reach_of_deleted(view: &dyn View, entry: &Entry) -> Result<Reach, Rejected> {
     let Place::Trash { collect_at } = entry.place else { return Ok(Reach::Closed) };
     let trashed = read::row(view, Table::Trash, &format::trash_key(collect_at, entry.id))?;
     let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
-    Ok(if may_use_deleted(actor, &trashed, entry) { Reach::Open } else { Reach::Deleted })
+    Ok(if may_use_deleted(view, &trashed, entry)? { Reach::Open } else { Reach::Deleted })
 }
 
 fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str) -> Result<Reach, Rejected> {
@@ -148,7 +182,7 @@ fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str)
         match &above.place {
             Place::In { parent, name } if is_reserved(*parent, name) => return Ok(Reach::Closed),
             Place::In { parent, .. } => at = *parent,
-            Place::Trash { .. } => return reach_of_deleted(view, actor, &above),
+            Place::Trash { .. } => return reach_of_deleted(view, &above),
             Place::Root {} => {
                 if let Some(cache) = cache {
                     cache.insert(actor.token, directory, epoch);

@@ -570,7 +570,7 @@ pub fn restorable_entries(
         let Ok(path) = FilePath::parse(&trashed.path) else { continue };
         if path.is_within(below) {
             let entry = entry(view, trashed.entry).map_err(|_| Rejected::Damaged {})?;
-            if view.actor().is_none_or(|actor| reach::may_use_deleted(actor, &trashed, &entry)) {
+            if reach::may_use_deleted(view, &trashed, &entry)? {
                 page.items.push((trashed, entry));
             }
         }

@@ -383,6 +383,9 @@ tagged! {
         1 Entries {}
         /// Total length of files, in bytes.
         2 Bytes {}
+        /// The same two, if only the deleted entries make them pass the limit. From cluster version 9 on.
+        3 EntriesWithTrash {}
+        4 BytesWithTrash {}
     }
 }
 
@@ -403,6 +406,7 @@ tagged! {
         11 SetId {}
         12 ForeignLink {}
         13 Reserved {}
+        14 TrashTime {}
     }
 }
 
@@ -430,6 +434,7 @@ impl fmt::Display for Denial {
             }
             Self::ForeignLink {} => "it leads through another user's symbolic link in a sticky directory",
             Self::Reserved {} => "only an administrator may do this",
+            Self::TrashTime {} => "under a quota, only an administrator may lengthen the time in the trash",
         })
     }
 }
@@ -648,6 +653,8 @@ impl From<Rejected> for Error {
                 let what = match what {
                     Quota::Entries {} => "files and directories",
                     Quota::Bytes {} => "bytes",
+                    Quota::EntriesWithTrash {} => "files and directories, including those in the trash",
+                    Quota::BytesWithTrash {} => "bytes, including those in the trash",
                 };
                 Self::OverQuota { directory, what: what.to_owned(), limit }
             }

@@ -21,6 +21,7 @@ mod model;
 mod names;
 mod older;
 mod plans;
+mod quotas;
 mod random;
 mod released;
 mod restorable;

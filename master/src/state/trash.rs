@@ -10,14 +10,17 @@ use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
+use crate::state::attributes::FormerDirectory;
 use crate::state::build;
 use crate::state::change::Change;
 use crate::state::claim;
 use crate::state::codec::{DecodeError, decode};
+use crate::state::command::USER_TRASH_LEVEL;
 use crate::state::format::{self, Entry, Place, Sums, TrashRecord};
 use crate::state::hold;
 use crate::state::links;
 use crate::state::namespace::NameSlot;
+use crate::state::quota;
 use crate::state::reach;
 use crate::state::read;
 use crate::state::reply::{Applied, Rejected};
@@ -38,8 +41,11 @@ pub(crate) fn move_to_trash(
     slot: &NameSlot,
     forever: bool,
 ) -> Result<UnixMs, Rejected> {
-    let trash_ms =
-        if forever { 0 } else { tree::inherited_trash_ms(change.view(), &slot.ancestors, &entry)? };
+    let trash_ms = if forever {
+        0
+    } else {
+        tree::nearest_trash_ms(change.view(), slot.ancestors.iter().chain([&entry]))?
+    };
     let deleted_at = change.now();
     // The date `u64::MAX` is reserved: it marks the unfinished copy of a snapshot, which waits in the trash.
     let last = UnixMs::from_raw(u64::MAX - 1);
@@ -50,8 +56,12 @@ pub(crate) fn move_to_trash(
     if change.level_allows_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
+    if change.level() >= USER_TRASH_LEVEL {
+        entry.more.deleted_from = slot.ancestors.iter().map(FormerDirectory::of).collect();
+    }
     let trashed = TrashRecord { entry: entry.id, path, deleted_at, collect_at };
     change.put_in_trash(&mut entry, &trashed);
+    quota::recount_deleted(change, &entry)?;
     Ok(collect_at)
 }
 
@@ -68,9 +78,7 @@ fn find_deleted(change: &Change<'_>, id: EntryId) -> Result<(Entry, TrashRecord)
     let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
     // Only an entry that a client has deleted has a path. Other entries belong to a tree that is being
     // collected, or to an unfinished snapshot.
-    let is_foreign =
-        change.view().actor().is_some_and(|actor| !reach::may_use_deleted(actor, &trashed, &entry));
-    if trashed.path.is_empty() || is_foreign {
+    if trashed.path.is_empty() || !reach::may_use_deleted(change.view(), &trashed, &entry)? {
         return Err(Rejected::NotInTrash { entry: id });
     }
     Ok((entry, trashed))
@@ -86,7 +94,9 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
     rights::check_add(change.view(), slot.directory()?, target)?;
     build::check_not_frozen(change.view(), slot.parent)?;
     claim::check_not_claimed(change, slot.parent)?;
-    tree::check_quotas_for_move(change, &[], &slot.ancestors, &entry)?;
+    quota::uncount_deleted(change, &entry)?;
+    entry.more.forget_deletion();
+    quota::check_move(change, &[], &slot.ancestors, &entry)?;
     change.detach_entry(&entry);
     if change.level_allows_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
@@ -102,6 +112,7 @@ pub(crate) fn expire_now(change: &mut Change<'_>, id: EntryId) -> Result<Applied
     change.detach_entry(&entry);
     trashed.collect_at = trashed.collect_at.min(change.now());
     change.put_in_trash(&mut entry, &trashed);
+    quota::recount_deleted(change, &entry)?;
     Ok(Applied::Deleted { entry: id, collect_at: trashed.collect_at })
 }
 
@@ -196,6 +207,9 @@ fn delete_directory_step(
             continue;
         }
         change.detach_entry(&entry);
+        // A file that a session holds outlasts the directory, and then counts for these quotas by itself.
+        let quotas = directory.more.deleted_from.iter().filter(|former| former.had_quota);
+        entry.more.deleted_from = quotas.cloned().collect();
         let part = TrashRecord { entry: id, path: String::new(), ..trashed.clone() };
         change.put_in_trash(&mut entry, &part);
         parts.insert(format::trash_key(part.collect_at, id), part);

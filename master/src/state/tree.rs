@@ -1,5 +1,5 @@
 //! Updates the directories above a name that is added or removed: their totals of entries and bytes (*sums*),
-//! times, and numbers of subdirectories. Also checks quotas. Does nothing below level 2.
+//! times, and numbers of subdirectories. Does nothing below level 2.
 //!
 //! `ancestors` are always the directories on the path from the root, or from a deleted directory, down to the directory
 //! that has the name. The sums of a directory are in a row of their own, so that a change writes only small rows.
@@ -10,8 +10,9 @@ use gfs_proto::id::EntryId;
 
 use crate::state::change::Change;
 use crate::state::format::{Entry, Sums};
+use crate::state::quota;
 use crate::state::read;
-use crate::state::reply::{Quota, Rejected};
+use crate::state::reply::Rejected;
 use crate::state::table::View;
 use crate::state::walk;
 
@@ -107,7 +108,7 @@ pub(crate) fn one_if_counted_directory(change: &Change<'_>, entry: &Entry) -> i3
     i32::from(entry.is_directory() && change.is_in_sums(entry.id))
 }
 
-fn common_prefix_length(one: &[Entry], other: &[Entry]) -> usize {
+pub(crate) fn common_prefix_length(one: &[Entry], other: &[Entry]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one.id == other.id).count()
 }
 
@@ -124,51 +125,6 @@ fn update_parent_times_and_count(
     directory.more.subdirectories = directory.more.subdirectories.saturating_add_signed(subdirectories);
     change.put_entry(&directory);
     Ok(())
-}
-
-/// Fails if adding `added` would exceed the quota of a directory in `ancestors`.
-pub(crate) fn check_quotas(view: &dyn View, ancestors: &[Entry], added: Sums) -> Result<(), Rejected> {
-    check_quotas_from(view, ancestors, 0, added)
-}
-
-/// Like [`check_quotas`], but starts at `ancestors[first]`.
-fn check_quotas_from(
-    view: &dyn View,
-    ancestors: &[Entry],
-    first: usize,
-    added: Sums,
-) -> Result<(), Rejected> {
-    for (depth, directory) in ancestors.iter().enumerate().skip(first) {
-        let entries_max = directory.more.entries_max;
-        let bytes_max = directory.more.bytes_max;
-        if entries_max == 0 && bytes_max == 0 {
-            continue;
-        }
-        let sums = read::directory_sums(view, directory.id)?.plus(added);
-        let (what, limit) = if entries_max > 0 && added.entries() > 0 && sums.entries() > entries_max {
-            (Quota::Entries {}, entries_max)
-        } else if bytes_max > 0 && added.bytes > 0 && sums.bytes > bytes_max {
-            (Quota::Bytes {}, bytes_max)
-        } else {
-            continue;
-        };
-        let directory = path_text(ancestors.get(..=depth).unwrap_or_default());
-        return Err(Rejected::OverQuota { directory, what, limit });
-    }
-    Ok(())
-}
-
-/// Checks the quotas for a move. Skips directories above both the old and the new place: their totals stay.
-pub(crate) fn check_quotas_for_move(
-    change: &Change<'_>,
-    from: &[Entry],
-    to: &[Entry],
-    entry: &Entry,
-) -> Result<(), Rejected> {
-    if !change.level_allows_attributes() {
-        return Ok(());
-    }
-    check_quotas_from(change.view(), to, common_prefix_length(from, to), subtree_sums(change, entry)?)
 }
 
 /// The path of the last directory in `ancestors`.
@@ -190,22 +146,16 @@ pub(crate) fn replication_and_quota_left(
     directory: EntryId,
 ) -> Result<(u32, Option<u64>), Rejected> {
     let ancestors = directories_down_to(view, directory)?;
-    let mut left: Option<u64> = None;
-    for limited in ancestors.iter().filter(|directory| directory.more.bytes_max > 0) {
-        let free = limited.more.bytes_max.saturating_sub(read::directory_sums(view, limited.id)?.bytes);
-        left = Some(left.map_or(free, |left| left.min(free)));
-    }
-    Ok((inherited_replication(view, &ancestors)?, left))
+    Ok((inherited_replication(view, &ancestors)?, quota::bytes_left(view, &ancestors)?))
 }
 
-/// How long an entry stays in the trash: its own setting, that of the nearest directory that has one, or the
-/// cluster's default.
-pub(crate) fn inherited_trash_ms(
+/// How long the last of these entries, each inside the one before it, stays in the trash: its own setting, that of
+/// the nearest directory that has one, or the cluster's default.
+pub(crate) fn nearest_trash_ms<'a>(
     view: &dyn View,
-    ancestors: &[Entry],
-    entry: &Entry,
+    entries: impl DoubleEndedIterator<Item = &'a Entry>,
 ) -> Result<u64, Rejected> {
-    let nearest = std::iter::once(entry).chain(ancestors.iter().rev()).find_map(|entry| entry.more.trash_ms);
+    let nearest = entries.rev().find_map(|entry| entry.more.trash_ms);
     nearest.map_or_else(|| Ok(read::settings(view)?.trash_ms), Ok)
 }
 
@@ -222,8 +172,9 @@ pub(crate) fn update_sums_for_new_length(
     for (directory, _) in read::names_of(change.view(), new)? {
         let ancestors = directories_down_to(change.view(), directory)?;
         update_sums(change, &ancestors, by)?;
+        quota::recount_deleted(change, ancestors.first().ok_or(Rejected::Damaged {})?)?;
     }
-    Ok(())
+    quota::recount_deleted(change, new)
 }
 
 /// The directories from the root, or from the trash, down to `directory`, which must exist.
@@ -254,7 +205,7 @@ pub(crate) fn check_quotas_and_sum_copied_tree(
     }
     let (sums, subdirectories) =
         ancestors.last().and_then(|parent| below.remove(&parent.id)).unwrap_or_default();
-    check_quotas(change.view(), ancestors, sums)?;
+    quota::check_addition(change.view(), ancestors, sums)?;
     update_sums(change, ancestors, SumsChange::adding(sums))?;
     update_parent_times_and_count(change, ancestors, i32::from(subdirectories > 0))
 }
@@ -279,14 +230,5 @@ pub(crate) fn increment_subdirectory_count(
     let mut directory = read::entry(change.view(), directory.id).map_err(|_| Rejected::Damaged {})?;
     directory.more.subdirectories = directory.more.subdirectories.saturating_add(1);
     change.put_entry(&directory);
-    Ok(())
-}
-
-/// Checks that the quotas allow a file to grow by this many bytes.
-pub(crate) fn check_quotas_for_growth(view: &dyn View, file: &Entry, bytes: u64) -> Result<(), Rejected> {
-    for (directory, _) in read::names_of(view, file)? {
-        let ancestors = directories_down_to(view, directory)?;
-        check_quotas(view, &ancestors, Sums { bytes, ..Sums::default() })?;
-    }
     Ok(())
 }

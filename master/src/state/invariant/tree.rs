@@ -8,6 +8,7 @@ use super::{all_rows, decode_row, ensure};
 use crate::state::attributes::{Attributes, Sums};
 use crate::state::command::ATTRIBUTES_LEVEL;
 use crate::state::format::{self, Entry, Place, UncountedEntries, WatchedChunk, system};
+use crate::state::quota;
 use crate::state::read;
 use crate::state::table::{Table, View};
 
@@ -71,6 +72,7 @@ pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
     }
     check_watched_chunks(view, entries, &is_counted)?;
     check_extra_rows(view, entries)?;
+    check_trash_sums(view, entries)?;
     let chunk_bytes = read::settings(view).map_err(|error| error.to_string())?.chunk_bytes.raw();
     for entry in entries.values() {
         let stored = read::directory_sums(view, entry.id).map_err(|error| error.to_string())?;
@@ -84,6 +86,25 @@ pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
         ensure(entry.more.length.is_none_or(|length| length <= most && entry.chunk_count > 0), || {
             format!("{entry} can't have {:?} bytes", entry.more.length)
         })?;
+    }
+    Ok(())
+}
+
+/// Only deleted entries have former directories, and the trash sums of a directory are what these entries count.
+fn check_trash_sums(view: &dyn View, entries: &Entries) -> Result<(), String> {
+    let mut sums: BTreeMap<EntryId, Sums> = BTreeMap::new();
+    for entry in entries.values() {
+        let is_deleted = matches!(entry.place, Place::Trash { .. });
+        ensure(is_deleted || entry.more.deleted_from.is_empty(), || format!("{entry} is not deleted"))?;
+        for directory in entry.former_quotas() {
+            let known = sums.entry(directory).or_default();
+            *known = known.plus(entry.counted_in_trash());
+        }
+    }
+    for entry in entries.values().filter(|entry| entry.is_directory()) {
+        let stored = quota::trash_sums(view, entry.id).map_err(|error| error.to_string())?;
+        let counted = sums.remove(&entry.id).unwrap_or_default();
+        ensure(stored == counted, || format!("{entry} has {counted:?} in the trash, not {stored:?}"))?;
     }
     Ok(())
 }
@@ -127,7 +148,7 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
         let id = key.get(..8).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes).unwrap_or_default();
         let entry = entries.get(&id).ok_or_else(|| format!("the row {key:02x?} belongs to no entry"))?;
         match key.get(8) {
-            Some(1) => ensure(entry.is_directory(), || format!("{entry} has sums, but is no directory"))?,
+            Some(1 | 6) => ensure(entry.is_directory(), || format!("{entry} has sums, but is no directory"))?,
             Some(2) => {
                 let value: Vec<u8> = decode_row(&(key.clone(), row))?;
                 let sums = extended.entry(id).or_default();

@@ -181,6 +181,7 @@ fn attributes() -> Attributes {
         extended: 6,
         extended_bytes: 7,
         held: true,
+        ..Attributes::default()
     }
 }
 fn file() -> Entry {
@@ -275,7 +276,8 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Limit::Ids {},
     ];
     encoded += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
-    encoded += &golden_enum(Quota::TAGS, &[Quota::Entries {}, Quota::Bytes {}], Quota::tag);
+    let quotas = [Quota::Entries {}, Quota::Bytes {}, Quota::EntriesWithTrash {}, Quota::BytesWithTrash {}];
+    encoded += &golden_enum(Quota::TAGS, &quotas, Quota::tag);
     encoded += &golden_enum(
         KindFilter::TAGS,
         &[KindFilter::Any {}, KindFilter::Directory {}, KindFilter::File {}],
@@ -313,6 +315,8 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Ids                  0112
         Entries              0101
         Bytes                0102
+        EntriesWithTrash     0103
+        BytesWithTrash       0104
         Any                  0101
         Directory            0102
         File                 0103

@@ -13,6 +13,7 @@ use super::script::path;
 use super::users::{Users, at, by_id, change, denial, make, remove, rename, set_extended, user, with_mode};
 use crate::state::actor::{Actor, ActorKind, Ownership};
 use crate::state::codec::encode;
+use crate::state::command::USER_TRASH_LEVEL;
 use crate::state::find::Search;
 use crate::state::reach::{self, SearchCache};
 use crate::state::read::{self, NameFilter};
@@ -147,6 +148,9 @@ fn listings_and_searches_need_both_r_and_x() {
     assert_eq!(denial(names(&view, &at("/alice/r"))), Some(Denial::List {}));
     let all = ["/", "/alice", "/alice/r", "/alice/rx", "/alice/rx/f", "/alice/x", "/bob", "/tmp"];
     assert_eq!(found(&view, None, None), all);
+    let search = Search { at: at("/"), name: None, path: None, depth_max: 9, matches: &|_| false };
+    let closed = search.page(&view, None, 100).unwrap().closed;
+    assert_eq!(closed.iter().map(|closed| &*closed.path).collect::<Vec<_>>(), ["/alice/r", "/alice/x"]);
     assert_eq!(found(&view, None, Some("/alice/x/a")), ["/bob", "/tmp"]);
     assert_eq!(found(&view, Some("/alice/*/*"), None), ["/alice/rx/f"]);
     assert_eq!(found(&view, Some("/alice/*/f"), None), ["/alice/rx/f", "/alice/x/f"]);
@@ -223,6 +227,79 @@ fn deleted_entries_belong_to_their_owner() {
     }
     assert_eq!(denial(users.run(&alice, restore("/bob/d"))), Some(Denial::ChangeNames {}));
     assert_eq!(denial(users.run(&alice, restore("/alice/d"))), None);
+}
+
+/// Bob owns `/team/d`, but has left the group of `/team`. Returns the ids of `/team`, `/team/d` and a file in that.
+fn team_without_bob(users: &mut Users) -> [EntryId; 3] {
+    users.add("/bob/", BOB, 0o755);
+    [
+        users.add("/team/", ALICE, 0o770),
+        users.add("/team/d/", BOB, 0o777),
+        users.add("/team/d/f", ALICE, 0o644),
+    ]
+}
+fn delete_tree(text: &str) -> Command {
+    Command::Delete { path: path(text), recursive: true }
+}
+
+#[test]
+fn trash_opens_no_closed_directory() {
+    let (mut users, bob) = (Users::new(), user(BOB, &[]));
+    let [team, entry, file] = team_without_bob(&mut users);
+    users.admin(delete_tree("/team/d")).unwrap();
+    // The closed directory is moved, deleted and collected.
+    for command in [
+        Command::CollectTrash { limit: 9 },
+        rename("/team", "/old", Changes::default()),
+        delete_tree("/old"),
+        Command::Expedite { entry: team },
+        Command::CollectTrash { limit: 9 },
+    ] {
+        users.admin(command.clone()).unwrap();
+        assert_eq!(trash_of(&users.view(&bob)), [""; 0], "{command}");
+        assert_eq!(reach::entry_by_id(&users.view(&bob), file), Err(Rejected::NoSuchEntry { entry: file }));
+        for refused in [Command::Undelete { entry, target: path("/bob/d") }, Command::Expedite { entry }] {
+            assert_eq!(users.run(&bob, refused), Err(Rejected::NotInTrash { entry }));
+        }
+        assert_eq!(trash_of(&users.view(&user(BOB, &[ALICE]))), ["/team/d"], "a member, after {command}");
+    }
+    assert_eq!(read::entry(&users.world.memory, team), Err(Rejected::NoSuchEntry { entry: team }));
+}
+
+#[test]
+fn trash_follows_the_present_modes_above_it() {
+    for level in [USER_TRASH_LEVEL - 1, USER_TRASH_LEVEL] {
+        let (mut users, bob) = (Users::at_level(level), user(BOB, &[]));
+        team_without_bob(&mut users);
+        users.admin(delete_tree("/team/d")).unwrap();
+        // Older masters apply the same log, so the rule waits for the cluster version.
+        assert_eq!(trash_of(&users.view(&bob)).is_empty(), level == USER_TRASH_LEVEL);
+        users.admin(Command::RaiseLevel { level: USER_TRASH_LEVEL }).unwrap();
+        assert_eq!(trash_of(&users.view(&bob)), [""; 0]);
+        users.admin(change(at("/team"), with_mode(0o771))).unwrap();
+        assert_eq!(trash_of(&users.view(&bob)), ["/team/d"]);
+    }
+}
+
+#[test]
+fn real_paths_have_no_links_and_outlast_a_deletion() {
+    let mut users = Users::new();
+    let [_, directory, file] = team_without_bob(&mut users);
+    let link = EntryKind::Symlink { target: "../team/d".to_owned() };
+    users.admin(make("/bob/link", link, Changes::default())).unwrap();
+    let real = |users: &Users, address| walk::real_path(&users.world.memory, &address).unwrap();
+    for (address, expected) in [
+        (at("/"), "/"),
+        (at("/bob/link"), "/bob/link"),
+        (at("/bob/link").following_links(), "/team/d"),
+        (at("/bob/link/f"), "/team/d/f"),
+        (at("/bob/link/no/such"), "/team/d/no/such"),
+        (Address { base: users.entry("/bob").id, ..at("/link/f/g") }, "/team/d/f/g"),
+    ] {
+        assert_eq!(real(&users, address), expected);
+    }
+    users.admin(delete_tree("/team/d")).unwrap();
+    assert_eq!([real(&users, by_id(directory)), real(&users, by_id(file))], ["/team/d", "/team/d/f"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use gfs_proto::time::UnixMs;
 use super::World;
 use super::script::path;
 use crate::state::actor::{Actor, ActorKind};
-use crate::state::command::ACCESS_LEVEL;
+use crate::state::command::LEVEL;
 use crate::state::reply::Denial;
 use crate::state::{
     Address, Applied, Changes, Command, Condition, Entry, EntryKind, KindFilter, Overlay, Proposal, Rejected,
@@ -26,8 +26,11 @@ pub(super) struct Users {
 
 impl Users {
     pub(super) fn new() -> Self {
+        Self::at_level(LEVEL)
+    }
+    pub(super) fn at_level(level: u32) -> Self {
         let mut world = World::with_attributes();
-        world.line(&format!("level {ACCESS_LEVEL}"));
+        world.line(&format!("level {level}"));
         Self { world, sessions: BTreeMap::new() }
     }
 
