@@ -91,7 +91,16 @@ pub(crate) fn with_advice(error: fs::Error, step: &str) -> anyhow::Error {
     error_with_advice(code_of(&error), message_of(&error), step)
 }
 
-/// The text of an error with its context. For an SDK error, shows only the cause: commands print the path themselves.
+/// Names the path in the error of a call that has used the entry's id.
+pub(crate) fn named(mut error: anyhow::Error, path: &str) -> anyhow::Error {
+    if let Some(inner) = error.downcast_mut::<fs::Error>() {
+        *inner = inner.clone().named(path);
+    }
+    error
+}
+
+/// The text of an error with its context. For an SDK error, shows the cause, and the path only if a refusal lacks it:
+/// commands print other paths themselves.
 pub(crate) fn message_of(error: &anyhow::Error) -> String {
     let mut parts = Vec::new();
     for cause in error.chain() {
@@ -100,7 +109,11 @@ pub(crate) fn message_of(error: &anyhow::Error) -> String {
             // Skip the SDK's wrapper of a local I/O error: that error itself comes next in the chain.
             Some(error) if error.kind() == fs::ErrorKind::Local => {}
             Some(error) => {
-                parts.push(Error::from(error.clone()).to_string());
+                let text = Error::from(error.clone()).to_string();
+                let is_missing = |path: &&str| path.starts_with('/') && !text.contains(*path);
+                let is_refusal = failed_with!(error, Denied | OverQuota | Changed);
+                parts.extend(error.path().filter(|_| is_refusal).filter(is_missing).map(str::to_owned));
+                parts.push(text);
                 break;
             }
         }
@@ -208,7 +221,8 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
             "`gfs ls PATH` lists the directory; `gfs get -r` fetches it with its contents"
         }
         Error::OverQuota { .. } => {
-            "`gfs set DIRECTORY` shows its limits, and max-bytes=.. or max-entries=.. changes them"
+            "`gfs set DIRECTORY` shows its limits and what counts for them; `gfs trash empty DIRECTORY` frees what was \
+             deleted there; an administrator can raise max-bytes or max-entries"
         }
         _ if error.is_damage() => "`gfs fsck` lists damaged chunks and their replicas",
         _ => return None,

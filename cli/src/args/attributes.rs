@@ -183,7 +183,7 @@ Settings:
   max-entries=N      most files and directories below a directory; none for no limit
 
 A directory passes replication and trash on to everything below it that has no value of its own; `default` takes the own \
-value away. Lengths count for max-bytes, not replicas, and not the trash.
+value away. Lengths count for max-bytes, not replicas. For the users of a closed cluster, the trash counts for both limits.
 
 Examples:
   gfs set /logs                              show the settings, and what counts for the limits

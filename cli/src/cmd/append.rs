@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use crate::args::{Append, Durability, Split};
+use crate::cmd::umask::{FILE_MODE, NewModes};
 use crate::cmd::{Session, normalize_path, shell_quote};
 use crate::exit::{self, error_with_advice, failed_with};
 
@@ -112,11 +113,13 @@ struct AppendTarget {
 impl AppendTarget {
     async fn open_or_create(fs: &Gfs, path: &str) -> Result<Self, Error> {
         let (file, is_new) = match fs.open(path).await {
-            Err(error) if failed_with!(error, NotFound) => match fs.create(path).await {
-                // Another client created it in the meantime.
-                Err(error) if failed_with!(error, AlreadyExists) => (fs.open(path).await?, false),
-                created => (created?, true),
-            },
+            Err(error) if failed_with!(error, NotFound) => {
+                match fs.create(path).changes(NewModes::new(fs).for_file(FILE_MODE).await?).await {
+                    // Another client created it in the meantime.
+                    Err(error) if failed_with!(error, AlreadyExists) => (fs.open(path).await?, false),
+                    created => (created?, true),
+                }
+            }
             opened => (opened?, false),
         };
         Ok(Self { file, is_new })

@@ -9,7 +9,6 @@ use gfs_client::Error;
 use gfs_proto::random::{Random, SystemRandom};
 
 const TEMPORARY_PREFIX: &str = ".gfs-get-";
-pub(crate) const USUAL_MODE: u32 = 0o666;
 pub(crate) const PRIVATE_MODE: u32 = 0o600;
 
 pub(crate) fn already_exists_error(local: &Path) -> anyhow::Error {
@@ -77,8 +76,8 @@ mod tests {
     async fn get_replaces_a_file_only_if_forced() {
         let dir = tempfile::tempdir().unwrap();
         let local = dir.path().join("out");
-        let (first, _first_sink) = TemporaryFile::create(&local, USUAL_MODE).unwrap();
-        let (second, mut sink) = TemporaryFile::create(&local, USUAL_MODE).unwrap();
+        let (first, _first_sink) = TemporaryFile::create(&local, PRIVATE_MODE).unwrap();
+        let (second, mut sink) = TemporaryFile::create(&local, PRIVATE_MODE).unwrap();
         assert_ne!(first.0, second.0);
         sink.write_all(b"fetched").await.unwrap();
         sink.flush().await.unwrap();
@@ -97,7 +96,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let local = dir.path().join("out");
         std::fs::write(&local, "good").unwrap();
-        let (temporary, _sink) = TemporaryFile::create(&local, USUAL_MODE).unwrap();
+        let (temporary, _sink) = TemporaryFile::create(&local, PRIVATE_MODE).unwrap();
         // A pipe accepts writes but can't be synced.
         let (_reader, writer) = io::pipe().unwrap();
         let refuses = tokio::fs::File::from_std(std::os::fd::OwnedFd::from(writer).into());

@@ -2,14 +2,17 @@
 
 use anyhow::Result;
 use gfs_client::fs::{At, Changes};
-use rustix::fs::Mode;
 
 use crate::args::Chmod;
 use crate::cmd::Session;
-use crate::cmd::change::change;
+use crate::cmd::change::{EntryChange, change};
 use crate::cmd::each::for_each_path;
 use crate::cmd::paths::{PathUse, expand_patterns};
 use crate::cmd::reach::leader_probe;
+use crate::cmd::umask::current_umask;
+
+/// The bits that let the owner list a directory.
+const OWNER_LISTS: u32 = 0o500;
 
 pub(crate) async fn run(session: &Session, args: &Chmod) -> Result<()> {
     let fs = &session.fs;
@@ -19,16 +22,11 @@ pub(crate) async fn run(session: &Session, args: &Chmod) -> Result<()> {
         change(session, At::from(path), args.recursive, |entry| {
             // Leave out symbolic links: their mode has no effect.
             let mode = args.mode.apply(entry.mode, entry.is_directory(), umask);
-            (!entry.is_symlink() && mode != entry.mode).then(|| Changes::new().mode(mode))
+            let closes = entry.is_directory() && entry.mode & !mode & OWNER_LISTS != 0;
+            let changes = Changes::new().mode(mode);
+            (!entry.is_symlink() && mode != entry.mode).then_some(EntryChange { changes, closes })
         })
         .await
     })
     .await
-}
-
-/// The umask can only be read by setting it, so this sets it and restores it.
-fn current_umask() -> u32 {
-    let umask = rustix::process::umask(Mode::from(0o022));
-    rustix::process::umask(umask);
-    umask.bits()
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(session: &Session, args: &Chown) -> Result<()> {
         change(session, at, args.recursive, |entry| {
             let has_owner = wanted.owner.is_none() || wanted.owner == entry.owner;
             let has_group = wanted.group.is_none() || wanted.group == entry.group;
-            (!has_owner || !has_group).then(|| changes.clone())
+            (!has_owner || !has_group).then(|| changes.clone().into())
         })
         .await
     })

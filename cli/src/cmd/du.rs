@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::args::Du;
 use crate::cmd::change::full_path;
-use crate::cmd::each::{REQUESTS_AT_A_TIME, for_each_path};
+use crate::cmd::each::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::cmd::paths::{PathUse, expand_patterns};
 use crate::cmd::reach::leader_probe;
 use crate::cmd::{Session, escape_controls};
@@ -19,16 +19,24 @@ pub(crate) async fn run(session: &Session, args: &Du) -> Result<()> {
     let paths = expand_patterns(fs, &args.paths, PathUse::Look).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
         let whole = fs.usage(path).await?;
+        let mut outcome = PathTally::default();
         if !args.summarize && args.max_depth != Some(0) && whole.directories > 0 {
-            print_subdirectories(session, args, path).await?;
+            print_subdirectories(session, args, path, &mut outcome).await?;
         }
-        print_usage(session, args, path, &whole)
+        print_usage(session, args, path, &whole)?;
+        outcome.count_success();
+        outcome.into_result()
     })
     .await
 }
 
 /// Shows the directories below a path. As in `du`, each directory comes after its subdirectories.
-async fn print_subdirectories(session: &Session, args: &Du, top: &str) -> Result<()> {
+async fn print_subdirectories(
+    session: &Session,
+    args: &Du,
+    top: &str,
+    outcome: &mut PathTally,
+) -> Result<()> {
     let fs = &session.fs;
     let found = fs.find(top).kind(Kind::Directory).depth_max(args.max_depth.unwrap_or(0)).stream();
     let usages = found.map_ok(|found| async move {
@@ -40,12 +48,17 @@ async fn print_subdirectories(session: &Session, args: &Du, top: &str) -> Result
     let mut open: Vec<(String, Usage)> = Vec::new();
     while let Some((path, usage)) = usages.try_next().await? {
         // The caller shows the directory in which the search starts. A directory that was removed meanwhile
-        // is left out, and so is one that this user may not list.
+        // is left out.
         let usage = match usage {
             _ if path == "/" => continue,
-            Err(error) if failed_with!(error, NotFound | Denied) => continue,
+            Err(error) if failed_with!(error, NotFound) => continue,
+            Err(error) if failed_with!(error, Denied) => {
+                outcome.report_closed(&full_path(top, &path));
+                continue;
+            }
             usage => usage?,
         };
+        outcome.count_success();
         while let Some((done, usage)) = open.pop_if(|(open, _)| !path.starts_with(&format!("{open}/"))) {
             print_usage(session, args, &full_path(top, &done), &usage)?;
         }

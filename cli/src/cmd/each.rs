@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
-use gfs_client::fs::Gfs;
+use gfs_client::fs::{Cause, Gfs};
 
 use crate::cmd::escape_controls;
 use crate::cmd::reach::is_leader_reachable;
@@ -47,6 +47,16 @@ impl PathTally {
         is_given_up
     }
 
+    /// Reports a directory that a search could not enter.
+    pub(crate) fn report_closed(&mut self, path: &str) {
+        let what = format!("{path}: listing a directory needs the rights r and x");
+        self.report_failure(path, &Cause::Denied { what }.into());
+    }
+
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.given_up
+    }
+
     pub(crate) fn mark_rest_skipped(&mut self) {
         self.given_up = true;
     }
@@ -88,7 +98,7 @@ pub(crate) async fn for_each_path_concurrently<T>(
             std::iter::once(first).chain(std::iter::from_fn(|| paths.next_if(|path| depth(path) == level)));
         let runs = stream::iter(group).map(async |path| match path {
             Ok(path) => {
-                let ran = run(&path).await;
+                let ran = run(&path).await.map_err(|error| exit::named(error, &path));
                 (path, ran)
             }
             Err(error) => (String::new(), Err(error)),

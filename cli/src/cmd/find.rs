@@ -9,7 +9,7 @@ use gfs_client::fs::{Kind, Search};
 
 use crate::args::{EntryType, Find};
 use crate::cmd::change::full_path;
-use crate::cmd::each::for_each_path;
+use crate::cmd::each::{PathTally, for_each_path};
 use crate::cmd::paths::{PathUse, expand_patterns};
 use crate::cmd::reach::leader_probe;
 use crate::cmd::stat::EntryJson;
@@ -25,7 +25,8 @@ pub(crate) async fn run(session: &Session, args: &Find) -> Result<()> {
     let wanted = search_from_flags(session, args).await?;
     let paths = expand_patterns(fs, &args.paths, PathUse::Look).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
-        let mut found = fs.find(path).matching(wanted.clone()).stream();
+        let mut found = fs.find(path).matching(wanted.clone()).report_closed().stream();
+        let mut outcome = PathTally::default();
         let mut table = EntryTable::new(false);
         let mut rows = 0;
         while let Some(one) = found.try_next().await? {
@@ -34,6 +35,12 @@ pub(crate) async fn run(session: &Session, args: &Find) -> Result<()> {
                 break;
             }
             let path = full_path(path, &one.path);
+            if one.closed {
+                table.print()?;
+                outcome.report_closed(&path);
+                continue;
+            }
+            outcome.count_success();
             if session.json {
                 session.print(&EntryJson::new(&path, &one.attributes, false), String::new)?;
             } else if args.print0 {
@@ -47,7 +54,8 @@ pub(crate) async fn run(session: &Session, args: &Find) -> Result<()> {
             }
         }
         std::io::stdout().lock().flush()?;
-        table.print()
+        table.print()?;
+        outcome.into_result()
     })
     .await
 }

@@ -1,10 +1,13 @@
 //! `gfs get`: copies files and directories from the cluster to this machine, or to the standard output.
 
+mod directory;
 mod fetch;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::fs::Permissions;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -24,10 +27,12 @@ use crate::cmd::preserve::{apply_attributes, change_time};
 use crate::cmd::reach::{are_servers_reachable, servers_probe};
 use crate::cmd::resume::{marker_name, means_directory_content};
 use crate::cmd::transfer::{
-    FileSearch, Progress, SearchResult, SearchSender, print_report, stop_on_signal, transfer_all,
+    FileSearch, Progress, SearchResult, SearchSender, TransferReport, print_report, stop_on_signal,
+    transfer_all,
 };
 use crate::cmd::{Session, base_name, join_path, shell_quote, utf8_remote_path};
-use crate::exit::{IfFound, print_to_stderr, usage_error};
+use crate::exit::{self, IfFound, print_to_stderr, usage_error};
+use directory::create_directory_if_missing;
 use fetch::fetch_until_stopped;
 
 /// Prefix of the marker file that shows that a local directory is not completely fetched yet (see `resume.rs`).
@@ -61,7 +66,10 @@ struct DirectoryFixups {
     markers: Vec<PathBuf>,
     /// The attributes that the directories get at the end: writing a file in a directory changes its modification time.
     attributes: Vec<(PathBuf, Attributes)>,
+    /// Without `-p`: the modes of new directories whose owner must not keep all rights.
+    modes: Vec<(PathBuf, u32)>,
 }
+
 pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
     let Some((local, remotes)) = args.paths.split_last() else {
         return Err(usage_error("nothing to fetch"));
@@ -121,18 +129,29 @@ pub(crate) async fn run(session: &Session, args: &Get) -> Result<()> {
     let fetch = |job| fetch_until_stopped(context.clone(), job);
     let mut report =
         transfer_all(search, is_reachable, &args.transfer, &context.progress, is_single_file, fetch).await;
-    if !report.rerun_can_transfer_more {
-        for marker in &context.fixups.lock().markers {
-            std::fs::remove_file(marker).ok();
-        }
-    }
-    // Start with the deepest directories, because the mode of a directory can forbid changes below it.
-    for (path, entry) in context.fixups.lock().attributes.iter().rev() {
-        if let Err(error) = apply_attributes(path, entry).with_context(|| path.display().to_string()) {
+    finish_directories(&context.fixups.lock(), &mut report);
+    print_report(session, &args.transfer, "fetched", report)
+}
+
+/// Starts with the deepest directories, because the mode of a directory can forbid changes below it.
+fn finish_directories(fixups: &DirectoryFixups, report: &mut TransferReport) {
+    let is_complete = !report.rerun_can_transfer_more;
+    let mut report_failure = |path: &Path, done: io::Result<()>| {
+        if let Err(error) = done.with_context(|| path.display().to_string()) {
             report.report_failure(&error);
         }
+    };
+    if is_complete {
+        for marker in &fixups.markers {
+            std::fs::remove_file(marker).ok();
+        }
+        for (path, mode) in fixups.modes.iter().rev() {
+            report_failure(path, std::fs::set_permissions(path, Permissions::from_mode(*mode)));
+        }
     }
-    print_report(session, &args.transfer, "fetched", report)
+    for (path, entry) in fixups.attributes.iter().rev() {
+        report_failure(path, apply_attributes(path, entry));
+    }
 }
 
 /// Looks up a source that the command line names, and chooses the local path for it.
@@ -183,7 +202,7 @@ fn resume_marker_name(fs: &Gfs, remote: &str) -> String {
 /// Makes a local directory and marks it as incomplete. If an earlier run has marked it already, returns the
 /// time of that mark.
 fn create_or_find_resume_marker(context: &FetchContext, job: &FetchJob) -> io::Result<Option<SystemTime>> {
-    std::fs::create_dir_all(&job.local)?;
+    create_directory_if_missing(context, job)?;
     let path = job.local.join(resume_marker_name(&context.fs, &job.remote));
     let begun = match std::fs::File::create_new(&path) {
         Ok(_) => None,
@@ -260,11 +279,12 @@ async fn create_dir_and_queue_entries(
     results: &SearchSender<FetchJob>,
 ) -> Result<()> {
     let fs = &context.fs;
-    tokio::fs::create_dir_all(&directory.local)
-        .await
+    create_directory_if_missing(context, directory)
         .with_context(|| format!("can't make the directory {}", directory.local.display()))?;
     if context.archive {
-        extended::mirror_xattrs_to_local(fs, &directory.entry, &directory.local).await?;
+        extended::mirror_xattrs_to_local(fs, &directory.entry, &directory.local)
+            .await
+            .map_err(|error| exit::named(error, &directory.remote))?;
     }
     let mut entries = fs.list(&directory.remote).stream();
     while let Some(entry) = entries.try_next().await? {
@@ -275,20 +295,23 @@ async fn create_dir_and_queue_entries(
             begun: directory.begun,
         };
         let skipped = if is_unfinished(&job.entry.name) && !job.entry.is_directory() {
-            Some("a `put` is writing it, or was interrupted")
+            Ok(Some("a `put` is writing it, or was interrupted"))
         } else if context.archive {
-            None
+            Ok(None)
         } else {
-            follow_link_or_skip_reason(fs, &mut job).await?
+            follow_link_or_skip_reason(fs, &mut job).await
         };
-        let found = if let Some(reason) = skipped {
-            print_to_stderr(&format!("gfs: {}: skipped: {reason}", job.remote));
-            SearchResult::Skipped
-        } else if job.entry.is_directory() {
-            waiting.push(job);
-            SearchResult::Directory
-        } else {
-            SearchResult::File(job)
+        let found = match skipped {
+            Ok(Some(reason)) => {
+                print_to_stderr(&format!("gfs: {}: skipped: {reason}", job.remote));
+                SearchResult::Skipped
+            }
+            Ok(None) if job.entry.is_directory() => {
+                waiting.push(job);
+                SearchResult::Directory
+            }
+            Ok(None) => SearchResult::File(job),
+            Err(error) => SearchResult::Failed(error),
         };
         // The receiver is dropped only if the transfer is abandoned.
         results.send(found).await.ok().context("the transfer has ended")?;

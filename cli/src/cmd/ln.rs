@@ -30,7 +30,8 @@ pub(crate) async fn run(session: &Session, args: &Ln) -> Result<()> {
     for_each_path(sources, leader_probe(fs), async |source| {
         let name = base_name(source.trim_end_matches('/'));
         let target = if is_into_directory { join_path(&target, name) } else { target.clone() };
-        let entry = create_link(fs, args, source, &target).await.map_err(explain_directory_link)?;
+        let linked = create_link(fs, args, source, &target).await;
+        let entry = linked.map_err(|error| explain_directory_link(error.named(&target)))?;
         print_if_json(session, &target, &entry)
     })
     .await

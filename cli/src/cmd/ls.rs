@@ -38,6 +38,9 @@ pub(crate) async fn run(session: &Session, args: &Ls) -> Result<()> {
     let several = paths.len() > 1;
     let directories = listing.print_files_and_collect_dirs(paths).await?;
     for path in directories {
+        if listing.outcome.is_given_up() {
+            break;
+        }
         if several && !args.recursive && !session.json {
             print_line(&format!("{}:", escape_controls(&path)))?;
         }
@@ -45,9 +48,7 @@ pub(crate) async fn run(session: &Session, args: &Ls) -> Result<()> {
         if !several || exit::is_closed_pipe(&error) {
             return Err(error);
         }
-        if listing.outcome.report_and_check_given_up(&session.fs, &path, &error).await {
-            break;
-        }
+        listing.outcome.report_and_check_given_up(&session.fs, &path, &error).await;
     }
     listing.outcome.into_result()
 }
@@ -182,7 +183,12 @@ impl Listing<'_> {
                 }
                 // The directory was removed since its parent was listed.
                 Err(error) if path != top && exit::code_of(&error) == exit::NOT_FOUND => {}
-                Err(error) => return Err(error),
+                Err(error) if path == top || exit::is_closed_pipe(&error) => return Err(error),
+                Err(error) => {
+                    if self.outcome.report_and_check_given_up(&self.session.fs, &path, &error).await {
+                        return Ok(());
+                    }
+                }
             }
         }
     }
@@ -244,7 +250,7 @@ impl Listing<'_> {
             }
             if let Err(error) = measured {
                 self.table.print()?;
-                self.outcome.report_failure(&path, &error.into());
+                self.outcome.report_failure(&path, &error.named(&path).into());
             } else {
                 self.outcome.count_success();
             }

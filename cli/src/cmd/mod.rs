@@ -46,6 +46,7 @@ mod touch;
 mod transfer;
 mod trash;
 mod truncate;
+mod umask;
 mod user;
 mod widths;
 

@@ -4,8 +4,8 @@
 //! name, and a name that begins with a dot matches only if the pattern does too.
 
 use anyhow::Result;
-use futures::{StreamExt, TryStreamExt, stream};
-use gfs_client::fs::{At, Attributes, Gfs};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+use gfs_client::fs::{At, Attributes, Error, Gfs};
 use gfs_proto::pattern::{PathPattern, Pattern};
 
 use crate::cmd::each::REQUESTS_AT_A_TIME;
@@ -26,6 +26,7 @@ pub(crate) enum PathUse {
 }
 
 /// The paths that the arguments name, in order. If an argument matches no path, the result has an error in its place.
+/// So it has for each directory that a pattern can't search.
 /// Fails at once if no master answers: each further pattern would wait for the whole time limit.
 pub(crate) async fn expand_patterns(
     fs: &Gfs,
@@ -36,25 +37,30 @@ pub(crate) async fn expand_patterns(
     for argument in arguments {
         let path = normalize_path(argument);
         if !is_pattern(&path, purpose) {
-            let is_missing = purpose == PathUse::Change && path.contains('[') && !exists(fs, &path).await?;
-            let creates_file = purpose == PathUse::Create && argument.ends_with('/');
-            chosen.push(if is_missing {
-                Err(literal_brackets_error(argument))
-            } else if creates_file && !is_directory(fs, &path).await? {
-                Err(usage_error(format!("{argument}: there is no such directory; `gfs mkdir` makes one")))
-            } else {
-                Ok(path)
-            });
+            match check_literal_path(fs, argument, &path, purpose).await {
+                Err(error) if exit::code_of(&error) == exit::UNAVAILABLE => return Err(error),
+                checked => chosen.push(checked.map(|()| path)),
+            }
             continue;
         }
         match matching_paths(fs, &path, argument.ends_with('/')).await {
             Ok(found) if found.is_empty() => chosen.push(Err(no_match_error(argument))),
-            Ok(found) => chosen.extend(found.into_iter().map(Ok)),
+            Ok(found) => chosen.extend(found),
             Err(error) if exit::code_of(&error) == exit::UNAVAILABLE => return Err(error),
             Err(error) => chosen.push(Err(error)),
         }
     }
     Ok(chosen)
+}
+
+async fn check_literal_path(fs: &Gfs, argument: &str, path: &str, purpose: PathUse) -> Result<()> {
+    if purpose == PathUse::Change && path.contains('[') && !exists(fs, path).await? {
+        return Err(literal_brackets_error(argument));
+    }
+    if purpose == PathUse::Create && argument.ends_with('/') && !is_directory(fs, path).await? {
+        return Err(usage_error(format!("{argument}: there is no such directory; `gfs mkdir` makes one")));
+    }
+    Ok(())
 }
 
 pub(crate) fn literal_paths(arguments: &[String]) -> Vec<Result<String>> {
@@ -63,9 +69,10 @@ pub(crate) fn literal_paths(arguments: &[String]) -> Vec<Result<String>> {
 
 /// The path that an argument names, for a command that takes only one. A pattern must match exactly one path.
 pub(crate) async fn expand_to_one_path(fs: &Gfs, argument: &String, purpose: PathUse) -> Result<String> {
-    let mut chosen = expand_patterns(fs, std::slice::from_ref(argument), purpose).await?;
+    let chosen = expand_patterns(fs, std::slice::from_ref(argument), purpose).await?;
+    let mut chosen = chosen.into_iter().collect::<Result<Vec<_>>>()?;
     match (chosen.len(), chosen.pop()) {
-        (1, Some(path)) => path,
+        (1, Some(path)) => Ok(path),
         (count, _) => {
             Err(usage_error(format!("{argument} matches {count} paths, and this command takes one")))
         }
@@ -87,10 +94,10 @@ fn literal_brackets_error(argument: &str) -> anyhow::Error {
     error_with_advice(exit::NOT_FOUND, format!("{argument}: not found"), step)
 }
 
-/// The path itself if it exists, else the paths that match it.
-async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<Vec<String>> {
+/// The path itself if it exists, else the paths that match it, and then the errors of what could not be searched.
+async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<Vec<Result<String>>> {
     if exists(fs, path).await? {
-        return Ok(vec![path.to_owned()]);
+        return Ok(vec![Ok(path.to_owned())]);
     }
     // `/dir*/.` means the contents of directories.
     let (path, end) = path.strip_suffix("/.").map_or((path, ""), |path| (path, "/."));
@@ -99,21 +106,45 @@ async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<
     let mut found = vec!["/".to_owned()];
     let mut names = pattern.names().iter().peekable();
     let mut is_certain = true;
+    let mut failed = Vec::new();
     while let Some(name) = names.next() {
         let only_directories = only_directories || names.peek().is_some();
         found = match name.literal() {
             Some(name) => found.iter().map(|directory| join_path(directory, &name)).collect(),
-            None => list_matching_entries(fs, found, name, only_directories).await?,
+            None => list_matching_entries(fs, found, name, only_directories, &mut failed).await?,
         };
         is_certain = name.literal().is_none();
     }
     if !is_certain {
-        let check = async |path: String| anyhow::Ok(exists(fs, &path).await?.then_some(path));
-        let checked: Vec<_> =
-            stream::iter(found).map(check).buffered(REQUESTS_AT_A_TIME).try_collect().await?;
-        found = checked.into_iter().flatten().collect();
+        let check = async |path: String| anyhow::Ok(Vec::from_iter(exists(fs, &path).await?.then_some(path)));
+        found = collect_matches(stream::iter(found).map(check), &mut failed).await?;
     }
-    Ok(found.into_iter().map(|path| path + end).collect())
+    Ok(found.into_iter().map(|path| Ok(path + end)).chain(failed.into_iter().map(Err)).collect())
+}
+
+/// Runs searches and joins their matches. A refused search does not stop the others: its error is added to `failed`.
+async fn collect_matches(
+    searches: impl Stream<Item = impl Future<Output = Result<Vec<String>>>>,
+    failed: &mut Vec<anyhow::Error>,
+) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    let mut searches = std::pin::pin!(searches.buffered(REQUESTS_AT_A_TIME));
+    while let Some(searched) = searches.next().await {
+        match searched {
+            Ok(more) => found.extend(more),
+            // `BadArgument` is the error of a loop of links.
+            Err(error)
+                if error
+                    .downcast_ref::<Error>()
+                    .is_some_and(|error| failed_with!(error, Denied | BadArgument)) =>
+            {
+                failed.push(error);
+            }
+            Err(error) => return Err(error),
+        }
+        check_match_limit(found.len() + failed.len())?;
+    }
+    Ok(found)
 }
 
 async fn exists(fs: &Gfs, path: &str) -> Result<bool> {
@@ -138,6 +169,7 @@ async fn list_matching_entries(
     directories: Vec<String>,
     name: &Pattern,
     only_directories: bool,
+    failed: &mut Vec<anyhow::Error>,
 ) -> Result<Vec<String>> {
     let prefix = name.prefix();
     let shows_hidden = prefix.starts_with('.');
@@ -160,13 +192,7 @@ async fn list_matching_entries(
             check_match_limit(found.len())?;
         }
     });
-    let mut found = Vec::new();
-    let mut scans = scans.buffered(REQUESTS_AT_A_TIME);
-    while let Some(more) = scans.try_next().await? {
-        found.extend(more);
-        check_match_limit(found.len())?;
-    }
-    Ok(found)
+    collect_matches(scans, failed).await
 }
 
 fn check_match_limit(count: usize) -> Result<()> {

@@ -1,5 +1,6 @@
 //! `gfs put`: copies local files, directories and the standard input to the cluster.
 
+mod directory;
 mod holes;
 mod store;
 
@@ -8,6 +9,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -27,10 +29,12 @@ use crate::cmd::transfer::{
     FileSearch, Progress, SearchResult, SearchSender, TransferReport, print_report, stop_on_signal,
     transfer_all, transfer_one,
 };
+use crate::cmd::umask::{FILE_MODE, NewModes};
 use crate::cmd::{
     Session, escape_controls, join_path, normalize_path, not_a_directory_error, utf8_remote_path,
 };
 use crate::exit::{self, IfFound, failed_with, print_to_stderr, usage_error};
+use directory::{create_directory_if_missing, plan_owner_rights, set_owner_rights};
 use store::{store_job, store_stdin};
 
 /// Prefix of the marker file that shows that a remote directory is not completely stored yet (see `resume.rs`).
@@ -62,6 +66,7 @@ struct StoreContext {
     progress: Progress,
     stop: CancellationToken,
     fixups: Mutex<DirectoryFixups>,
+    modes: NewModes,
     /// `None` for the default of the directory.
     replication: Option<u32>,
     force: bool,
@@ -79,6 +84,7 @@ impl StoreContext {
             progress: Progress::new(session, &args.transfer),
             stop: stop_on_signal()?,
             fixups: Mutex::default(),
+            modes: NewModes::new(&session.fs),
             replication: args.replication.filter(|replicas| *replicas > 0),
             force: args.force,
             preserve: args.transfer.preserves(),
@@ -107,7 +113,10 @@ struct DirectoryFixups {
     markers: Vec<(String, EntryId)>,
     /// The attributes that the directories get at the end: storing a file in a directory changes its modification time.
     changes: Vec<(String, Metadata)>,
+    /// Without `-p`: the modes of new directories whose owner must not keep all rights.
+    modes: Vec<(String, u32)>,
 }
+
 pub(crate) async fn run(session: &Session, args: &Put) -> Result<()> {
     let Some((remote, locals)) = args.paths.split_last() else {
         return Err(usage_error("nothing to store"));
@@ -143,6 +152,7 @@ pub(crate) async fn run(session: &Session, args: &Put) -> Result<()> {
         transfer_all(search, is_reachable, &args.transfer, &context.progress, is_single_file, store).await;
     if !report.rerun_can_transfer_more {
         remove_markers(&context).await;
+        set_owner_rights(&context, &mut report).await;
     }
     if !context.stop.is_cancelled() {
         set_directory_attributes(&context, &mut report).await;
@@ -228,14 +238,15 @@ fn resume_marker_name(local: &Path) -> Result<String> {
 async fn create_or_find_resume_marker(context: &StoreContext, job: &StoreJob) -> Result<Option<SystemTime>> {
     let fs = &context.fs;
     let path = join_path(&job.remote, &resume_marker_name(&job.local)?);
-    let (id, begun) = match fs.create(&path).replication(1).await {
-        Ok(file) => (file.id(), None),
-        Err(error) if failed_with!(error, AlreadyExists) => {
-            let entry = fs.attributes(&path).await?;
-            (entry.id, Some(entry.created))
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let (id, begun) =
+        match fs.create(&path).changes(context.modes.for_file(FILE_MODE).await?).replication(1).await {
+            Ok(file) => (file.id(), None),
+            Err(error) if failed_with!(error, AlreadyExists) => {
+                let entry = fs.attributes(&path).await?;
+                (entry.id, Some(entry.created))
+            }
+            Err(error) => return Err(error.into()),
+        };
     context.fixups.lock().markers.push((path, id));
     Ok(begun)
 }
@@ -331,15 +342,16 @@ async fn visit_and_create_remote_dir(
         print_to_stderr(&format!("gfs: {local}: skipped: neither file nor directory"));
         return Ok(vec![SearchResult::Skipped]);
     }
-    let origin = create_directory_if_missing(fs, &job.remote).await?;
+    let (entry, origin) = create_directory_if_missing(context, &job.remote, metadata.mode()).await?;
     let is_new = origin == EntryOrigin::New;
     if context.archive {
-        let entry = fs.attributes(&job.remote).await?;
         let mirrored = extended::mirror_xattrs_to_cluster(fs, &job.local, &entry, origin).await;
-        mirrored.with_context(|| local.clone())?;
+        mirrored.map_err(|error| exit::named(error, &job.remote)).with_context(|| local.clone())?;
     }
     if context.preserve {
         context.fixups.lock().changes.push((job.remote.clone(), metadata.clone()));
+    } else if is_new || job.begun.is_some_and(|begun| entry.created >= begun) {
+        plan_owner_rights(context, &job.remote, &entry, metadata.mode());
     }
     if job.is_argument {
         job.begun = create_or_find_resume_marker(context, &job).await?;
@@ -395,16 +407,6 @@ async fn list_remote_unless_too_many(fs: &Gfs, remote: &str) -> Result<BTreeMap<
         existing.insert(entry.name.clone(), entry);
     }
     Ok(existing)
-}
-
-async fn create_directory_if_missing(fs: &Gfs, remote: &str) -> Result<EntryOrigin> {
-    match fs.create_dir(remote).await {
-        Ok(_) => Ok(EntryOrigin::New),
-        Err(error) if failed_with!(error, AlreadyExists) && fs.attributes(remote).await?.is_directory() => {
-            Ok(EntryOrigin::Existing)
-        }
-        Err(error) => Err(error.into()),
-    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -37,7 +37,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             let changes = args.changes.iter().fold(Changes::new(), |changes, setting| {
                 add_setting(changes, *setting, entry, entry.id == top.id)
             });
-            (!changes.is_empty()).then_some(changes)
+            (!changes.is_empty()).then(|| changes.into())
         })
         .await
     })
@@ -71,6 +71,8 @@ fn as_json(path: &str, entry: &Attributes, usage: &Usage) -> Value {
         "max_entries": usage.entries_max,
         "bytes": usage.bytes,
         "entries": usage.files + usage.directories,
+        "trash_bytes": usage.trash_bytes,
+        "trash_entries": usage.trash_entries,
     })
 }
 
@@ -86,6 +88,12 @@ fn as_text(path: &str, entry: &Attributes, usage: &Usage) -> String {
         let entries = or(usage.entries_max.map(|entries| entries.to_string()), "none");
         lines.push(format!("  max-bytes    {bytes}, {} used", show_bytes(usage.bytes)));
         lines.push(format!("  max-entries  {entries}, {} used", usage.files + usage.directories));
+    }
+    if usage.trash_entries > 0 {
+        let (bytes, entries) = (show_bytes(usage.trash_bytes), usage.trash_entries);
+        lines.push(format!(
+            "  deleted      {bytes} in {entries} entries; they count for users until `gfs trash empty`"
+        ));
     }
     lines.join("\n")
 }

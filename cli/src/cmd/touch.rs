@@ -10,6 +10,7 @@ use crate::cmd::each::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
 use crate::cmd::paths::{PathUse, expand_patterns};
 use crate::cmd::reach::leader_probe;
 use crate::cmd::stat::print_if_json;
+use crate::cmd::umask::{FILE_MODE, NewModes};
 use crate::cmd::{Session, normalize_path};
 use crate::exit::failed_with;
 
@@ -19,6 +20,7 @@ pub(crate) async fn run(session: &Session, args: &Touch) -> Result<()> {
     let changes = time_changes(args, times);
     // Without given times, a new file needs no changes: the masters give it the present time.
     let first = if times.is_some() { changes.clone() } else { Changes::new() };
+    let first = first.and(NewModes::new(fs).for_file(FILE_MODE).await?);
     let paths = expand_patterns(fs, &args.paths, PathUse::Create).await?;
     for_each_path_concurrently(
         paths,

@@ -6,8 +6,9 @@ use gfs_client::fs::{At, Cause, Error, File, Kind, Trashed};
 use serde_json::{Value, json};
 
 use crate::args::{TrashEmpty, TrashList, Undelete};
-use crate::cmd::each::REQUESTS_AT_A_TIME;
+use crate::cmd::each::{PathTally, REQUESTS_AT_A_TIME};
 use crate::cmd::stat::kind_name;
+use crate::cmd::umask::NewModes;
 use crate::cmd::{Session, escape_controls, normalize_path, print_line, shell_quote};
 use crate::date::show_date_from_ms;
 use crate::exit::{self, IfFound, error_with_advice, failed_with};
@@ -47,30 +48,44 @@ async fn undelete_below(session: &Session, directory: &str, target: &str) -> Res
     let mut restored = 0_u64;
     let mut existing = 0_u64;
     let mut parent = String::new();
+    let mut outcome = PathTally::default();
+    let modes = NewModes::new(fs);
     for trashed in deleted {
         let path = &*trashed.path;
         let below = path.strip_prefix(directory.trim_end_matches('/')).unwrap_or(path);
         let target = format!("{}{below}", target.trim_end_matches('/'));
         let above = target.rsplit_once('/').map_or("", |(above, _)| above);
-        if above != parent {
-            if !above.is_empty() {
-                fs.create_dir(above).parents().await?;
+        let restore = async {
+            if above != parent && !above.is_empty() {
+                modes.create_directory_and_parents(above).await?;
+                above.clone_into(&mut parent);
             }
-            above.clone_into(&mut parent);
-        }
-        match fs.restore(&target).id(trashed.entry.id).await {
+            fs.restore(&target).id(trashed.entry.id).await
+        };
+        match restore.await {
             Ok(()) => {
+                outcome.count_success();
                 restored += 1;
                 let line = json!({"path": path, "target": target, "id": trashed.entry.id.raw()});
                 session.print(&line, String::new)?;
             }
-            Err(error) if failed_with!(error, AlreadyExists) => existing += 1,
+            Err(error) if failed_with!(error, AlreadyExists) && error.path() == Some(&*target) => {
+                existing += 1
+            }
             // The entry has expired meanwhile.
             Err(error) if has_left_trash(&error) => {}
-            Err(error) => return Err(explain_restore_error(path, &target, error)),
+            Err(error) => {
+                if outcome
+                    .report_and_check_given_up(fs, path, &explain_restore_error(path, &target, error))
+                    .await
+                {
+                    break;
+                }
+            }
         }
     }
-    if restored == 0 && existing > 0 {
+    let outcome = outcome.into_result();
+    if restored == 0 && existing > 0 && outcome.is_ok() {
         let exists = Cause::AlreadyExists { path: target.to_owned() };
         return Err(explain_restore_error(directory, target, exists.into()));
     }
@@ -81,7 +96,7 @@ async fn undelete_below(session: &Session, directory: &str, target: &str) -> Res
         };
         print_line(&format!("{restored} restored below {}{left}", escape_controls(target)))?;
     }
-    Ok(restored > 0)
+    outcome.map(|()| restored > 0)
 }
 
 /// The last entry that was deleted from a path, or the entry with this id.

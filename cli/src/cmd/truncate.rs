@@ -8,15 +8,19 @@ use crate::cmd::each::for_each_path;
 use crate::cmd::paths::{PathUse, expand_patterns};
 use crate::cmd::reach::servers_probe;
 use crate::cmd::stat::print_if_json;
+use crate::cmd::umask::{FILE_MODE, NewModes};
 use crate::exit::failed_with;
 
 pub(crate) async fn run(session: &Session, args: &Truncate) -> Result<()> {
     let fs = &session.fs;
     let paths = expand_patterns(fs, &args.paths, PathUse::Create).await?;
+    let modes = NewModes::new(fs);
     for_each_path(paths, servers_probe(fs), async |path| {
         let file = match fs.open(path).await {
             Err(error) if failed_with!(error, NotFound) && args.no_create => return Ok(()),
-            Err(error) if failed_with!(error, NotFound) => fs.create(path).await?,
+            Err(error) if failed_with!(error, NotFound) => {
+                fs.create(path).changes(modes.for_file(FILE_MODE).await?).await?
+            }
             opened => opened?,
         };
         let length = match args.size {

@@ -24,14 +24,14 @@ const ALICE: u32 = 2001;
 const BOB: u32 = 2002;
 
 /// A closed cluster with two users, each with a directory, and `/tmp`.
-struct Homes {
-    cluster: Cluster,
-    alice: PathBuf,
-    bob: PathBuf,
+pub(crate) struct Homes {
+    pub(crate) cluster: Cluster,
+    pub(crate) alice: PathBuf,
+    pub(crate) bob: PathBuf,
 }
 
 impl Homes {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let shape = Shape { closed: true, masters: 1, shadows: 0, ..Shape::default() };
         let cluster = Cluster::start(shape).await.unwrap();
         let alice = add_user(&cluster, &["alice", "--uid", "2001"]);
@@ -116,7 +116,7 @@ async fn users_work_in_their_own_directories_with_the_shell() {
         assert!(complaint(&refused).contains("permission denied"), "{arguments:?}: {refused:?}");
     }
     let bob = |arguments: &[&str]| printed(&homes.run(&homes.bob, arguments));
-    let found = bob(&["find", "/"]);
+    let found = String::from_utf8(homes.run(&homes.bob, &["find", "/"]).stdout).unwrap();
     assert!(found.contains("/alice/tree/") && !found.contains("/alice/private/") && !found.contains(".gfs"));
     alice(&["rm", "-r", "/alice/private"]);
     assert!(

@@ -6,14 +6,13 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::sync::Arc;
 
 use super::{FetchContext, FetchJob};
-use crate::cmd::aside::{
-    PRIVATE_MODE, TemporaryFile, USUAL_MODE, already_exists_error, temporary_path_beside,
-};
+use crate::cmd::aside::{PRIVATE_MODE, TemporaryFile, already_exists_error, temporary_path_beside};
 use crate::cmd::extended;
 use crate::cmd::preserve::{apply_attributes, change_time, is_same_special, make_special, modification_time};
 use crate::cmd::stat::fill_in_length;
 use crate::cmd::transfer::{FileOutcome, Progress};
-use crate::exit::{Interrupted, usage_error};
+use crate::cmd::umask::COPIED_BITS;
+use crate::exit::{self, Interrupted, usage_error};
 use anyhow::{Context, Result};
 use gfs_client::fs::{File, Gfs};
 use tokio::io::{AsyncSeekExt, AsyncWriteExt};
@@ -26,7 +25,7 @@ pub(super) async fn fetch_until_stopped(context: Arc<FetchContext>, job: FetchJo
         fetched = fetch_file(&context, &job) => fetched,
         () = context.stop.cancelled() => Err(Interrupted.into()),
     };
-    fetched.with_context(|| job.local.display().to_string())
+    fetched.map_err(|error| exit::named(error, &job.remote)).with_context(|| job.local.display().to_string())
 }
 
 /// Fetches a file. An existing local file is replaced only with --force, and only once all bytes are here. If
@@ -62,8 +61,8 @@ async fn fetch_file(context: &FetchContext, job: &FetchJob) -> Result<FileOutcom
         Some(_) if !force => return Err(already_exists_error(&local)),
         Some(_) | None => {}
     }
-    // The new content stays private until it gets the mode of the file that it replaces.
-    let mode = if existing.is_some() { PRIVATE_MODE } else { USUAL_MODE };
+    // The new content stays private until it gets its owner and mode from its source, or from the file that it replaces.
+    let mode = if existing.is_some() || preserve { PRIVATE_MODE } else { job.entry.mode & COPIED_BITS };
     let (temporary, mut sink) = TemporaryFile::create(&local, mode)?;
     let bytes = copy_content(&file, job, &mut sink, progress, Zeros::AsHoles).await?;
     if context.archive {

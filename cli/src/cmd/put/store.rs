@@ -3,6 +3,7 @@
 use std::fs::Metadata;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::task::{self, Poll};
 
 use anyhow::{Context, Result};
 use gfs_client::fs::{At, Attributes, Cause, Changes, Gfs, New, Upload};
+use rustix::fs::FileType;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -24,11 +26,13 @@ use crate::cmd::preserve::{
 use crate::cmd::resume::remote_temporary_path_beside;
 use crate::cmd::stat::fill_in_length;
 use crate::cmd::transfer::FileOutcome;
-use crate::exit::{IfFound, Interrupted, failed_with};
+use crate::cmd::umask::FILE_MODE;
+use crate::exit::{self, IfFound, Interrupted, failed_with};
 
 /// Stores one file that the search has found. An error names its local path.
 pub(super) async fn store_job(context: Arc<StoreContext>, job: StoreJob) -> Result<FileOutcome> {
-    store_file(&context, &job).await.with_context(|| job.local.display().to_string())
+    let stored = store_file(&context, &job).await;
+    stored.map_err(|error| exit::named(error, &job.remote)).with_context(|| job.local.display().to_string())
 }
 
 /// Stores one file, or an entry without content such as a link.
@@ -57,17 +61,10 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
         EarlierCopy::No => {}
     }
     let (file, holes) = open_and_find_holes(&job.local, stop).await?;
-    let mut changes = Changes::new();
-    if preserve {
-        changes = owner_mode_and_times(&metadata);
-    } else if let Some(existing) =
-        existing.filter(|existing| replace && existing.is_file() && existing.change > 0)
-    {
-        // As for `cp`, a file that is replaced keeps its owner and mode.
-        changes = changes.mode(existing.mode);
-        changes = existing.owner.map_or(changes.clone(), |owner| changes.owner(owner));
-        changes = existing.group.map_or(changes.clone(), |group| changes.group(group));
-    }
+    let changes = match preserve {
+        true => owner_mode_and_times(&metadata),
+        false => owner_and_mode_of_copy(context, existing.filter(|_| replace), metadata.mode()).await?,
+    };
     let source = StoppableReader::new(HoleSkippingReader::new(file, holes.clone()), stop);
     let upload = fs.upload(&job.remote, source).changes(changes).holes(holes);
     let stored = run_upload(context, upload, &job.remote, replace).await?;
@@ -77,8 +74,37 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
     Ok(FileOutcome::Transferred(stored.length.unwrap_or(0)))
 }
 
+/// As for `cp`, a file that is replaced keeps its owner and mode, and a new file gets the mode of its source without the
+/// bits of the umask.
+async fn owner_and_mode_of_copy(
+    context: &StoreContext,
+    replaced: Option<Attributes>,
+    source: u32,
+) -> Result<Changes> {
+    let Some(replaced) = replaced.filter(|replaced| replaced.is_file() && replaced.change > 0) else {
+        return Ok(context.modes.for_file(source).await?);
+    };
+    let changes = Changes::new().mode(replaced.mode);
+    let changes = replaced.owner.map_or(changes.clone(), |owner| changes.owner(owner));
+    Ok(replaced.group.map_or(changes.clone(), |group| changes.group(group)))
+}
+
+/// The mode of the file that the standard input is redirected from. Pipes and the nameless files of shells have
+/// private modes that say nothing about their content.
+fn mode_of_stdin() -> u32 {
+    let file = rustix::fs::fstat(io::stdin()).ok();
+    let named = file.filter(|file| FileType::from_raw_mode(file.st_mode).is_file() && file.st_nlink > 0);
+    named.map_or(FILE_MODE, |file| file.st_mode & FILE_MODE)
+}
+
 pub(super) async fn store_stdin(context: &StoreContext, remote: &str) -> Result<FileOutcome> {
-    let upload = context.fs.upload(remote, StoppableReader::new(tokio::io::stdin(), &context.stop));
+    let replaced = match context.force {
+        true => context.fs.attributes(At::from(remote).itself()).await.if_found()?,
+        false => None,
+    };
+    let changes = owner_and_mode_of_copy(context, replaced, mode_of_stdin()).await?;
+    let source = StoppableReader::new(tokio::io::stdin(), &context.stop);
+    let upload = context.fs.upload(remote, source).changes(changes);
     let stored = run_upload(context, upload, remote, context.force).await?;
     Ok(FileOutcome::Transferred(stored.length.unwrap_or(0)))
 }
@@ -210,10 +236,10 @@ mod tests {
     async fn stop_signal_ends_the_wait_for_a_pipe() {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
-        rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, 0o600.into(), 0).unwrap();
+        rustix::fs::mknodat(rustix::fs::CWD, &pipe, FileType::Fifo, 0o600.into(), 0).unwrap();
         let stop = CancellationToken::new();
         let (opened, ()) = tokio::join!(open_and_find_holes(&pipe, &stop), async { stop.cancel() });
-        assert_eq!(crate::exit::code_of(&opened.unwrap_err()), crate::exit::INTERRUPTED);
+        assert_eq!(exit::code_of(&opened.unwrap_err()), exit::INTERRUPTED);
         // Gives the pipe a writer, so that the thread that still waits for one can end.
         std::mem::forget(std::fs::File::options().read(true).write(true).open(&pipe).unwrap());
     }
