@@ -196,9 +196,11 @@ pub fn path(data: &[u8]) {
     assert_eq!(block_pieces(offset, length).sum::<u32>(), length);
 }
 
-/// Fuzz target for files with tokens and invitations: no line is lost, and a whole token is found after any text.
+/// Fuzz target for the credentials of a server, and for files with tokens and invitations: no line is lost, and a whole
+/// token is found after any text.
 pub fn secrets(data: &[u8]) {
     use crate::access::{Invitation, Token, decode_saved_text, split_saved_text};
+    crate::access::fuzz_credentials(data);
     let Ok(token) = Token::generate().map(|token| token.to_text()) else { return };
     let text = format!("{}\n{token}", decode_saved_text(data));
     let parts = split_saved_text(&text);

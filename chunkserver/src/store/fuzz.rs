@@ -62,6 +62,7 @@ pub(crate) fn log_record(data: &[u8]) {
         // Parsing returns an identity or an error, and never panics.
         drop(IdentityFile::parse(place, bytes));
     }
+    super::history::fuzz_history(data);
 }
 
 /// The parts that the test has written to this log, by the record's sequence and the part's index. Each has

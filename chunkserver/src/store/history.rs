@@ -111,6 +111,19 @@ fn header_line(body: &str) -> String {
     format!("{TITLE} {FORMAT} {:08x}", crc32fast::hash(body.as_bytes()))
 }
 
+/// Fuzz target: any bytes are refused or read, also behind a correct checksum, and what was read can be used.
+#[cfg(any(test, fuzzing))]
+pub(super) fn fuzz_history(data: &[u8]) {
+    let body = String::from_utf8_lossy(data);
+    let titled = format!("{}\n{body}", header_line(&body));
+    for mut history in [data, titled.as_bytes()].into_iter().filter_map(History::parse) {
+        history.renew_newest_stamp();
+        history.add_start_stamp(Uuid::from_bytes([7; 16]));
+        assert!(!history.stamps().is_empty());
+        drop(history.restored_replicas());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

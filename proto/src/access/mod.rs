@@ -35,6 +35,8 @@ pub use layer::{
     Authenticator, Call, CallNotes, CheckedRoutes, Lookup, Subject, current_call, with_access_check,
     with_call_notes, with_own_notes,
 };
+#[cfg(any(test, fuzzing))]
+pub(crate) use saved::fuzz_credentials;
 pub use saved::{forget_credentials, is_readable_by_others, saved_masters};
 pub use secret::{Invitation, Token, random_secret};
 pub use secret_text::{SavedPart, SecretLines, decode_saved_text, split_saved_text};

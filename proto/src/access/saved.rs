@@ -29,6 +29,16 @@ fn decode(bytes: &[u8]) -> Option<pb::SavedCredentials> {
     Message::decode(bytes.strip_prefix(HEAD).filter(|_| crc32fast::hash(bytes).to_be_bytes() == *crc)?).ok()
 }
 
+/// Fuzz target: any bytes are refused or read, also behind a correct checksum.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn fuzz_credentials(data: &[u8]) {
+    let mut checked = [HEAD, data].concat();
+    checked.extend(crc32fast::hash(&checked).to_be_bytes());
+    for saved in [data, &checked].into_iter().filter_map(decode) {
+        assert!(decode(&encode(&saved)) == Some(saved));
+    }
+}
+
 /// Loads the newest copy of the credentials; empty if no directory has one. Fails if there are copies but none can be
 /// read, because the server would otherwise start without access control.
 pub(super) fn load(dirs: &[PathBuf]) -> Result<pb::SavedCredentials> {
