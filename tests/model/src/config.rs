@@ -53,6 +53,9 @@ flags! { bug:
     open_draft_swept = 47, "members delete a draft as garbage although its file may still be published";
     draft_unsynced = 48, "a member answers before the content of a draft is durable, so that a power cut leaves an empty chunk";
     draft_repeated = 49, "a draft is sent again, so that a late copy revives the content that a member had before it lost its disk";
+    bump_keeps_readers = 50, "the grant that raises the old chunk's version after a copy on write keeps the readers of earlier versions";
+    cut_with_readers_kept = 51, "a file is truncated under a grant whose members have kept the readers of earlier versions";
+    former_member_keeps_readers = 52, "a former member that returns with an older replica keeps the readers of earlier versions";
 }
 flags! { variant:
     shortest = 40, "reconcile picks the shortest base member instead of the longest (durability `synced` only)";
@@ -94,6 +97,13 @@ pub(crate) struct Config {
     pub(crate) flags: u64,
 }
 
+impl Config {
+    /// Whether the chunk can lose its place in the file. Only then does it matter which version a reader names.
+    pub(crate) fn replaces_chunk(&self) -> bool {
+        self.snapshot || self.truncation
+    }
+}
+
 pub(crate) const fn config(name: &'static str, members: u8, max_version: u8, requests: u32) -> Config {
     Config {
         name,
@@ -119,6 +129,10 @@ pub(crate) const fn config(name: &'static str, members: u8, max_version: u8, req
 pub(crate) const OLDER_TWO: Config =
     Config { unasked: true, prompt: true, join: false, ..config("older-two", 0b011, 4, 1) };
 
+/// A snapshot, while servers leave and return with older replicas.
+pub(crate) const SNAPSHOT_OLDER: Config =
+    Config { name: "snapshot-older", snapshot: true, requests: 0, quiet: true, ..OLDER_TWO };
+
 /// A small file is published, and then written and repaired.
 pub(crate) const DRAFT: Config =
     Config { draft: true, prompt: true, cuts: 1, losses: 1, ..config("draft", 0b011, 3, 1) };
@@ -139,6 +153,7 @@ pub(crate) const SCENARIOS: &[Config] = &[
     Config { name: "reboots-two", quiet: true, deaths: 1, ..OLDER_TWO },
     Config { unasked: true, prompt: true, ..config("older", 0b111, 3, 1) },
     OLDER_TWO,
+    SNAPSHOT_OLDER,
     Config { name: "older-power", cuts: 1, max_version: 3, ..OLDER_TWO },
     DRAFT,
     Config { name: "draft-three", members: 0b111, ..DRAFT },

@@ -104,7 +104,8 @@ impl State {
         }
     }
 
-    pub(crate) fn store(&mut self, i: usize, version: u8, flags: u64) {
+    pub(crate) fn store(&mut self, i: usize, version: u8, c: &Config) {
+        let flags = c.flags;
         let grant = &mut self.grants[version as usize];
         let x = &mut self.servers[i];
         x.previous = if flags & bug::version_not_durable != 0 { x.version } else { 0 };
@@ -123,6 +124,10 @@ impl State {
                 partial,
                 ..Server::default()
             };
+        }
+        let is_member = has(self.members, i) || flags & bug::former_member_keeps_readers != 0;
+        if c.replaces_chunk() && !(has(grant.base, i) && (grant.writer || grant.keeps && is_member)) {
+            x.readable = version;
         }
         if flags & bug::no_reconcile != 0 {
             x.adopted = version;
@@ -168,6 +173,10 @@ impl State {
         x.adopted = x.version;
         x.synced = length(x.log);
         x.commit = x.commit.min(length(x.log));
+        // The primary tells the members if it knows that all of the content is committed.
+        if x.commit == length(x.log) {
+            grant.commit = x.commit;
+        }
         grant.sent = true;
         if !self.unasked {
             grant.source = [0; 2];

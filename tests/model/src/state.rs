@@ -38,6 +38,9 @@ pub(crate) struct Server {
     pub(crate) partial: bool,
     pub(crate) commit: u8, // the records before this position are committed; written lazily, so it may lag
     pub(crate) previous: u8, // the version that was stored before `version` (only for the bug "version not durable")
+    // The earliest version that a reader may name. A real restart raises it to `version`, which only leaves fewer reads
+    // to check. It stays 0 in scenarios in which the chunk keeps its place in the file.
+    pub(crate) readable: u8,
     pub(crate) dead: bool,
     // The replica was lost with its disk, and there is no new one yet. `version` keeps its value, so the
     // server still ignores late orders for older versions.
@@ -56,6 +59,7 @@ pub(crate) struct Grant {
     pub(crate) base: u8, // the members whose content counts: confirmed members when the grant was prepared; the others join
     pub(crate) primary: u8,
     pub(crate) writer: bool,
+    pub(crate) keeps: bool, // the grant has no writer, and confirmed members go on serving readers of earlier versions
     pub(crate) collected: u8,
     pub(crate) sent: bool, // the Adopt message exists, with `adopt` as the content every member must take
     pub(crate) adopt: Log, // the content to adopt; before the Adopt message is sent, the best content collected so far
@@ -279,10 +283,19 @@ impl State {
             let flags = [x.partial, x.dead, x.lost, x.valid, x.answer]
                 .iter()
                 .fold(0, |acc, &f| acc << 1 | u8::from(f));
-            mix(pack(&[x.version, x.adopted, x.synced, x.commit, x.previous, x.role as u8, flags]));
+            mix(pack(&[
+                x.version,
+                x.adopted,
+                x.synced,
+                x.commit,
+                x.previous,
+                x.role as u8,
+                flags,
+                x.readable,
+            ]));
         }
         for (v, g) in self.grants.iter().enumerate().filter(|(_, g)| g.members != 0) {
-            let flags = [g.writer, g.sent, g.reconciled, g.confirmed, g.fenced, g.asked]
+            let flags = [g.writer, g.sent, g.reconciled, g.confirmed, g.fenced, g.asked, g.keeps]
                 .iter()
                 .fold(0, |acc, &f| acc << 1 | u8::from(f));
             mix(pack(&[g.members, g.base, g.primary, g.collected, g.adopted, flags, g.commit, v as u8]));
@@ -329,6 +342,7 @@ impl State {
         };
         let mut wholes = all().filter(|&i| whole(i)).map(|i| server(i).log);
         let serving = || self.servers.iter().filter(|x| x.valid && !x.partial);
+        let takes_cached = |x: &Server| (x.readable..=x.version).any(|v| has(self.cached, v as usize));
         let bad = |is_bad: bool, text: &'static str| is_bad.then_some(text);
         bad(wholes.clone().any(|log| !is_prefix(self.seen, log)), "an acknowledged or read record is missing from a confirmed member")
             .or(bad(wholes.clone().any(|a| wholes.clone().any(|b| !compatible(a, b))), "two confirmed members differ at one position"))
@@ -341,8 +355,8 @@ impl State {
             .or(bad(all().any(|i| is_current(i) && !is_prefix(self.seen, server(i).log)), "a replica that counts as current lacks an acknowledged or read record"))
             .or(bad(c.quiet && all().any(holds_all) && !all().any(is_current), "no replica counts as current although one holds everything"))
             .or(bad((1..=3).contains(&self.snapshot) && !is_prefix(self.seen, self.frozen), "a mutation was acknowledged or shown in a chunk that a snapshot shares"))
-            .or(bad(self.snapshot == 3 && serving().any(|x| has(self.cached, x.version as usize)), "a reader with a cached location reads the old chunk after an append to its copy was acknowledged"))
-            .or(bad(self.snapshot == 4 && serving().any(|x| has(self.cached, x.version as usize)), "a reader with a cached location reads what a truncation has cut off"))
+            .or(bad(self.snapshot == 3 && serving().any(takes_cached), "a reader with a cached location reads the old chunk after an append to its copy was acknowledged"))
+            .or(bad(self.snapshot == 4 && serving().any(takes_cached), "a reader with a cached location reads what a truncation has cut off"))
     }
 }
 

@@ -166,19 +166,22 @@ impl Steps<'_> {
         };
         let base = (0..SERVERS).filter(|&j| has(members, j) && current(j)).fold(0, |acc, j| acc | bit(j));
         let early_fence = self.is(bug::fence_before_prepare);
+        // The leader may also let a grant refuse readers without need. That only leaves fewer reads to check.
+        let may_keep = s.snapshot != 2 || s.confirmed > s.mark || self.is(bug::bump_keeps_readers);
         let single = self.is(bug::single_commit);
         for primary in (0..SERVERS).filter(|&j| has(base, j)) {
             for writer in [true, false] {
-                if writer && s.snapshot >= 1 || !writer && !self.c.snapshot && !self.c.truncation {
+                if writer && s.snapshot >= 1 || !writer && !self.c.replaces_chunk() {
                     continue;
                 }
                 let version = s.version + 1;
+                let keeps = may_keep && !writer;
                 let c = self.c;
                 self.go(Action::Prepare { version, members, base, primary, writer }, |t| {
                     t.version = version;
                     t.out = if early_fence { t.out & !members } else { 0 };
                     t.grants[version as usize] =
-                        Grant { members, base, primary: primary as u8, writer, ..Grant::default() };
+                        Grant { members, base, primary: primary as u8, writer, keeps, ..Grant::default() };
                     if single {
                         t.confirm(version, c);
                     }
@@ -200,7 +203,14 @@ impl Steps<'_> {
         let left_out = s.members & !grant.members;
         let all_take_part = left_out == 0 || left_out & !s.out == 0 && self.is(bug::cut_with_some_left_out);
         if (0..SERVERS).all(has_stored) && all_take_part || self.is(bug::cut_before_store) {
-            self.go(Action::Truncate, |t| t.snapshot = 4);
+            let refuse = !self.is(bug::cut_with_readers_kept);
+            self.go(Action::Truncate, |t| {
+                t.snapshot = 4;
+                // The order to store the version, or its repetition by a new leader, has told them to refuse readers.
+                for x in t.servers.iter_mut().filter(|x| refuse && x.version == s.version) {
+                    x.readable = s.version;
+                }
+            });
         }
     }
 
@@ -266,7 +276,7 @@ impl Steps<'_> {
         let x = s.servers[i];
         let v = x.version as usize;
         let reuse = self.is(bug::version_reuse);
-        let flags = self.c.flags;
+        let (c, flags) = (self.c, self.c.flags);
         for version in if self.c.quiet { s.version } else { 1 }..=s.version {
             let grant = &s.grants[version as usize];
             let again = reuse
@@ -276,7 +286,7 @@ impl Steps<'_> {
                 && grant.primary as usize == i;
             let refuses = x.lost && has(grant.base, i);
             if has(grant.members, i) && (x.version < version || again) && !refuses {
-                self.go(Action::Store { server: i, version }, |t| t.store(i, version, flags));
+                self.go(Action::Store { server: i, version }, |t| t.store(i, version, c));
             }
         }
         if self.c.quiet && x.version < s.version || x.lost {
