@@ -108,6 +108,10 @@ pub(crate) fn message_of(error: &anyhow::Error) -> String {
             None => parts.push(cause.to_string()),
             // Skip the SDK's wrapper of a local I/O error: that error itself comes next in the chain.
             Some(error) if error.kind() == fs::ErrorKind::Local => {}
+            Some(error) if error.is_replaced() => {
+                parts.push(error.to_string());
+                break;
+            }
             Some(error) => {
                 let text = Error::from(error.clone()).to_string();
                 let is_missing = |path: &&str| path.starts_with('/') && !text.contains(*path);

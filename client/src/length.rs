@@ -99,22 +99,55 @@ async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<
         if !located.chunks.iter().any(|chunk| chunk.index == index) {
             located = core.locate_chunks(file, index, core.patience()).await?;
         }
-        let nothing = Piece { index, within: 0, length: 0 };
-        let known = AcknowledgedBytes::from_end(core, seen, index);
-        let PieceReply { committed_length, handle, .. } = read_piece(core, file, nothing, known).await?;
-        if committed_length > 0 {
-            let length = core.chunk_bytes.start_of(index).raw() + u64::from(committed_length);
-            file.update_end(FileEnd { length, index, handle });
+        if let Some(length) = end_of_data_in_chunk(core, file, seen, index).await? {
             return Ok(length);
         }
     }
     Ok(0)
 }
 
+/// The offset in the file at which the data of a chunk ends; `None` if the chunk is empty.
+async fn end_of_data_in_chunk(
+    core: &Core,
+    file: &FileState,
+    seen: FileEnd,
+    index: ChunkIndex,
+) -> Result<Option<u64>> {
+    let nothing = Piece { index, within: 0, length: 0 };
+    let known = AcknowledgedBytes::from_end(core, seen, index);
+    let PieceReply { committed_length, handle, .. } = read_piece(core, file, nothing, known).await?;
+    if committed_length == 0 {
+        return Ok(None);
+    }
+    let length = core.chunk_bytes.start_of(index).raw() + u64::from(committed_length);
+    file.update_end(FileEnd { length, index, handle });
+    Ok(Some(length))
+}
+
 impl OpenFile {
     /// The exact current length of the file in bytes: the end of the acknowledged data.
     pub(crate) async fn len(&self) -> Result<u64> {
         exact_length(&self.core, &self.state).await
+    }
+
+    /// A length that covers all writes that were acknowledged before the lookup that has just returned `seen`. It
+    /// needs no second lookup, which would fail if another user has replaced the file since.
+    pub(crate) async fn len_at_open(&self, seen: &Attributes) -> Result<u64> {
+        // `settled` means that no client can be writing the file.
+        if let Some(length) = seen.length.filter(|_| seen.settled) {
+            return Ok(length);
+        }
+        let end = self.state.known_end();
+        for index in (0..seen.chunk_count).rev().map(ChunkIndex::from_raw) {
+            match end_of_data_in_chunk(&self.core, &self.state, end, index).await {
+                Ok(Some(length)) => return Ok(length),
+                Ok(None) => {}
+                // Another client has truncated the file, or deleted it.
+                Err(Error::NotFound { .. }) => return self.len().await,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(0)
     }
 
     /// Reports the length of the written data to the masters, so that the file's attributes are exact. A

@@ -166,6 +166,8 @@ impl<'a> StorePlan<'a> {
         let extended = match extended {
             // A user may replace a file without being allowed to read it: inherit no extended attributes then.
             Err(Error::Denied { .. }) => BTreeMap::new(),
+            // Another client has just replaced the file. The condition below fails, and the next round finds the new one.
+            Err(Error::NotFound { .. }) => BTreeMap::new(),
             extended => extended?,
         };
         let condition = asked.condition.or_else(|| has_attributes.then(|| Condition::is(old.id)));

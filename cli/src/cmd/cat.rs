@@ -31,25 +31,29 @@ pub(crate) async fn run(session: &Session, args: &Cat) -> Result<()> {
         false => expand_patterns(fs, &args.paths, PathUse::Look).await?,
     };
     for_each_path(paths, servers_probe(fs), async |path| {
-        let file = match args.trash {
-            true => trash::open_deleted_file(session, path, args.id).await?,
-            false => fs.open(path).await?,
+        let (file, length) = match args.trash {
+            true => (trash::open_deleted_file(session, path, args.id).await?, None),
+            false if args.records || args.replica.is_some() => (fs.open(path).await?, None),
+            false => fs.open_to_read(path).await.map(|(file, seen)| (file, seen.length))?,
         };
         if args.records {
             print_records(session, &file, args.from).await
         } else if let Some(server) = &args.replica {
             print_from_one_server(&fs.admin(), &file, server).await
         } else {
-            print_without_padding(&fs.admin(), &file).await
+            print_without_padding(&fs.admin(), &file, length).await
         }
     })
     .await
 }
 
 /// Prints a file without the space that appended records leave unused at the end of a chunk.
-async fn print_without_padding(admin: &Admin, file: &File) -> Result<()> {
+async fn print_without_padding(admin: &Admin, file: &File, length: Option<u64>) -> Result<()> {
     let chunk_bytes = u64::from(file.chunk_bytes().raw());
-    let length = file.len().await?;
+    let length = match length {
+        Some(length) => length,
+        None => file.len().await?,
+    };
     let mut reader = file.reader_within(0..length);
     let last = length.saturating_sub(1) / chunk_bytes;
     // The chunk being read, and where its content ends, if that is known.

@@ -84,6 +84,7 @@ struct ErrorDetails {
     /// The last error before the client gave up, if it did.
     reason: Option<Cause>,
     may_have_happened: bool,
+    is_replaced: bool,
     path: String,
     record: Option<RecordId>,
 }
@@ -98,6 +99,7 @@ impl Error {
     /// What a program can do about this error.
     pub fn kind(&self) -> ErrorKind {
         match &self.0.cause {
+            ErrorSource::Cluster(_) if self.0.is_replaced => ErrorKind::Changed,
             ErrorSource::Cluster(cause) => kind_of(self.0.reason.as_ref().unwrap_or(cause)),
             ErrorSource::Local(_) => ErrorKind::Local,
         }
@@ -132,6 +134,11 @@ impl Error {
     pub fn is_timeout(&self) -> bool {
         matches!(self.0.cause, ErrorSource::Cluster(Cause::DeadlineExceeded { .. }))
     }
+    /// Whether an open file can't be read any more because another file has taken its name. The kind is then
+    /// [`ErrorKind::Changed`], although the cause is that the old file is not found. Open the name again.
+    pub fn is_replaced(&self) -> bool {
+        self.0.is_replaced
+    }
     /// The error of a call that gave up after the error `last`. Programs can test their handling of errors with it.
     pub fn timeout(waited: Duration, last: Cause) -> Self {
         let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
@@ -154,8 +161,14 @@ impl Error {
     }
 
     fn new(cause: ErrorSource) -> Self {
-        let inner =
-            ErrorDetails { cause, reason: None, may_have_happened: false, path: String::new(), record: None };
+        let inner = ErrorDetails {
+            cause,
+            reason: None,
+            may_have_happened: false,
+            is_replaced: false,
+            path: String::new(),
+            record: None,
+        };
         Self(Box::new(inner))
     }
     /// An error of the program's own source or sink.
@@ -210,6 +223,10 @@ impl Error {
     /// Marks that the call has certainly changed nothing that the caller can see.
     pub(super) fn without_effect(mut self) -> Self {
         self.0.may_have_happened = false;
+        self
+    }
+    pub(super) fn of_replaced_file(mut self) -> Self {
+        self.0.is_replaced = true;
         self
     }
     pub(super) fn with_record_id(mut self, id: RecordId) -> Self {
@@ -285,6 +302,9 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = &self.0.path;
         let text = match &self.0.cause {
+            ErrorSource::Cluster(_) if self.0.is_replaced => {
+                format!("{path} was replaced after it was opened: open it again")
+            }
             // The cause's own text names a command line option, which means nothing to SDK users.
             ErrorSource::Cluster(Cause::NotEmpty { path }) => {
                 format!("{path}: the directory is not empty: remove it recursively")

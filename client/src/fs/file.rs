@@ -25,24 +25,33 @@ const CUTS_MAX: u32 = 16;
 
 /// An open file. Clones refer to the same file, and calls may run at the same time. It is the same file after it was
 /// renamed.
+///
+/// A file that was deleted or replaced stays readable while it is in the trash; in a closed cluster only for its owner.
+/// Otherwise a read fails with [`Changed`](ErrorKind::Changed) if another file has the name ([`Error::is_replaced`]), and
+/// with [`NotFound`](ErrorKind::NotFound) if none has. [`File::hold`] prevents both.
 #[derive(Clone, Debug)]
 pub struct File {
     pub(super) inner: OpenFile,
     path: Arc<str>,
+    /// Where a file that replaces this one would be.
+    name: Option<Arc<At>>,
     seen: Option<Arc<Attributes>>,
     held: Option<Arc<HoldGuard>>,
 }
 
 impl File {
     pub(super) fn new(file: OpenFile, at: &At, seen: Attributes) -> Self {
-        Self { seen: Some(Arc::new(seen)), ..Self::without_attributes(file, &at.to_string()) }
+        let name = at.id().is_none().then(|| Arc::new(at.clone()));
+        Self { seen: Some(Arc::new(seen)), name, ..Self::without_attributes(file, &at.to_string()) }
     }
     pub(super) fn without_attributes(file: OpenFile, path: &str) -> Self {
-        Self { inner: file, path: path.into(), seen: None, held: None }
+        Self { inner: file, path: path.into(), name: None, seen: None, held: None }
     }
     pub(super) fn from_attributes(core: &Arc<Core>, seen: Attributes, at: &At) -> Result<Self> {
         let file = core.file_from_attributes(&seen).map_err(|cause| Error::from(cause).with_path(at))?;
-        Ok(Self::new(file, at, seen))
+        let name =
+            seen.parent.filter(|_| !seen.name.is_empty()).map(|parent| At::from((parent, &*seen.name)));
+        Ok(Self { name: name.map(Arc::new), ..Self::new(file, at, seen) })
     }
 
     /// The path at which the file was opened.
@@ -86,11 +95,9 @@ impl File {
     pub async fn read(&self) -> Result<Bytes> {
         self.run_read(self.read_whole(None)).await
     }
-    /// Reads the whole file right after it was opened.
-    pub(super) async fn read_after_open(&self) -> Result<Bytes> {
-        // `settled` means that no client can be writing the file, so the length from the open can be used.
-        let length = self.seen().filter(|seen| seen.settled).and_then(|seen| seen.length);
-        self.run_read(self.read_whole(length)).await
+    /// Reads the whole file, whose length has just been learned.
+    pub(super) async fn read_with_length(&self, length: u64) -> Result<Bytes> {
+        self.run_read(self.read_whole(Some(length))).await
     }
     async fn read_whole(&self, length: Option<u64>) -> Result<Bytes, Cause> {
         let file = &self.inner;
@@ -246,7 +253,19 @@ impl File {
         &self,
         call: impl Future<Output = Result<T, Cause>>,
     ) -> impl Future<Output = Result<T>> {
-        run_read(&self.path, call).map_err(|error| self.explain_not_found(error))
+        run_read(&self.path, call)
+            .or_else(|error| Box::pin(async { Err(self.explain_failed_read(error).await) }))
+    }
+    /// Tells a replaced file from a deleted one: programs take "not found" for a missing file, and go on without it.
+    pub(super) async fn explain_failed_read(&self, error: Error) -> Error {
+        let error = self.explain_not_found(error);
+        let is_gone = error.kind() == ErrorKind::NotFound && !error.is_timeout();
+        let Some(name) = self.name.as_deref().filter(|_| is_gone) else { return error };
+        match run_read(&self.path, self.inner.core.attributes(name)).await {
+            Ok(there) if there.id == self.id() => error,
+            Err(missing) if matches!(missing.kind(), ErrorKind::NotFound | ErrorKind::WrongType) => error,
+            Ok(_) | Err(_) => error.of_replaced_file(),
+        }
     }
     /// Rewords "not found" to name the path and the cause. The masters' error has only the file's id.
     pub(super) fn explain_not_found(&self, error: Error) -> Error {

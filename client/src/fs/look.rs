@@ -5,15 +5,29 @@ use std::fmt;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use gfs_proto::outcome::Watch;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-use super::{Content, EntryId, Error, ErrorKind, File, Gfs, Result, impl_into_future, run_change, run_read};
+use super::{
+    Cause, Content, EntryId, Error, ErrorKind, File, Gfs, Reader, Result, UserKind, impl_into_future,
+    run_change, run_read,
+};
 use crate::at::At;
 use crate::attributes::Attributes;
 use crate::extended::{Replace, Usage};
 use crate::file::OpenFile;
-use crate::transfer::TransferError;
+use crate::read::UNIT_BYTES;
+
+/// How many times a whole read opens its file, because other clients replace it meanwhile.
+const OPENS_MAX: u32 = 64;
+
+/// When a reader holds a file that it would lose if it were replaced. A hold costs two changes at the masters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holding {
+    Never,
+    /// If the file may take more than one read.
+    IfLarge,
+    Always,
+}
 
 /// [`Gfs::download`] with its options.
 #[must_use = "nothing happens until this is awaited"]
@@ -44,27 +58,39 @@ impl<'a, S: AsyncWrite + Unpin + Send + 'a> IntoFuture for Download<'a, S> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Self { fs, at, sink, progress } = self;
-            let watch = Watch::default();
-            let core = fs.core();
-            let download = async {
+            let Self { fs, at, mut sink, mut progress } = self;
+            let mut holding = Holding::IfLarge;
+            for _ in 0..OPENS_MAX {
                 // Only the leader can return attributes that reflect all acknowledged writes; `max_staleness`
                 // allows others.
-                let is_exact = core.options.max_staleness.is_zero();
-                let (file, attributes) = if is_exact {
-                    core.open_with_exact_version(&at).await?
-                } else {
-                    core.open_at(&at).await?
-                };
-                file.copy_to(attributes, sink, progress).await
-            };
-            match watch.observe(download).await {
-                Ok(attributes) => Ok(attributes),
-                Err(TransferError::Local(error)) => Err(Error::from_local(error).with_path(at)),
-                Err(TransferError::Gfs(cause)) => Err(Error::from_read(cause, &watch).with_path(at)),
+                let is_exact = fs.core().options.max_staleness.is_zero();
+                let (file, seen) = fs.open_with_length(&at, holding, is_exact).await?;
+                let mut reader = file.reader_within(0..seen.length.unwrap_or(0));
+                match copy_to_sink(&mut reader, &mut sink, &mut progress).await {
+                    Ok(()) => return Ok(seen),
+                    Err(error) if error.is_replaced() && reader.position() == 0 => holding = Holding::Always,
+                    Err(error) => return Err(error.with_path(at)),
+                }
             }
+            Err(replaced_too_often(&at))
         })
     }
+}
+
+async fn copy_to_sink(
+    reader: &mut Reader,
+    sink: &mut (impl AsyncWrite + Unpin),
+    progress: &mut impl FnMut(u64),
+) -> Result<()> {
+    while let Some(bytes) = reader.next().await? {
+        sink.write_all(&bytes).await.map_err(Error::from_local)?;
+        progress(reader.position());
+    }
+    sink.flush().await.map_err(Error::from_local)
+}
+
+fn replaced_too_often(at: &At) -> Error {
+    Error::from(Cause::Busy { what: format!("{at}, which other clients keep replacing,") }).with_path(at)
 }
 
 /// [`Gfs::set_extended`] with its options.
@@ -98,12 +124,22 @@ impl SetExtended {
 impl_into_future!(SetExtended -> Attributes);
 
 impl Gfs {
-    /// Reads a whole file into memory. For large files use [`Gfs::open`] or [`Gfs::download`].
+    /// Reads a whole file into memory: the old or the new one, if another client replaces it meanwhile. For large files
+    /// use [`Gfs::open`] or [`Gfs::download`].
     ///
     /// # Errors
     /// [`NotFound`](ErrorKind::NotFound), [`WrongType`](ErrorKind::WrongType).
     pub async fn read(&self, at: impl Into<At>) -> Result<Bytes> {
-        self.open(at).await?.read_after_open().await
+        let at = at.into();
+        let mut holding = Holding::Never;
+        for _ in 0..OPENS_MAX {
+            let (file, seen) = self.open_with_length(&at, holding, false).await?;
+            match file.read_with_length(seen.length.unwrap_or(0)).await {
+                Err(error) if error.is_replaced() => holding = Holding::Always,
+                read => return read,
+            }
+        }
+        Err(replaced_too_often(&at))
     }
     /// Reads a whole text into memory.
     ///
@@ -128,7 +164,8 @@ impl Gfs {
     /// ```
     ///
     /// # Errors
-    /// As [`Gfs::read`]; [`Local`](ErrorKind::Local) if the sink fails.
+    /// As [`Gfs::read`]; [`Local`](ErrorKind::Local) if the sink fails; [`Changed`](ErrorKind::Changed) if the sink has
+    /// a part of the file, and the rest was truncated or is gone.
     pub fn download<'a, S>(&self, at: impl Into<At>, sink: S) -> Download<'a, S>
     where
         S: AsyncWrite + Unpin + Send + 'a,
@@ -145,6 +182,61 @@ impl Gfs {
         let at = at.into();
         let (file, seen) = run_read(&at.to_string(), self.core().open_at(&at)).await?;
         Ok(File::new(file, &at, seen))
+    }
+    /// Opens a file to read it at once, and returns its attributes, whose `length` is set. The file can be read although
+    /// another client replaces it: if it is another user's, it is [held](File::hold), unless the connection has a
+    /// `max_staleness`.
+    ///
+    /// # Errors
+    /// As [`Gfs::open`].
+    pub async fn open_to_read(&self, at: impl Into<At>) -> Result<(File, Attributes)> {
+        self.open_with_length(&at.into(), Holding::Always, false).await
+    }
+    async fn open_with_length(
+        &self,
+        at: &At,
+        holding: Holding,
+        has_exact_version: bool,
+    ) -> Result<(File, Attributes)> {
+        let core = self.core();
+        for _ in 0..OPENS_MAX {
+            let open = async {
+                if has_exact_version {
+                    core.open_with_exact_version(at).await
+                } else {
+                    core.open_at(at).await
+                }
+            };
+            let (file, seen) = run_read(&at.to_string(), open).await?;
+            let mut file = File::new(file, at, seen.clone());
+            let is_large = seen.length.is_none_or(|length| length > UNIT_BYTES.into());
+            let may_hold = holding == Holding::Always || (holding == Holding::IfLarge && is_large);
+            if may_hold && self.would_lose_if_replaced(&seen).await {
+                match file.hold().await {
+                    Ok(held) => file = held,
+                    // The next lookup finds the file that has replaced this one, or fails.
+                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                    Err(error) => tracing::debug!(%error, "reading a file without a hold"),
+                }
+            }
+            match file.run_read(file.inner.len_at_open(&seen)).await {
+                Ok(length) => return Ok((file, Attributes { length: Some(length), ..seen })),
+                Err(error) if error.is_replaced() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(replaced_too_often(at))
+    }
+    /// Whether the masters would hide the file from this user once it is in the trash.
+    async fn would_lose_if_replaced(&self, seen: &Attributes) -> bool {
+        // With `max_staleness`, reads must work without a leader.
+        if seen.chunk_count == 0 || !self.core().options.max_staleness.is_zero() {
+            return false;
+        }
+        let user = self.identity().await.ok().and_then(|identity| identity.user);
+        user.is_some_and(|user| {
+            matches!(user.kind, UserKind::User | UserKind::Host) && seen.owner != Some(user.uid)
+        })
     }
     /// Opens a file, and returns its attributes with up to four extended ones. This takes one request to a master.
     ///

@@ -22,22 +22,37 @@ const HOLE_BYTES: usize = 64 << 10;
 
 pub(super) async fn fetch_until_stopped(context: Arc<FetchContext>, job: FetchJob) -> Result<FileOutcome> {
     let fetched = tokio::select! {
-        fetched = fetch_file(&context, &job) => fetched,
+        fetched = fetch_old_or_new(&context, &job) => fetched,
         () = context.stop.cancelled() => Err(Interrupted.into()),
     };
     fetched.map_err(|error| exit::named(error, &job.remote)).with_context(|| job.local.display().to_string())
 }
 
-/// Fetches a file. An existing local file is replaced only with --force, and only once all bytes are here. If
-/// the local path is a pipe or a device, the bytes are written into it. If the local path is a link, the file
-/// that it leads to is replaced.
-async fn fetch_file(context: &FetchContext, job: &FetchJob) -> Result<FileOutcome> {
+/// Fetches the entry that the search has found, or else the file that has replaced it since.
+async fn fetch_old_or_new(context: &FetchContext, job: &FetchJob) -> Result<FileOutcome> {
     if !job.entry.is_file() {
         return fetch_special(context, job).await;
     }
+    let fetched = fetch_file(context, job, context.fs.file_from_attributes(&job.entry)?).await;
+    let error = fetched.as_ref().err().and_then(|error| error.downcast_ref::<gfs_client::fs::Error>());
+    // A pipe or a device may have a part of the old file already.
+    if !error.is_some_and(gfs_client::fs::Error::is_replaced) || (job.local.exists() && !job.local.is_file())
+    {
+        return fetched;
+    }
+    let (file, mut entry) = context.fs.open_to_read(&job.remote).await?;
+    // The length covers all acknowledged writes.
+    entry.settled = true;
+    let job = FetchJob { remote: job.remote.clone(), local: job.local.clone(), entry, ..*job };
+    fetch_file(context, &job, file).await
+}
+
+/// Fetches a file. An existing local file is replaced only with --force, and only once all bytes are here. If
+/// the local path is a pipe or a device, the bytes are written into it. If the local path is a link, the file
+/// that it leads to is replaced.
+async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Result<FileOutcome> {
     let FetchContext { ref fs, ref progress, force, preserve, .. } = *context;
     let local = tokio::fs::canonicalize(&job.local).await.unwrap_or_else(|_| job.local.clone());
-    let file = fs.file_from_attributes(&job.entry)?;
     let existing = tokio::fs::metadata(&local).await.ok();
     match &existing {
         Some(existing) if !existing.is_file() && !existing.is_dir() => {

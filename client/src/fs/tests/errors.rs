@@ -172,3 +172,58 @@ async fn repeated_append_is_stored_once() {
     assert_eq!(file.append_repeatable(&mut line).await.unwrap(), 0);
     assert_eq!(file.read().await.unwrap(), "line");
 }
+
+/// Forgets a file, as the masters do for other users than its owner. With `successor`, that file gets its name.
+fn take_away(cluster: &mut crate::fake::Cluster, path: &str, successor: Option<&str>) {
+    let old = cluster.names.remove(path).unwrap();
+    cluster.attributes.remove(&old);
+    cluster.files.remove(&old);
+    if let Some(new) = successor.and_then(|successor| cluster.names.remove(successor)) {
+        cluster.names.insert(path.to_owned(), new);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_file_is_changed_and_deleted_one_missing() {
+    for (successor, kind) in [(Some("/b"), ErrorKind::Changed), (None, ErrorKind::NotFound)] {
+        let (fake, writer) = start().await;
+        writer.write("/a", "old").await.unwrap();
+        writer.write("/b", "new").await.unwrap();
+        let file = fake.client(Options::default()).await.fs().open("/a").await.unwrap();
+        fake.with(|cluster| take_away(cluster, "/a", successor));
+        for error in [
+            file.read().await.unwrap_err(),
+            file.read_at(0, 100).await.unwrap_err(),
+            file.reader(..).next().await.unwrap_err(),
+        ] {
+            assert_eq!((error.kind(), error.is_replaced()), (kind, successor.is_some()), "{error}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn whole_reads_open_a_replaced_file_again() {
+    for downloads in [false, true] {
+        let (fake, writer) = start().await;
+        writer.write("/a", "old").await.unwrap();
+        writer.write("/b", "new").await.unwrap();
+        let fs = fake.client(Options::default()).await.fs();
+        // The replicas of the old file fail, so that the reader has to ask the masters again.
+        let mut is_replaced = false;
+        fake.judge(move |call, cluster| {
+            if call.contains(" read ") && !std::mem::replace(&mut is_replaced, true) {
+                let handle = cluster.files[&cluster.names["/a"]][0];
+                cluster.chunks.get_mut(&handle).unwrap().members.clear();
+                take_away(cluster, "/a", Some("/b"));
+            }
+            Verdict::Go
+        });
+        let mut read = Vec::new();
+        if downloads {
+            fs.download("/a", &mut read).await.unwrap();
+        } else {
+            read = fs.read("/a").await.unwrap().into();
+        }
+        assert_eq!(read, b"new");
+    }
+}
