@@ -141,9 +141,11 @@ impl OpenFile {
         let durability = self.core.options.durability;
         let unit = PendingMutation::new(request.clone(), MutationKind::Append, payload, durability.into());
         let mut queue = UnsyncedMutations::new(index);
+        // Set before the attempt, because the caller may drop this call and repeat it.
+        let tried_before = append.tried.replace(index);
         let committed = queue.commit(&self.core, &self.state, unit).await;
-        if committed.is_err() && queue.was_sent() {
-            append.tried = Some(index);
+        if committed.is_ok() || !queue.was_sent() {
+            append.tried = tried_before;
         }
         match committed {
             Ok(reply) => {
