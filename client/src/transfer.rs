@@ -8,8 +8,10 @@ use std::time::Duration;
 use gfs_proto::Error;
 use gfs_proto::id::EntryId;
 use gfs_proto::outcome::{self, Watch};
+use gfs_proto::path::{EXPIRING_PREFIX, UNFINISHED_PREFIX};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::at::At;
 use crate::attributes::Attributes;
@@ -24,16 +26,21 @@ use crate::write::Writer;
 /// out of the client's timeout (`patience`).
 const CLEANUP_PATIENCE_MIN: Duration = Duration::from_secs(2);
 const CLEANUP_PATIENCE_MAX: Duration = Duration::from_secs(3);
-/// Prefix of the name of an unfinished file; 16 hexadecimal digits follow.
-const UNFINISHED: &str = ".gfs-put-";
+/// How often a writer shows the leader that its unfinished file is not abandoned. The leader waits 15 times as long.
+const TOUCH_PERIOD: Duration = Duration::from_secs(60);
 
 pub(crate) fn unfinished_name(number: u64) -> String {
-    format!("{UNFINISHED}{number:016x}")
+    format!("{UNFINISHED_PREFIX}{number:016x}")
+}
+
+/// A name for an unfinished file that the leader removes if it stays unchanged.
+pub(crate) fn expiring_name(random: u64) -> String {
+    format!("{EXPIRING_PREFIX}{:010x}", random >> 24)
 }
 
 /// Whether this is the temporary name of a file whose upload is not finished.
 pub fn is_unfinished(name: &str) -> bool {
-    let digits = name.strip_prefix(UNFINISHED);
+    let digits = name.strip_prefix(UNFINISHED_PREFIX);
     digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 
@@ -56,13 +63,20 @@ pub(crate) struct UnfinishedFile {
     id: Option<EntryId>,
     /// Whether there is nothing to remove.
     is_gone: bool,
+    touching: Option<AbortOnDropHandle<()>>,
 }
 
 impl UnfinishedFile {
     /// Chooses a temporary name in the directory of `target`. The file is not created yet.
     pub(crate) fn new(core: &Arc<Core>, target: &At) -> Result<Self, Error> {
-        let hidden = unfinished_name(core.environment.random.bits64());
-        Ok(Self { core: core.clone(), at: target.sibling(&hidden)?, id: None, is_gone: false })
+        let hidden = expiring_name(core.environment.random.bits64());
+        Ok(Self {
+            core: core.clone(),
+            at: target.sibling(&hidden)?,
+            id: None,
+            is_gone: false,
+            touching: None,
+        })
     }
 
     /// Creates the file with its final replication, and readable by no more users than the finished file.
@@ -72,6 +86,8 @@ impl UnfinishedFile {
             match self.core.create_and_open(&self.at, &plan.moves.changes).await {
                 Ok(file) => {
                     self.id = Some(file.id());
+                    let touching = tokio::spawn(keep_touching(self.core.clone(), self.at.clone()));
+                    self.touching = Some(AbortOnDropHandle::new(touching));
                     return Ok(file);
                 }
                 Err(error) => plan.prepare_retry_or_fail(error).await?,
@@ -141,6 +157,17 @@ impl Drop for UnfinishedFile {
     }
 }
 
+/// Raises the change counter of an unfinished file again and again. It goes by the hidden name, so that a late request
+/// can't change the version of the finished file.
+async fn keep_touching(core: Arc<Core>, hidden: At) {
+    loop {
+        tokio::time::sleep(TOUCH_PERIOD).await;
+        if let Err(error) = core.change_attributes(hidden.clone(), &Changes::new(), None).await {
+            tracing::debug!(path = %hidden, %error, "can't touch an unfinished file");
+        }
+    }
+}
+
 fn warn_of_leftover(at: &At) {
     tracing::warn!(path = ?at.to_string(), "an unfinished file may be left behind: remove it by hand");
 }
@@ -155,7 +182,7 @@ impl Core {
         mut progress: impl FnMut(u64),
     ) -> Result<(u64, Option<Attributes>), TransferError> {
         // Fail early: check the name before reading the source.
-        target.sibling(UNFINISHED)?;
+        target.sibling(UNFINISHED_PREFIX)?;
         let SourceStart { bytes, is_all } =
             read_up_to_draft_limit(&mut source).await.map_err(TransferError::Local)?;
         let began = self.now();
@@ -261,10 +288,7 @@ impl OpenFile {
         mut sink: impl AsyncWrite + Unpin,
         mut progress: impl FnMut(u64),
     ) -> Result<Attributes, TransferError> {
-        let end = match attributes.length.filter(|_| attributes.settled) {
-            Some(length) => length,
-            None => self.len().await?,
-        };
+        let end = self.len_at_open(&attributes).await?;
         let mut reader = self.reader_within(0..end);
         while let Some(bytes) = reader.next().await? {
             sink.write_all(&bytes).await.map_err(TransferError::Local)?;

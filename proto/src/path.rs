@@ -10,6 +10,12 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const PATH_BYTES_MAX: usize = 4096;
 /// Largest number of names in a path.
 pub const PATH_DEPTH_MAX: usize = 256;
+/// The name of an unfinished file begins with this, and 16 hexadecimal digits follow. In the root, if the digits are the
+/// id of a file, it is the lock for an append across a chunk border of that file.
+pub const UNFINISHED_PREFIX: &str = ".gfs-put-";
+/// The name of an unfinished file begins with this if its writer changes the file every minute. The leader removes such
+/// a file when the changes stop. Ten hexadecimal digits follow, so older programs know it as unfinished, too.
+pub const EXPIRING_PREFIX: &str = ".gfs-put-7e3900";
 
 /// Why a path or name is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]

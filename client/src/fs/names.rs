@@ -10,7 +10,7 @@ use super::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change, run_r
 use crate::at::At;
 use crate::attributes::Attributes;
 use crate::changes::{Changes, MoveOptions, RemoveOptions};
-use crate::transfer::unfinished_name;
+use crate::transfer::expiring_name;
 
 /// [`Gfs::remove`] with its options.
 #[derive(Clone, Debug)]
@@ -193,7 +193,7 @@ impl Copy {
         if !self.replaces {
             return Ok(run_change(to, fs.core().snapshot(from, to, &**progress)).await?.id);
         }
-        let hidden = At::from(to).sibling(&unfinished_name(fs.core().environment.random.bits64()))?;
+        let hidden = At::from(to).sibling(&expiring_name(fs.core().environment.random.bits64()))?;
         let hidden_path = hidden.to_string();
         let renamed = match run_change(to, fs.core().snapshot(from, &hidden_path, &**progress)).await {
             Ok(_) => run_change(to, fs.core().move_to(&hidden, to, MoveOptions::new().replace(true))).await,

@@ -64,6 +64,12 @@ impl Deref for NewFile {
 }
 
 impl NewFile {
+    /// Removes the file, and waits some seconds at most until it is gone. Dropping the value only starts the removal,
+    /// which the end of the program can cut short.
+    pub async fn discard(self) {
+        self.unfinished.remove().await;
+    }
+
     /// Gives the file its name and its attributes, in one step. End all writes before.
     ///
     /// # Errors

@@ -185,6 +185,18 @@ async fn new_file_appears_when_it_is_finished() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unfinished_file_is_touched_until_it_is_discarded() {
+    let (fake, fs) = start().await;
+    let new = fs.begin_file("/a").await.unwrap();
+    let before = fs.list("/").await.unwrap().remove(0);
+    assert!(crate::is_unfinished(&before.name) && before.name.starts_with(gfs_proto::path::EXPIRING_PREFIX));
+    tokio::time::sleep(std::time::Duration::from_secs(90)).await;
+    assert_ne!(new.attributes().await.unwrap().version(), before.version());
+    new.discard().await;
+    assert!(fake.with(|cluster| cluster.names.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn found_and_listed_entries_come_as_a_vector_or_stream() {
     let (_fake, fs) = start().await;
     for path in ["/a.log", "/b.log", "/c"] {

@@ -182,6 +182,7 @@ impl Gfs {
 
     /// Stores a file as [`Gfs::write`] does, from any `AsyncRead`: the content need not fit into memory. A file above 1
     /// MiB is written under a hidden name (`.gfs-put-..`) first. If the call fails or is dropped, that file is removed.
+    /// If the program is killed, or cut off from the masters for 15 minutes, the masters remove it.
     ///
     /// ```no_run
     /// # use gfs_client::fs::{self, Gfs};

@@ -11,6 +11,7 @@ use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
 
+use super::abandoned::{ABANDONED_PERIOD, AbandonedFiles};
 use super::compare::start_grants_for_restored;
 use super::driver::LEASE;
 use super::level::raise_level;
@@ -82,6 +83,7 @@ pub(crate) struct Duties {
     parts: Arc<LeaderParts>,
     pub(super) sweeper: Sweeper,
     pub(super) repairer: Arc<Repairer>,
+    abandoned: AbandonedFiles,
     inbox: Mutex<HeartbeatRequests>,
     positions: Mutex<SearchPositions>,
     pub(super) compared: Mutex<ChunkHandle>,
@@ -111,6 +113,7 @@ impl Duties {
             sweeper: Sweeper::new(parts.clone()),
             repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
             parts,
+            abandoned: AbandonedFiles::default(),
             inbox: Mutex::default(),
             positions: Mutex::default(),
             compared: Mutex::default(),
@@ -179,6 +182,7 @@ impl Duties {
             ticking!("trash", TRASH_PERIOD, duties.trash.add_up_next_page(&parts.context)),
             ticking!("files", FILES_PERIOD, duties.advance_file_updates().await),
             ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
+            ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
             ticking!("copies", COPIES_PERIOD, parts.copies.detach_remaining_copies(reign)),
             ticking!("level", EXPIRY_PERIOD, raise_level(&*duties.log).await),
         );
@@ -188,6 +192,7 @@ impl Duties {
     pub(super) fn begin_reign(&self) {
         *self.inbox.lock() = HeartbeatRequests::default();
         self.repairer.repairs.lock().forget_failures();
+        self.abandoned.forget();
         self.parts.snapshots.begin_reign();
         self.trash.forget();
         self.parts.lengths.begin_reign();

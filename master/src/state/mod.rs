@@ -8,6 +8,7 @@ pub mod access;
 pub mod actor;
 mod adjust;
 pub mod attributes;
+pub(crate) mod border;
 pub mod build;
 mod change;
 mod chunk;
@@ -117,6 +118,9 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
         },
         None => actor_of_internal_command(&overlay, &proposal.command)?,
     };
+    let actor = actor.filter(|actor| {
+        !border::is_use_of_own_lock(&Overlay::new(&overlay).acting_for(Some(actor)), &proposal.command)
+    });
     let client = proposal.request.map(|request| request.client);
     let change = Change::new(&overlay, index, now)?.with_client(client).with_date(proposal.now);
     let mut change = change.with_actor(actor.as_ref());

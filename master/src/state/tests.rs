@@ -3,6 +3,7 @@
 mod access;
 mod anything;
 mod attributes;
+mod border;
 mod build;
 mod building;
 mod claims;
