@@ -11,5 +11,5 @@ for line in sys.stdin:
         try:
             log.append(line, id=record_id)  # A repeat with the same id does no harm.
             break
-        except gfs.UnavailableError as error:
+        except (gfs.UnavailableError, gfs.TooFewServersError) as error:
             print(error, file=sys.stderr)

@@ -34,5 +34,5 @@ while True:
             fs.remove(f"{taken}/{job}", forever=True)
         else:
             time.sleep(1)
-    except gfs.UnavailableError as error:
+    except (gfs.UnavailableError, gfs.TooFewServersError) as error:
         print(error, file=sys.stderr)

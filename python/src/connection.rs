@@ -1,16 +1,20 @@
 //! The calls of `Gfs`. Their options arrive as a `dict` each.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
-use gfs_client::fs::{self, Durability, EntryId, Gfs, Kind, New};
+use gfs_client::fs::{self, Durability, EntryId, Gfs, Kind, New, Token};
+use gfs_client::tokens::TokenSource;
 use pyo3::prelude::*;
+use tokio::sync::Notify;
 
 use crate::convert::{
     Attributes, Changes, Content, Entry, Location, Path, Usage, invalid_input, parse_kind, parse_seconds,
-    parse_version, time_from_ns, xattrs_of,
+    parse_version, raise, time_from_ns, xattrs_of,
 };
-use crate::file::File;
+use crate::file::{File, SharedFile};
 use crate::log::Log;
 use crate::runtime::{ProcessLocal, block_if_pending, block_on};
 
@@ -48,7 +52,9 @@ macro_rules! with_store_options {
 struct ConnectOptions {
     patience: f64,
     durability: String,
-    token_file: Option<std::path::PathBuf>,
+    token_file: Option<PathBuf>,
+    token: Option<String>,
+    acting_for: Option<String>,
     window: usize,
     host: Option<String>,
     max_staleness: f64,
@@ -126,8 +132,34 @@ struct CopyOptions {
     parents: bool,
 }
 
+/// A user of a closed cluster, as a `dict`.
+#[derive(IntoPyObject)]
+struct User {
+    kind: &'static str,
+    uid: u32,
+    gid: u32,
+    groups: Vec<u32>,
+    root: bool,
+}
+
+fn parse_token(text: &str) -> PyResult<Token> {
+    Token::parse(text.trim()).map_err(|cause| raise(cause.into()))
+}
+
+/// The masters that the given token names, or else the saved one. Empty without a token.
+#[pyfunction]
+pub(crate) fn masters_of_token(token: Option<&str>, token_file: Option<PathBuf>) -> PyResult<Vec<String>> {
+    let source = match token {
+        Some(text) => TokenSource::Given(parse_token(text)?),
+        None => token_file.map_or_else(TokenSource::of_this_machine, TokenSource::File),
+    };
+    let candidates = source.candidates(&[]).map_err(|cause| raise(cause.into()))?;
+    Ok(candidates.tokens.first().map(|found| found.token.masters.clone()).unwrap_or_default())
+}
+
+/// The second field ends the waiting of this connection's readers of logs.
 #[pyclass(frozen, module = "gfs._native")]
-pub(crate) struct Connection(ProcessLocal<Gfs>);
+pub(crate) struct Connection(ProcessLocal<Gfs>, Arc<Notify>);
 
 #[pymethods]
 impl Connection {
@@ -145,8 +177,25 @@ impl Connection {
             .durability(durability)
             .window(options.window)
             .max_staleness(parse_seconds(options.max_staleness)?);
-        let fs = block_on(py, with_values!(connect, options: host, token_file => |value| value))?;
-        Ok(Self(ProcessLocal::new(py, fs)?))
+        let connect = with_values!(connect, options: host, token_file, acting_for => |value| value);
+        let fs = block_on(py, with_values!(connect, options: token => |text| parse_token(&text)?))?;
+        Ok(Self(ProcessLocal::new(py, fs)?, Arc::default()))
+    }
+
+    fn end_waiting(&self) {
+        self.1.notify_waiters();
+    }
+
+    /// `None` without a token.
+    fn user(&self, py: Python<'_>) -> PyResult<Option<User>> {
+        let user = block_on(py, self.0.get()?.identity())?.user;
+        Ok(user.map(|fs::User { kind, uid, gid, groups, root, .. }| User {
+            kind: kind.name(),
+            uid,
+            gid,
+            groups,
+            root,
+        }))
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
@@ -182,6 +231,11 @@ impl Connection {
         File::new(py, fs, block_on(py, fs.open(at.0))?, None)
     }
 
+    fn open_to_read(&self, py: Python<'_>, at: Location) -> PyResult<(SharedFile, Attributes)> {
+        let (file, seen) = block_on(py, self.0.get()?.open_to_read(at.0))?;
+        Ok((SharedFile(ProcessLocal::new(py, file)?), seen.into()))
+    }
+
     fn open_or_create(&self, py: Python<'_>, at: Location, options: CreateOptions) -> PyResult<File> {
         let fs = self.0.get()?;
         let open = with_flags!(fs.open_or_create(at.0).changes(options.changes.0), options: parents);
@@ -190,7 +244,7 @@ impl Connection {
 
     fn log(&self, py: Python<'_>, path: Path, options: CreateOptions) -> PyResult<Log> {
         let open = with_flags!(self.0.get()?.log(path.0).changes(options.changes.0), options: parents);
-        Log::new(py, block_on(py, open)?)
+        Log::new(py, block_on(py, open)?, self.1.clone())
     }
 
     fn create_dir(&self, py: Python<'_>, at: Location, options: CreateOptions) -> PyResult<Attributes> {

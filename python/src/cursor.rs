@@ -1,7 +1,7 @@
 //! A position in a file, with buffers for reading and writing there. Each call may be dropped without losing bytes.
 
 use bytes::{Buf, Bytes, BytesMut};
-use gfs_client::fs::{File, Reader, Result, Writer};
+use gfs_client::fs::{Appending, File, Reader, Result, Writer};
 use tokio::io::AsyncWriteExt;
 
 /// A read fetches at least this much, and shorter writes are collected. No cluster limits an append to less.
@@ -20,6 +20,8 @@ pub(crate) struct Cursor {
     sequential_bytes: u64,
     /// Accepted bytes that end at `position`.
     unsent: BytesMut,
+    /// Accepted bytes before `unsent` whose append has not succeeded yet. A repeat stores them once.
+    appending: Option<Appending>,
     /// Continues with `unsent`.
     writer: Option<Writer>,
     /// If writes go to the end of the file: the most bytes of one append.
@@ -41,6 +43,7 @@ impl Cursor {
             reading: None,
             sequential_bytes: 0,
             unsent: BytesMut::new(),
+            appending: None,
             writer: None,
             append_bytes_max: None,
         }
@@ -84,13 +87,22 @@ impl Cursor {
         }
         self.flush().await?;
         let (start, wanted) = (self.position, wanted as u64);
-        if self.reading.as_ref().is_none_or(|reading| reading.end == start) {
-            let end = match self.sequential_bytes >= SEQUENTIAL_BYTES_MIN {
-                true => Some(u64::MAX),
-                false => (wanted > SEQUENTIAL_BYTES_MIN).then(|| start.saturating_add(wanted)),
-            };
-            self.reading = end.map(|end| Reading { reader: self.file.reader(start..end), end });
+        // A reader ends where the file ended when it began. The file may have grown since.
+        if let Some(reading) = self.reading.as_mut().filter(|reading| reading.end != start) {
+            match reading.reader.next().await? {
+                Some(bytes) => {
+                    self.sequential_bytes += bytes.len() as u64;
+                    self.unread = bytes;
+                    return Ok(());
+                }
+                None => self.forget_reads(),
+            }
         }
+        let end = match self.sequential_bytes >= SEQUENTIAL_BYTES_MIN {
+            true => Some(u64::MAX),
+            false => (wanted > SEQUENTIAL_BYTES_MIN).then(|| start.saturating_add(wanted)),
+        };
+        self.reading = end.map(|end| Reading { reader: self.file.reader(start..end), end });
         self.unread = match &mut self.reading {
             Some(reading) => reading.reader.next().await?.unwrap_or_default(),
             None => {
@@ -139,7 +151,9 @@ impl Cursor {
         }
         while data.has_remaining() {
             if let Some(most) = self.append_bytes_max {
-                self.append(data.split_to(most.min(data.len()))).await?;
+                // If this fails, the caller has the error and the bytes, so they are not kept for a repeat.
+                let piece = data.split_to(most.min(data.len()));
+                self.position = piece.len() as u64 + self.file.append(piece).await?;
             } else {
                 let writer = self.writer.get_or_insert_with(|| self.file.writer(self.position));
                 self.position += writer.write_buf(&mut data).await? as u64;
@@ -148,20 +162,23 @@ impl Cursor {
         Ok(())
     }
 
-    async fn append(&mut self, piece: Bytes) -> Result<()> {
-        let length = piece.len() as u64;
-        self.position = self.file.append(piece).await? + length;
+    async fn finish_append(&mut self) -> Result<()> {
+        if let Some(appending) = &mut self.appending {
+            let end = self.file.append_repeatable(appending).await? + appending.data().len() as u64;
+            self.position = end + self.unsent.len() as u64;
+            self.appending = None;
+        }
         Ok(())
     }
 
     async fn send_buffer(&mut self) -> Result<()> {
+        self.finish_append().await?;
         if self.unsent.is_empty() {
             return Ok(());
         }
         if self.append_bytes_max.is_some() {
-            // An append that fails may have happened, so these bytes are never sent again.
-            let piece = self.unsent.split().freeze();
-            return self.append(piece).await;
+            self.appending = Some(Appending::new(self.unsent.split().freeze()));
+            return self.finish_append().await;
         }
         let start = self.position - self.unsent.len() as u64;
         let writer = self.writer.get_or_insert_with(|| self.file.writer(start));
@@ -169,7 +186,7 @@ impl Cursor {
     }
 
     pub(crate) fn is_flushed(&self) -> bool {
-        self.unsent.is_empty() && self.writer.is_none()
+        self.unsent.is_empty() && self.appending.is_none() && self.writer.is_none()
     }
 
     /// Waits until all writes are acknowledged. A writer that has failed is kept, so that each later call fails too.

@@ -1,5 +1,6 @@
 //! Open files. `gfs/_file.py` checks the mode, and lets one thread at a time call.
 
+use futures::FutureExt;
 use gfs_client::fs::{self, Gfs, NewFile};
 use pyo3::exceptions::{PyOverflowError, PyValueError};
 use pyo3::prelude::*;
@@ -74,6 +75,11 @@ impl File {
 
     fn path(&mut self) -> PyResult<String> {
         Ok(self.cursor()?.file.path().to_owned())
+    }
+
+    /// The attributes from the opening; `None` for a new file.
+    fn seen(&mut self) -> PyResult<Option<Attributes>> {
+        Ok(self.cursor()?.file.seen().cloned().map(Into::into))
     }
 
     /// Lets `write` append from now on.
@@ -168,7 +174,14 @@ impl File {
         let length = content.0.len();
         let cursor = self.cursor()?;
         if !cursor.try_buffer(&content.0) {
-            block_on(py, cursor.write(content.0))?;
+            let start = cursor.position();
+            if let Err(error) = block_on(py, cursor.write(content.0)) {
+                // The error is that of the last piece. Earlier pieces may be stored.
+                if cursor.position() != start && error.value(py).hasattr("may_have_happened")? {
+                    error.value(py).setattr("may_have_happened", true)?;
+                }
+                return Err(error);
+            }
         }
         Ok(length)
     }
@@ -200,17 +213,37 @@ impl File {
         block_on(py, new.finish()).map(Into::into)
     }
 
-    /// Drops what is not written yet, and a new file that is not finished.
-    fn close(&mut self) {
+    /// Drops what is not written yet, and removes a new file that is not finished.
+    fn close(&mut self, py: Python<'_>) -> PyResult<()> {
+        let new = self.open().ok().and_then(|open| open.new.take());
         self.open = None;
+        let Some(new) = new else { return Ok(()) };
+        block_on(py, new.discard().map(Ok))
+    }
+}
+
+/// A part of a file, piece by piece.
+#[pyclass(module = "gfs._native")]
+// The mutex is never locked. It makes the reader `Sync`, as Python's objects must be.
+pub(crate) struct Pieces(ProcessLocal<Mutex<fs::Reader>>);
+
+#[pymethods]
+impl Pieces {
+    fn next(&mut self, py: Python<'_>) -> PyResult<Option<Content>> {
+        Ok(block_on(py, self.0.get_mut()?.get_mut().next())?.map(Content))
     }
 }
 
 #[pyclass(frozen, module = "gfs._native")]
-pub(crate) struct SharedFile(ProcessLocal<fs::File>);
+pub(crate) struct SharedFile(pub(crate) ProcessLocal<fs::File>);
 
 #[pymethods]
 impl SharedFile {
+    /// Reads a range that is known to be inside the file.
+    fn pieces(&self, py: Python<'_>, start: u64, end: u64) -> PyResult<Pieces> {
+        ProcessLocal::new(py, self.0.get()?.reader_within(start..end).into()).map(Pieces)
+    }
+
     fn read_at(&self, py: Python<'_>, offset: u64, size: u64) -> PyResult<Content> {
         block_on(py, self.0.get()?.read_at(offset, size)).map(Content)
     }

@@ -11,9 +11,9 @@ mod runtime;
 #[pyo3::pymodule(name = "_native", gil_used = true)]
 mod native {
     #[pymodule_export]
-    use crate::connection::{Connection, Entries};
+    use crate::connection::{Connection, Entries, masters_of_token};
     #[pymodule_export]
-    use crate::file::{File, SharedFile};
+    use crate::file::{File, Pieces, SharedFile};
     #[pymodule_export]
     use crate::log::{Log, Records};
     #[pymodule_export]

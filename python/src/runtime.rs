@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::convert::{invalid_input, raise};
 
 /// How often a waiting call lets Python run its signal handlers.
-const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
 /// Programs often start a process for each processor, and each of them has a runtime.
 const WORKERS_MAX: usize = 8;
 

@@ -148,6 +148,19 @@ def test_directories_are_listed_and_searched(fs, home):
     assert (usage.files, usage.bytes) == (4, 20)
 
 
+def test_path_of_a_directory_may_end_with_a_slash(fs, home):
+    fs.mkdir(f"{home}/d/")
+    fs.write(f"{home}/a", "")
+    assert (fs.stat(f"{home}/d/").name, fs.listdir(f"{home}/"), fs.usage(f"{home}/").files) == (
+        "d",
+        ["a", "d"],
+        1,
+    )
+    assert (fs.exists(f"{home}/d/"), fs.exists(f"{home}/a/")) == (True, False)
+    with pytest.raises(NotADirectoryError):
+        fs.stat(f"{home}/a/")
+
+
 def test_links_and_devices_are_made(fs, home):
     fs.write(f"{home}/a", "text")
     assert fs.link(f"{home}/a", f"{home}/b").links == 2

@@ -11,7 +11,6 @@ import numpy
 import pytest
 
 import gfs
-from cluster import wait_until
 
 MIB = 1 << 20
 
@@ -92,7 +91,7 @@ def test_exception_discards_a_new_file(fs, home, path, mode):
         fs.open(path, "w", encoding="no such encoding")
     gc.collect()
     assert fs.read(path) == b"old"
-    wait_until(lambda: fs.listdir(home) == ["file"], "the hidden file is removed")
+    assert fs.listdir(home) == ["file"]
 
 
 def test_file_that_is_not_closed_is_stored(fs, path):
@@ -150,6 +149,15 @@ def test_reader_at_the_end_sees_what_is_appended(fs, path):
         assert list(reader) == [b"one\n"]
         writer.append("two\n")
         assert list(reader) == [b"two\n"]
+
+
+def test_reader_that_reads_ahead_sees_the_file_grow(fs, path):
+    fs.write(path, bytes(4 * MIB))
+    with fs.open(path, "rb") as reader, fs.open(path, "ab") as writer:
+        for _ in range(4):
+            reader.read(MIB)
+        writer.append("more")
+        assert reader.read() == b"more"
 
 
 def test_only_a_held_file_outlives_its_name(fs, path):

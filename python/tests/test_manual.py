@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import random
 import re
 import subprocess
@@ -11,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import gfs
-from cluster import PATIENCE_SECONDS, wait_until
+from cluster import PATIENCE_SECONDS, Cluster, wait_until
 
 PROJECT = Path(__file__).parents[1]
 EXAMPLES = PROJECT / "examples"
@@ -49,6 +50,29 @@ def test_manual_shows_the_examples_as_they_are():
 
 def test_stubs_match_the_native_module():
     assert "Success" in run("-m", "mypy.stubtest", "--mypy-config-file=pyproject.toml", "gfs._native")
+
+
+def test_ordinary_uses_pass_the_type_checker():
+    program = """
+import typing, gfs
+fs = gfs.Gfs()
+fs.write("/b", "", xattrs=fs.xattrs("/a"))
+file: typing.IO[bytes] = fs.open("/a", "rb")
+"""
+    assert "Success" in run("-m", "mypy", "-c", program)
+
+
+def test_collector_repeats_while_servers_are_too_few(start, tmp_path):
+    program = (EXAMPLES / "collect.py").read_text().replace("gfs.Gfs()", "gfs.Gfs(patience=2)")
+    (tmp_path / "collect.py").write_text(program)
+    with Cluster(masters=1, chunkservers=0) as cluster:
+        environment = os.environ | {"GFS_MASTERS": cluster.masters}
+        collector = start(
+            tmp_path / "collect.py", stdin=subprocess.PIPE, stderr=subprocess.PIPE, env=environment
+        )
+        print("a line", file=collector.stdin, flush=True)
+        for _ in range(2):
+            assert "chunkserver" in collector.stderr.readline()
 
 
 def test_quickstart_and_table_can_run_twice():

@@ -2,17 +2,19 @@
 
 import multiprocessing
 import os
+import pickle
 import random
 import signal
 import subprocess
 import sys
 import threading
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
+import fsspec
 import pytest
 
 import gfs
-from cluster import PATIENCE_SECONDS
+from cluster import PATIENCE_SECONDS, wait_until
 
 # Forking a process that has threads is the subject here.
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
@@ -126,3 +128,87 @@ time.sleep(0.2)
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=PATIENCE_SECONDS)
     assert (ended.returncode, ended.stderr) == (0, b"")
     assert fs.read(f"{home}/a") == b"text"
+
+
+def test_child_reads_a_file_that_a_thread_was_reading(fs, home):
+    fs.write(f"{home}/a", bytes(8 << 20))
+    stop = threading.Event()
+
+    def prefetch():
+        while not stop.is_set():
+            file.seek(0)
+            file.read()
+
+    def work():
+        assert file.tell() in (0, 8 << 20)
+        assert file.read_at(0, 5) == bytes(5)
+
+    with fs.open(f"{home}/a", "rb") as file, ThreadPoolExecutor(1) as pool:
+        pool.submit(prefetch)
+        try:
+            run_in_children(work, 6)
+        finally:
+            stop.set()
+
+
+def test_child_that_exits_leaves_no_hidden_file(fs, home):
+    def work():
+        with fs.open(f"{home}/a", "wb") as file:
+            file.write(bytes(3 << 20))
+            file.flush()
+            sys.exit(0)
+
+    run_in_children(work, 4)
+    assert fs.listdir(home) == []
+
+
+def test_files_logs_and_file_systems_are_pickled(fs, home, monkeypatch):
+    files = fsspec.filesystem("gfs")
+    fs.write(f"{home}/a", "ä\nb\n")
+    with files.open(f"{home}/a", "rb") as binary, fs.open(f"{home}/a") as text:
+        assert (binary.read(2), text.readline()) == ("ä".encode(), "ä\n")
+        pickled = pickle.dumps((files, binary, text, fs.log(f"{home}/log")))
+    fs.rename(f"{home}/a", f"{home}/moved")
+    monkeypatch.delenv("GFS_MASTERS")
+    files, binary, text, log = pickle.loads(pickled)
+    assert (binary.read(), text.read(), files.exists(home)) == (b"\nb\n", "b\n", True)
+    assert (binary.path, binary.fs, binary.details["size"]) == (f"{home}/a", files, 5)
+    log.append("record")
+    assert [record.payload for record in fs.log(log.path).read()] == [b"record"]
+    with fs.open(f"{home}/b", "wb") as new, pytest.raises(TypeError, match="open for writing"):
+        pickle.dumps(new)
+
+
+def test_threads_share_the_connection_of_their_urls():
+    with ThreadPoolExecutor(1) as pool:
+        theirs = pool.submit(fsspec.filesystem, "gfs").result()
+    ours = fsspec.filesystem("gfs")
+    assert (ours is theirs, ours.gfs is theirs.gfs) == (False, True)
+    assert fsspec.filesystem("gfs", skip_instance_cache=True).gfs is not ours.gfs
+
+
+def test_signal_handler_takes_the_bookmark_while_waiting(fs, home):
+    log = fs.log(f"{home}/log")
+    log.append("one")
+    records, bookmarks = log.read(), []
+    next(records)
+
+    def save(*_):
+        bookmarks.append(records.bookmark)
+        log.append("two")
+
+    previous = signal.signal(signal.SIGUSR1, save)
+    try:
+        threading.Timer(0.3, os.kill, [os.getpid(), signal.SIGUSR1]).start()
+        assert records.wait(PATIENCE_SECONDS)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    assert [record.payload for record in log.read(bookmarks[0])] == [b"two"]
+
+
+def test_closing_ends_the_wait_of_another_thread(home):
+    fs = gfs.Gfs()
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(fs.log(f"{home}/log").read().wait, 2 * PATIENCE_SECONDS)
+        wait_until(lambda: fs.close() or waiting.done(), "the reader has stopped waiting")
+    assert waiting.result() is False

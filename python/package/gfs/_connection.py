@@ -11,13 +11,20 @@ import os
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
-from typing import Any, Literal, Protocol, Self, TypeAlias, Unpack, overload
+from typing import Any, Literal, Self, TypeAlias, TypeVar, Unpack, overload
 
-from . import _native
-from ._errors import AlreadyExistsError, InvalidInputError
-from ._file import File, TextFile
+from . import _local, _native
+from ._errors import (
+    AlreadyExistsError,
+    InvalidInputError,
+    NotDirectoryError,
+    NotFoundError,
+)
+from ._file import File, TextFile, discard_after_crash
 from ._log import Log
+from ._opening import ask_for_user, begin_file, check_rights
 from ._process import PerProcess
+from ._transfers import Sink, Source, permissions_of_copy, read_pieces, stream, write_all
 from ._values import (
     Attributes,
     Changes,
@@ -40,16 +47,8 @@ BinaryMode: TypeAlias = Literal[
     "rb", "wb", "xb", "ab", "r+b", "w+b", "x+b", "a+b", "rb+", "wb+", "xb+", "ab+"
 ]
 
-# The SDK sends a file in units of this size, and stores a file of one unit in a single step.
-_UNIT_BYTES = 1 << 20
-
-
-class Source(Protocol):
-    def read(self, size: int, /) -> bytes: ...
-
-
-class Sink(Protocol):
-    def write(self, data: bytes, /) -> object: ...
+AnyLocation = TypeVar("AnyLocation", bound=Location)
+AnyFile = TypeVar("AnyFile", bound=File)
 
 
 class Gfs:
@@ -62,7 +61,8 @@ class Gfs:
     exactly once. Each call can raise `UnavailableError`, and `InvalidInputError` for a bad path.
 
     Args:
-        masters: `host:port` of one or more masters, as a list or with commas. By default `GFS_MASTERS`.
+        masters: `host:port` of one or more masters, as a list or with commas. By default `GFS_MASTERS`, or
+            else those that the token names.
         patience: A call fails after so many seconds without progress. With `math.inf` it never does.
         durability: Whether a write returns when all replicas have it on disk, or when they have it in memory.
         window: MiB in flight for each stream, 1 to 64.
@@ -70,6 +70,8 @@ class Gfs:
         max_staleness: How many seconds old the answer to a lookup may be. Above 0, shadows answer too.
         token_file: The file with the token for a closed cluster. By default `GFS_TOKEN_FILE`, or the files
             in which `gfs login` saves it.
+        token: The token itself, in place of a file. A pickle of the connection contains it.
+        acting_for: With the token of a gateway: the user as whom all calls are made.
     """
 
     def __init__(
@@ -82,11 +84,12 @@ class Gfs:
         host: str | None = None,
         max_staleness: float = 0,
         token_file: str | os.PathLike[str] | None = None,
+        token: str | None = None,
+        acting_for: str | None = None,
     ) -> None:
+        _refuse_several(token=token is not None, token_file=token_file is not None)
         if masters is None:
-            masters = os.environ.get("GFS_MASTERS")
-        if masters is None:
-            raise InvalidInputError("no master is named: give its host:port, or set GFS_MASTERS")
+            masters = default_masters(token, token_file)
         self.masters = masters if isinstance(masters, str) else ",".join(masters)
         self._options: dict[str, Any] = {
             "patience": patience,
@@ -94,11 +97,19 @@ class Gfs:
             "window": window,
             "host": host,
             "max_staleness": max_staleness,
-            # A forked process may have another working directory when it connects.
-            "token_file": None if token_file is None else os.path.abspath(token_file),
+            "token_file": absolute_path(token_file),
+            "token": token,
+            "acting_for": acting_for,
         }
+        self._user = functools.cache(functools.partial(ask_for_user, weakref.proxy(self)))
         self._connection = PerProcess(functools.partial(_native.Connection, self.masters, self._options))
         _connections.add(self)
+
+    @classmethod
+    def _shared(cls, masters: str, options: dict[str, Any]) -> Gfs:
+        """A connection that all callers with the same arguments share, as long as one of them has it."""
+        key = masters, os.environ.get("GFS_TOKEN_FILE"), *sorted(options.items())
+        return shared_connections.get(key) or shared_connections.setdefault(key, cls(masters, **options))
 
     def __repr__(self) -> str:
         return f"gfs.Gfs({self.masters!r})"
@@ -113,12 +124,18 @@ class Gfs:
         self.close()
 
     def close(self) -> None:
-        """Ends the session at the masters, as the end of the program does. A later call opens a new one."""
+        """Ends the session at the masters, as the end of the program does. A later call opens a new one.
+
+        Readers of logs that are waiting for a record stop waiting.
+        """
         if connection := self._connection.get_if_made():
+            connection.end_waiting()
             connection.close()
 
     def read(self, path: Location) -> bytes:
-        """Reads a whole file into memory. For large files use `open` or `download`.
+        """Reads a whole file into memory: the old or the new one, if it is replaced meanwhile.
+
+        For large files use `open` or `download`.
 
         Raises:
             NotFoundError, IsDirectoryError, DamagedError.
@@ -176,18 +193,21 @@ class Gfs:
     ) -> Attributes:
         """Stores a file as `write` does, from a local path or a binary file object.
 
-        `progress` is called with the number of bytes that have been read so far.
+        A new file is no more open than the one at the local path, unless `permissions` is given. `progress`
+        is called with the number of bytes that have been read so far.
         """
         options = _store_options(changes, if_unchanged, parents=parents, only_new=only_new, fresh=fresh)
         connection = self._connection.get()
         with contextlib.ExitStack() as stack:
             if isinstance(source, str | os.PathLike):
-                source = stack.enter_context(open(source, "rb"))
-            pieces = _read_pieces(source, progress)
+                source = local = stack.enter_context(open(os.path.expanduser(source), "rb"))
+                if limited := permissions_of_copy(self, path, local.fileno(), fresh=fresh):
+                    options["changes"].setdefault("permissions", limited)
+            pieces = read_pieces(source, progress)
             first, second = next(pieces, b""), next(pieces, None)
             if second is None:
                 return parse_attributes(connection.write(path, first, options))
-            with File(connection.begin_file(path, options), "wb", self._connection.get) as file:
+            with File(connection.begin_file(path, options), "wb", self) as file:
                 file.writelines(itertools.chain((first, second), pieces))
                 return file.commit()
 
@@ -196,17 +216,24 @@ class Gfs:
     ) -> int:
         """Copies a file to a local path or a binary file object, and returns the number of bytes.
 
-        `progress` is called with the number of bytes that have been read so far.
+        A local file is replaced once all bytes are there, and keeps its mode. A new one is no more open than
+        its source. `progress` is called with the number of bytes that have been read so far.
 
         Raises:
             NotFoundError, IsDirectoryError, DamagedError.
+            ChangedError: A part was read, and the rest was truncated or is gone.
         """
-        with self.open(path, "rb") as file, contextlib.ExitStack() as stack:
+        seen, pieces = stream(self, path, slice(None))
+        count = 0
+        with contextlib.ExitStack() as stack:
             if isinstance(target, str | os.PathLike):
-                target = stack.enter_context(open(target, "wb"))
-            for piece in _read_pieces(file, progress):
-                target.write(piece)
-            return file.tell()
+                target = stack.enter_context(_local.replacing(target, seen.permissions | 0o600))
+            for piece in pieces:
+                write_all(target, piece)
+                count += len(piece)
+                if progress is not None:
+                    progress(count)
+        return count
 
     @overload
     def open(
@@ -263,24 +290,20 @@ class Gfs:
         Raises:
             NotFoundError, IsDirectoryError.
             AlreadyExistsError: For "x".
+            PermissionDeniedError: The user may not use the file as the mode says.
         """
-        letters = _parse_mode(mode)
-        connection = self._connection.get()
-        options = _store_options(changes, if_unchanged, parents=parents, only_new="x" in letters, fresh=fresh)
-        if "w" in letters or "x" in letters:
-            # The masters decide when the file is closed. This only saves writing it in vain.
-            if "x" in letters and self.exists(path):
-                raise AlreadyExistsError(f"{path} already exists", str(path))
-            native = connection.begin_file(path, options)
-        elif if_unchanged is not None or fresh:
-            raise InvalidInputError(f"mode {mode!r} replaces no file: if_unchanged and fresh need mode 'w'")
-        elif "a" in letters or create:
-            native = connection.open_or_create(path, options)
-        elif changes or parents:
-            raise InvalidInputError(f"mode {mode!r} makes no file: parents and attributes need create=True")
-        else:
-            native = connection.open(path)
-        file = File(native, letters, self._connection.get)
+        if "b" in mode and (encoding, errors, newline) != ("utf-8", None, None):
+            raise InvalidInputError(f"mode {mode!r} is binary: encoding, errors and newline need a text mode")
+        file = self._open_as(
+            File,
+            path,
+            mode,
+            create=create,
+            parents=parents,
+            if_unchanged=if_unchanged,
+            fresh=fresh,
+            **changes,
+        )
         if "b" in mode:
             return file
         try:
@@ -288,6 +311,38 @@ class Gfs:
         except BaseException:
             file.discard()
             raise
+
+    def _open_as(
+        self,
+        kind: type[AnyFile],
+        path: Location,
+        mode: str,
+        *,
+        create: bool = False,
+        parents: bool = False,
+        if_unchanged: Attributes | str | None = None,
+        fresh: bool = False,
+        **changes: Unpack[Changes],
+    ) -> AnyFile:
+        letters = _parse_mode(mode)
+        connection = self._connection.get()
+        options = _store_options(changes, if_unchanged, parents=parents, only_new="x" in letters, fresh=fresh)
+        if "w" in letters or "x" in letters:
+            # The masters decide when the file is closed. This only saves writing it in vain.
+            if "x" in letters and self.exists(path):
+                raise AlreadyExistsError(f"{path} already exists", str(path))
+            return kind(begin_file(self, path, options), letters, self)
+        if if_unchanged is not None or fresh:
+            raise InvalidInputError(f"mode {mode!r} replaces no file: if_unchanged and fresh need mode 'w'")
+        if "a" in letters or create:
+            native = connection.open_or_create(path, options)
+        elif changes or parents:
+            raise InvalidInputError(f"mode {mode!r} makes no file: parents and attributes need create=True")
+        else:
+            native = connection.open(path)
+        if seen := native.seen():
+            check_rights(self, native.path(), parse_attributes(seen), letters)
+        return kind(native, letters, self)
 
     def log(self, path: Path, *, parents: bool = False, **changes: Unpack[Changes]) -> Log:
         """Opens a log, or makes an empty one.
@@ -297,7 +352,7 @@ class Gfs:
             IsDirectoryError.
         """
         options = {"parents": parents, "changes": encode_changes(changes)}
-        return Log(os.fspath(path), lambda: self._connection.get().log(path, options))
+        return Log(self, os.fspath(path), options)
 
     def mkdir(self, path: Location, *, parents: bool = False, **changes: Unpack[Changes]) -> Attributes:
         """Makes a directory. With `parents` it is like `mkdir -p`: a directory that exists is no error.
@@ -306,7 +361,7 @@ class Gfs:
             AlreadyExistsError, NotFoundError.
         """
         options = {"parents": parents, "changes": encode_changes(changes)}
-        return parse_attributes(self._connection.get().create_dir(path, options))
+        return parse_attributes(self._connection.get().create_dir(_trimmed(path), options))
 
     def mknod(
         self,
@@ -347,11 +402,21 @@ class Gfs:
         Raises:
             NotFoundError.
         """
-        return parse_attributes(self._connection.get().attributes(path, follow_symlinks))
+        name = _trimmed(path)
+        wants_directory = name is not path
+        entry = parse_attributes(self._connection.get().attributes(name, follow_symlinks or wants_directory))
+        if wants_directory and not entry.is_dir():
+            raise NotDirectoryError(f"{name} is not a directory", str(path))
+        return entry
 
     def exists(self, path: Location) -> bool:
         """Whether anything has this name. A symbolic link exists also if it leads nowhere."""
-        return self._connection.get().exists(path)
+        if _trimmed(path) is path:
+            return self._connection.get().exists(path)
+        try:
+            return self.stat(path).is_dir()
+        except (NotFoundError, NotDirectoryError):
+            return False
 
     def usage(self, path: Location) -> Usage:
         """How many files and bytes are below a directory, and its quotas. This is quick for any size.
@@ -359,7 +424,7 @@ class Gfs:
         Raises:
             NotFoundError.
         """
-        return Usage(**self._connection.get().usage(path))
+        return Usage(**self._connection.get().usage(_trimmed(path)))
 
     def listdir(self, path: Location) -> list[str]:
         """The sorted names in a directory.
@@ -389,7 +454,7 @@ class Gfs:
             NotFoundError, NotDirectoryError.
         """
         options = {"prefix": prefix, "after": after, "xattrs": _as_list(xattrs)}
-        return map(parse_attributes, _iterate(self._connection.get().list(path, options)))
+        return map(parse_attributes, _iterate(self._connection.get().list(_trimmed(path), options)))
 
     def find(
         self,
@@ -425,7 +490,7 @@ class Gfs:
         base = os.fspath(start).rstrip("/")
         return (
             Found((base + found["path"]).rstrip("/") or "/", parse_attributes(found["attributes"]))
-            for found in _iterate(self._connection.get().find(start, options))
+            for found in _iterate(self._connection.get().find(_trimmed(start), options))
         )
 
     def change(
@@ -568,13 +633,36 @@ class Gfs:
 
 
 _connections: weakref.WeakSet[Gfs] = weakref.WeakSet()
+shared_connections: weakref.WeakValueDictionary[tuple[Any, ...], Gfs] = weakref.WeakValueDictionary()
 
 
 @atexit.register
 def _close_all() -> None:
     """Otherwise the masters would keep each session for some minutes."""
-    for connection in list(_connections):
-        connection.close()
+    discard_after_crash()
+    for gfs in list(_connections):
+        # Not `Gfs.close`: daemon threads that wait for records must not go on with their work.
+        if connection := gfs._connection.get_if_made():
+            connection.close()
+
+
+def default_masters(token: str | None, token_file: Path | None) -> str:
+    masters = os.environ.get("GFS_MASTERS") or ",".join(
+        _native.masters_of_token(token, absolute_path(token_file))
+    )
+    if not masters:
+        raise InvalidInputError("no master is named: give its host:port, or set GFS_MASTERS")
+    return masters
+
+
+def absolute_path(local: Path | None) -> str | None:
+    """Another process may have another working directory when it connects."""
+    return None if local is None else os.path.abspath(os.path.expanduser(local))
+
+
+def _trimmed(path: AnyLocation) -> AnyLocation | str:
+    """The path of a directory without the slash at its end. Any other location is returned itself."""
+    return path[:-1] if isinstance(path, str) and len(path) > 2 and path.endswith("/") else path
 
 
 def _refuse_several(**options: bool) -> None:
@@ -612,12 +700,3 @@ def _iterate(entries: _native.Entries) -> Iterator[dict[str, Any]]:
     """Fetches the first page at once, so that errors come from the call, not from the later loop."""
     first = entries.next()
     return iter(()) if first is None else itertools.chain((first,), iter(entries.next, None))
-
-
-def _read_pieces(source: Source, progress: Callable[[int], object] | None) -> Iterator[bytes]:
-    count = 0
-    while piece := source.read(_UNIT_BYTES):
-        count += len(piece)
-        if progress is not None:
-            progress(count)
-        yield piece

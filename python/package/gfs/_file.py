@@ -2,29 +2,44 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import io
 import os
 import sys
 import threading
-from collections.abc import Callable
+import weakref
 from types import TracebackType
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol, Self, cast
 
 from . import _native
-from ._errors import InvalidInputError
+from ._errors import ChangedError, InvalidInputError, IsDirectoryError, NotDirectoryError, NotFoundError
+from ._memory import MemoryFile
 from ._values import Attributes, Buffer, Content, parse_attributes
 
+if TYPE_CHECKING:
+    from ._connection import Gfs
 
-class File(io.BufferedIOBase):
+    # Type checkers take only its subclasses for `IO[bytes]`.
+    class _BinaryFile(io.BufferedIOBase, BinaryIO):
+        mode: str
+        name: str
+else:
+    _BinaryFile = io.BufferedIOBase
+
+
+class File(_BinaryFile):
     """An open file, as `Gfs.open` returns it for a binary mode. It stays the same file if it is renamed.
 
     It has its own buffers: reading in sequence fetches several MiB ahead, and writing keeps several MiB in
     flight. So the error of a write may come from a later call, at the latest from `close`.
 
-    Threads can share it. A forked process can go on reading a file that is open only for reading.
+    Threads can share it. If it is open only for reading, a forked process can go on reading it, and so can
+    one that gets it by pickle.
 
     Raises:
-        NotFoundError: The file was deleted or replaced, and is not held.
-        ChangedError: Another client has truncated the file while it was read.
+        NotFoundError: The file is gone, and is not held: it was deleted, or replaced while it was written.
+        ChangedError: Another client has replaced or truncated the file while it was read: open it again.
         DamagedError: No replica has undamaged data.
         FullError, TooFewServersError: A write has failed. A part of it may be stored.
     """
@@ -35,21 +50,28 @@ class File(io.BufferedIOBase):
     # A file whose constructor has failed needs no `close`.
     _is_closed = True
 
-    def __init__(self, file: _native.File, mode: str, connection: Callable[[], _native.Connection]) -> None:
+    def __init__(self, file: _native.File | MemoryFile, mode: str, gfs: Gfs) -> None:
         self.mode = mode
         self.name = file.path()
         self.id = file.id()
+        """The id of the file; 0 for a new one that waits in memory because of a quota."""
         self._file = file
-        self._connection = connection
+        self._gfs = gfs
+        # The position before the running call, during which `_file` can't tell it.
+        self._position = 0
         self._process = os.getpid()
         self._lock = threading.RLock()
         self._is_readable = "r" in mode or "+" in mode
         self._is_writable = "r" not in mode or "+" in mode
         self._is_new = "w" in mode or "x" in mode
         self._is_held = False
+        self._is_wrapped = False
+        self._failure: BaseException | None = None
         if "a" in mode:
             file.seek(file.size())
             file.write_at_end()
+        if self._is_new:
+            _new_files.add(self)
         self._is_closed = False
 
     def __repr__(self) -> str:
@@ -61,6 +83,36 @@ class File(io.BufferedIOBase):
         if error is not None and self._is_new:
             self.discard()
         self.close()
+
+    def __del__(self) -> None:
+        # The finalizer of `io` would hide a failure. A wrapper has bytes left, and closes the file itself.
+        if not self._is_closed and not self._is_wrapped:
+            self.close()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self._is_writable:
+            raise TypeError(f"can't pickle {self.name}, which is open for writing: pass its path")
+        place = self.name, self.id, self.tell(), self._is_held
+        return type(self)._unpickle, (type(self._gfs), self._gfs.masters, self._gfs._options, *place)
+
+    @classmethod
+    def _unpickle(
+        cls,
+        kind: type[Gfs],
+        masters: str,
+        options: dict[str, Any],
+        name: str,
+        id: int,
+        position: int,
+        held: bool,
+    ) -> Self:
+        gfs = kind._shared(masters, options)
+        file = cls(_open_again(gfs, name, id), "rb", gfs)
+        file.name = name
+        file.seek(position)
+        if held:
+            file.hold()
+        return file
 
     def _checked_lock(self, *, is_allowed: bool = True) -> threading.RLock:
         """The lock around each use of `_file`, after the checks that all calls need."""
@@ -76,15 +128,27 @@ class File(io.BufferedIOBase):
         if self._is_writable:
             message = f"{self.name} was opened for writing by the parent process: open it after the fork"
             raise InvalidInputError(message, self.name)
-        file = self._connection().open(self.id)
+        file = _open_again(self._gfs, self.name, self.id)
         if self._is_held:
             file.hold()
-        file.seek(self._file.tell())
+        file.seek(self._tell())
         # Another thread of this process may have been faster.
         if self._process != os.getpid():
             self._file = file
             self._lock = threading.RLock()
             self._process = os.getpid()
+
+    def _tell(self) -> int:
+        try:
+            return self._file.tell()
+        except RuntimeError:
+            # A call is running: one that a signal has interrupted, or one of a thread of the parent process.
+            return self._position
+
+    def _waiting_file(self) -> _native.File | MemoryFile:
+        """`_file`, for a call that may wait."""
+        self._position = self._file.tell()
+        return self._file
 
     @property
     def closed(self) -> bool:
@@ -95,17 +159,17 @@ class File(io.BufferedIOBase):
     def size(self) -> int:
         """The exact number of bytes, also while other clients write. This asks the cluster."""
         with self._checked_lock():
-            return self._file.size()
+            return self._waiting_file().size()
 
     def stat(self) -> Attributes:
         """The attributes that the file has now."""
         with self._checked_lock():
-            return parse_attributes(self._file.attributes())
+            return parse_attributes(self._waiting_file().attributes())
 
     def hold(self) -> None:
         """Keeps the file readable and writable until it is closed, even if it is deleted or replaced."""
         with self._checked_lock():
-            self._file.hold()
+            self._waiting_file().hold()
             self._is_held = True
 
     def readable(self) -> bool:
@@ -123,7 +187,7 @@ class File(io.BufferedIOBase):
     def tell(self) -> int:
         """The position of the next read or write."""
         with self._checked_lock():
-            return self._file.tell()
+            return self._tell()
 
     def seek(self, offset: int, whence: int = os.SEEK_SET, /) -> int:
         """Moves the position, and returns it. A write beyond the end leaves a gap that reads as zeros."""
@@ -131,7 +195,7 @@ class File(io.BufferedIOBase):
             if whence == os.SEEK_CUR:
                 offset += self._file.tell()
             elif whence == os.SEEK_END:
-                offset += self._file.size()
+                offset += self._waiting_file().size()
             elif whence != os.SEEK_SET:
                 raise InvalidInputError(f"whence is 0, 1 or 2, not {whence}", self.name)
             if not 0 <= offset <= sys.maxsize:
@@ -142,30 +206,30 @@ class File(io.BufferedIOBase):
     def read(self, size: int | None = -1, /) -> bytes:
         """Reads `size` bytes; fewer only at the end of the file. Without a size, reads to the end."""
         with self._checked_lock(is_allowed=self._is_readable):
-            return self._file.read(None if size is None or size < 0 else size)
+            return self._waiting_file().read(None if size is None or size < 0 else size)
 
     def read1(self, size: int = -1, /) -> bytes:
         """Reads the bytes that are at hand or come next, at most `size`. Returns none only at the end."""
         with self._checked_lock(is_allowed=self._is_readable):
-            return self._file.read_piece(sys.maxsize if size < 0 else size)
+            return self._waiting_file().read_piece(sys.maxsize if size < 0 else size)
 
     def readinto(self, buffer: Buffer, /) -> int:
         """Fills a buffer, up to the end of the file, and returns the number of bytes."""
         with self._checked_lock(is_allowed=self._is_readable), _writable_bytes(buffer) as view:
             filled = 0
-            while filled < len(view) and (count := self._file.read_piece_into(view[filled:])):
+            while filled < len(view) and (count := self._waiting_file().read_piece_into(view[filled:])):
                 filled += count
             return filled
 
     def readinto1(self, buffer: Buffer, /) -> int:
         """As `read1`, into a buffer."""
         with self._checked_lock(is_allowed=self._is_readable), _writable_bytes(buffer) as view:
-            return self._file.read_piece_into(view)
+            return self._waiting_file().read_piece_into(view)
 
     def readline(self, size: int | None = -1, /) -> bytes:
         """Reads up to and with the next newline, at most `size` bytes."""
         with self._checked_lock(is_allowed=self._is_readable):
-            return self._file.read_line(sys.maxsize if size is None or size < 0 else size)
+            return self._waiting_file().read_line(sys.maxsize if size is None or size < 0 else size)
 
     def read_at(self, offset: int, size: int) -> bytes:
         """Reads at most 256 MiB at an offset. The position stays, and threads don't wait for each other."""
@@ -176,7 +240,13 @@ class File(io.BufferedIOBase):
     def write(self, content: Content, /) -> int:
         """Writes all of the content, and returns its number of bytes."""
         with self._checked_lock(is_allowed=self._is_writable):
-            return self._file.write(content)
+            try:
+                return self._waiting_file().write(content)
+            except (OSError, KeyboardInterrupt, SystemExit) as error:
+                # A part may be missing, and a `finally` that closes the file must not publish it.
+                if self._is_new and self._failure is None:
+                    self._failure = copy.copy(error)
+                raise
 
     def write_at(self, offset: int, content: Content) -> None:
         """Writes at an offset, unbuffered. The position stays, and threads don't wait for each other."""
@@ -217,6 +287,7 @@ class File(io.BufferedIOBase):
         Raises:
             AlreadyExistsError: The mode is "x", and another client has taken the name meanwhile.
             ChangedError: The file to replace is not the one that `if_unchanged` names.
+            The error of an earlier `write` that has failed or was interrupted.
         """
         if not self._is_new:
             raise io.UnsupportedOperation(f"{self.name} has its name already: close it")
@@ -224,6 +295,8 @@ class File(io.BufferedIOBase):
             self._reopen_after_fork()
         with self._lock:
             try:
+                if self._failure is not None:
+                    raise self._failure
                 return parse_attributes(self._file.finish())
             finally:
                 self.discard()
@@ -256,15 +329,92 @@ class File(io.BufferedIOBase):
                     self.discard()
 
 
+class BinaryBelow(Protocol):
+    """What a `TextFile` needs of the binary file below it."""
+
+    _is_new: bool
+    _is_wrapped: bool
+
+    def commit(self) -> Attributes: ...
+    def discard(self) -> None: ...
+
+
 class TextFile(io.TextIOWrapper):
-    """Lets the file below see the exception that ends a `with` block."""
+    """An open file of a text mode. It appears, fails and is pickled as the binary file below it."""
+
+    _below: BinaryBelow | None = None
+
+    def __init__(self, file: Any, encoding: str | None, errors: str | None, newline: str | None) -> None:
+        # `TextIOWrapper` drops the text that it has collected if a write fails. Only a new file fails for
+        # good then; the others would go on without that text.
+        super().__init__(file, encoding, errors, newline, write_through=not file._is_new)
+        self._newline = newline
+        self._below = file
+        file._is_wrapped = True
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is not None and isinstance(self.buffer, File) and self.buffer._is_new:
-            self.buffer.discard()
+        if error is not None and self._below is not None and self._below._is_new:
+            self.discard()
         self.close()
+
+    def __del__(self) -> None:
+        if self._below is not None:
+            self.close()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.buffer, self.encoding, self.errors, self._newline), {"position": self.tell()}
+
+    def __setstate__(self, state: dict[str, int]) -> None:
+        self.seek(state["position"])
+
+    def detach(self) -> Any:
+        """Returns the binary file, which stays open."""
+        file = super().detach()
+        if self._below is not None:
+            self._below._is_wrapped = False
+            self._below = None
+        return file
+
+    def commit(self) -> Attributes:
+        """As `File.commit`."""
+        if not self.closed:
+            self.flush()
+        return cast(BinaryBelow, self.buffer).commit()
+
+    def discard(self) -> None:
+        """As `File.discard`."""
+        cast(BinaryBelow, self.buffer).discard()
+
+
+_new_files: weakref.WeakSet[File] = weakref.WeakSet()
+
+
+def discard_after_crash() -> None:
+    """If an exception ends the program, its open new files are incomplete. Finalizers would publish them."""
+    is_interactive = hasattr(sys, "ps1")
+    if hasattr(sys, "last_value") and not is_interactive:
+        for file in list(_new_files):
+            file.discard()
+
+
+def _open_again(gfs: Gfs, name: str, id: int) -> _native.File:
+    """Opens the file with this id; by its name if it still has it, so that errors can tell what happened."""
+    connection = gfs._connection.get()
+    is_replaced = False
+    if name.startswith("/"):
+        with contextlib.suppress(NotFoundError, NotDirectoryError, IsDirectoryError):
+            file = connection.open(name)
+            if file.id() == id:
+                return file
+            is_replaced = True
+    try:
+        return connection.open(id)
+    except NotFoundError:
+        if is_replaced:
+            raise ChangedError(f"{name} was replaced after it was opened: open it again", name) from None
+        raise NotFoundError(f"{name} was deleted after it was opened", name) from None
 
 
 def _writable_bytes(buffer: Buffer) -> memoryview:

@@ -1,12 +1,15 @@
 """Logs: files of records that many clients append and read, each record once."""
 
 import math
-from collections.abc import Callable, Iterator
-from typing import NamedTuple, Self
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from . import _native
 from ._process import PerProcess
 from ._values import Content
+
+if TYPE_CHECKING:
+    from ._connection import Gfs
 
 
 class Record(NamedTuple):
@@ -40,11 +43,14 @@ class Records:
         return Record(*record)
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Waits until there is a further record. Returns false if none is found within `timeout` seconds."""
+        """Waits until there is a further record.
+
+        Returns false if none is found within `timeout` seconds, or if `Gfs.close` is called meanwhile.
+        """
         return self._records.wait(math.inf if timeout is None else timeout)
 
     def follow(self) -> Iterator[Record]:
-        """The records without end, as with `tail -f`."""
+        """The records as with `tail -f`, until `Gfs.close` is called while it waits."""
         while self.wait():
             yield from self
 
@@ -53,6 +59,7 @@ class Records:
         """Where `Log.read` continues after the records that were returned so far.
 
         Store it with the results of these records, in one step: then each record counts once, whatever fails.
+        Signal handlers and other threads can take it, too.
         """
         return self._records.bookmark()
 
@@ -60,13 +67,17 @@ class Records:
 class Log:
     """A file to which many clients append records at the same time. `Gfs.log` opens it.
 
-    Threads and forked processes can share it. To rotate the log, rename the file to a name that goes on with
-    `.`, `-` or `_` and a digit, such as `events.1`.
+    Threads and forked processes can share it, and it can be pickled. To rotate the log, rename the file to a
+    name that goes on with `.`, `-` or `_` and a digit, such as `events.1`.
     """
 
-    def __init__(self, path: str, open_log: Callable[[], _native.Log]) -> None:
+    def __init__(self, gfs: "Gfs", path: str, options: dict[str, Any]) -> None:
         self.path = path
-        self._log = PerProcess(open_log)
+        self._arguments = gfs, path, options
+        self._log = PerProcess(lambda: gfs._connection.get().log(path, options))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), self._arguments
 
     def __repr__(self) -> str:
         return f"<gfs.Log {self.path!r}>"

@@ -2,6 +2,8 @@
 
 import enum
 import os
+import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypedDict
@@ -19,6 +21,10 @@ Location: TypeAlias = Path | int | tuple[int, str]
 Content: TypeAlias = str | Buffer
 """A text, which is stored as UTF-8, or any object with a buffer, such as `bytes` or a NumPy array."""
 
+# The SDK sends a file in units of this size, and stores a file of one unit in a single step.
+UNIT_BYTES = 1 << 20
+# The name of a file that a client has not finished.
+UNFINISHED = re.compile(r"\.gfs-put-[0-9a-f]{16}")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -38,7 +44,7 @@ class Changes(TypedDict, total=False):
     """The keywords that set attributes. `Gfs.change` takes them, and so do the calls that make an entry."""
 
     permissions: int
-    """For example `0o640`. Permissions and owners are stored, but not enforced."""
+    """For example `0o640`. A closed cluster enforces permissions and owners."""
     owner: int
     group: int
     modified: datetime
@@ -54,7 +60,7 @@ class Changes(TypedDict, total=False):
     """The most files and directories that may be below a directory. `None` means no limit."""
     bytes_max: int | None
     """The most bytes that may be below a directory. `None` means no limit."""
-    xattrs: dict[str, Content]
+    xattrs: Mapping[str, Content]
     """Extended attributes to set. The others stay."""
 
 
@@ -184,6 +190,8 @@ def encode_changes(changes: Changes) -> dict[str, Any]:
     for name in ("modified", "accessed"):
         if name in encoded:
             encoded[f"{name}_ns"] = to_ns(encoded.pop(name))
+    if "xattrs" in encoded:
+        encoded["xattrs"] = dict(encoded["xattrs"])
     return encoded
 
 
