@@ -77,7 +77,11 @@ impl<'a> EntryJson<'a> {
 /// Asks a server of the last chunk for the length of a file if the masters don't know it.
 pub(crate) async fn fill_in_length(fs: &Gfs, entry: &mut Attributes) -> Result<(), Error> {
     if entry.is_file() && entry.length.is_none() {
-        entry.length = Some(fs.file_from_attributes(entry)?.len().await?);
+        entry.length = match fs.file_from_attributes(entry)?.len().await {
+            // The name still exists, so the entry must not count as missing.
+            Err(error) if error.is_replaced() => None,
+            length => Some(length?),
+        };
     }
     Ok(())
 }

@@ -209,7 +209,7 @@ impl Gfs {
             };
             let (file, seen) = run_read(&at.to_string(), open).await?;
             let mut file = File::new(file, at, seen.clone());
-            let is_large = seen.length.is_none_or(|length| length > UNIT_BYTES.into());
+            let is_large = seen.length.is_none_or(|length| length > u64::from(UNIT_BYTES));
             let may_hold = holding == Holding::Always || (holding == Holding::IfLarge && is_large);
             if may_hold && self.would_lose_if_replaced(&seen).await {
                 match file.hold().await {
