@@ -46,6 +46,7 @@ mod together;
 mod trash;
 mod two_mounts;
 mod upgrades;
+mod users_shell;
 
 use std::process::Output;
 
