@@ -43,7 +43,6 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-use std::ffi::OsString;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,7 +154,7 @@ async fn serve(
     let asked = stop.child_token();
     let stop = CancellationToken::new();
     let registration = Arc::new(RegistrationStatus::new(asked.clone(), config.masters.len(), server.now()));
-    let watcher = start_watcher(&config.watcher);
+    let watcher = Watcher::new(&config.watcher).map(Arc::new);
     let info = ServerInfo {
         address: config.advertise.unwrap_or_else(|| address.to_string()),
         rack: config.rack,
@@ -190,6 +189,9 @@ async fn serve(
     tasks.spawn(run_commit_tracking(server.clone(), stop.clone()));
     tasks.spawn(stuck::watch_disks(server.clone(), stop.clone()));
     tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
+    if let Some(watcher) = &watcher {
+        tasks.spawn(watcher::keep_watcher_running(watcher.clone(), stop.clone()));
+    }
     tasks.spawn(run_scrubber(server.clone(), stop.clone()));
     tasks.spawn(run_disk_balancer(server.clone(), stop.clone()));
     tasks.spawn(expiry::run_request_id_expiry(server.clone(), stop.clone()));
@@ -206,16 +208,6 @@ async fn serve(
     let closed = environment.workers.run(move || store.close()).await?;
     closed.map_err(|error| server.to_wire_error(&error))?;
     registration.outcome()
-}
-
-fn start_watcher(command: &[OsString]) -> Option<Arc<Watcher>> {
-    if command.is_empty() {
-        return None;
-    }
-    let started = Watcher::start(command).inspect_err(|error| {
-        tracing::warn!(%error, "can't start the watcher: if this server crashes, writes wait three seconds");
-    });
-    started.ok().map(Arc::new)
 }
 
 /// Accepts connections until `stop`, then waits up to [`STOP_TIMEOUT`] for requests in flight.

@@ -2,13 +2,14 @@
 //! to the chunks of a killed server would wait for its fence (docs/decisions/0039).
 //!
 //! The server writes a line to the watcher's standard input whenever its epoch or the leader changes. The kernel closes
-//! that pipe after the server's last thread has ended.
+//! that pipe after the server's last thread has ended. A watcher that ends before its server is replaced.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::access::Gate;
@@ -16,9 +17,13 @@ use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::{Environment, Error, Result, net, pb};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
+use tokio_util::sync::CancellationToken;
 
 /// How long the leader may take to answer. A later report would save writers little time.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How often the server checks that its watcher runs. While watchers keep ending, the pause doubles up to the maximum.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// What the watcher will report, and to whom.
 #[derive(Clone, PartialEq, Debug)]
@@ -42,53 +47,116 @@ impl Farewell {
     }
 }
 
-/// The watcher of this process. Locked briefly: the pipe never blocks.
+/// The watcher of this process.
 #[derive(Debug)]
-pub(crate) struct Watcher(Mutex<Running>);
+pub(crate) struct Watcher {
+    program: OsString,
+    arguments: Vec<OsString>,
+    /// Locked briefly: the pipe never blocks, and a process is started without the lock.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    running: Option<Running>,
+    farewell: Option<Farewell>,
+    is_dismissed: bool,
+}
 
 #[derive(Debug)]
 struct Running {
     process: Child,
-    // Guard left_reported_early: the pipe is never closed here, because its end proves that this process has ended.
+    // Guard left_reported_early: the pipe stays open while the watcher runs, because its end proves that this process
+    // has ended.
     pipe: ManuallyDrop<ChildStdin>,
     last_written: Option<Farewell>,
 }
 
+impl State {
+    fn write_farewell_if_new(&mut self) {
+        let (Some(running), Some(farewell)) = (&mut self.running, &self.farewell) else { return };
+        if running.last_written.as_ref() != Some(farewell) {
+            // A pipe takes a short line whole or not at all.
+            match running.pipe.write_all(farewell.to_line().as_bytes()) {
+                Ok(()) => running.last_written = Some(farewell.clone()),
+                Err(error) => tracing::debug!(%error, "could not write to the watcher"),
+            }
+        }
+    }
+
+    fn end_watcher_if_dismissed(&mut self) {
+        if let Some(Running { mut process, .. }) = self.running.take_if(|_| self.is_dismissed)
+            && let Err(error) = process.kill().and_then(|()| process.wait())
+        {
+            tracing::debug!(%error, "could not end the watcher");
+        }
+    }
+}
+
 impl Watcher {
-    /// `command` is a program that calls [`report_end_of_chunkserver`], with its arguments.
-    pub(crate) fn start(command: &[OsString]) -> io::Result<Self> {
-        let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        let mut command = Command::new(program);
+    /// `command` is a program that calls [`report_end_of_chunkserver`], with its arguments. `None` if it is empty.
+    pub(crate) fn new(command: &[OsString]) -> Option<Self> {
+        let (program, arguments) = command.split_first()?;
+        Some(Self { program: program.clone(), arguments: arguments.to_vec(), state: Mutex::default() })
+    }
+
+    /// Returns whether a watcher was missing. Only one thread may call this.
+    fn start_unless_running(&self) -> bool {
+        let mut state = self.state.lock();
+        if let Some(Ok(Some(status))) = state.running.as_mut().map(|running| running.process.try_wait()) {
+            tracing::warn!(%status, "the watcher has ended: starting another");
+            drop(state.running.take().map(|ended| ManuallyDrop::into_inner(ended.pipe)));
+        }
+        if state.running.is_some() || state.is_dismissed {
+            return false;
+        }
+        drop(state);
+        let started = self.spawn().inspect_err(|error| {
+            tracing::warn!(%error, "can't start the watcher: if this server crashes, writes wait three seconds");
+        });
+        let mut state = self.state.lock();
+        state.running = started.ok();
+        state.end_watcher_if_dismissed();
+        state.write_farewell_if_new();
+        true
+    }
+
+    fn spawn(&self) -> io::Result<Running> {
+        let mut command = Command::new(&self.program);
         // Settings for this server, such as that it ends with its parent, are not meant for the watcher.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"GFS_"))
         {
             command.env_remove(name);
         }
-        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.args(&self.arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut process = command.spawn()?;
         let pipe = ManuallyDrop::new(process.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
         rustix::io::ioctl_fionbio(&*pipe, true)?;
-        Ok(Self(Mutex::new(Running { process, pipe, last_written: None })))
+        Ok(Running { process, pipe, last_written: None })
     }
 
     pub(crate) fn set_farewell(&self, farewell: Farewell) {
-        let mut running = self.0.lock();
-        if running.last_written.as_ref() == Some(&farewell) {
-            return;
-        }
-        // A pipe takes a short line whole or not at all.
-        if let Err(error) = running.pipe.write_all(farewell.to_line().as_bytes()) {
-            let ended = running.process.try_wait().ok().flatten();
-            tracing::warn!(%error, ?ended, "the watcher is lost: if this server crashes, writes wait three seconds");
-        }
-        running.last_written = Some(farewell);
+        let mut state = self.state.lock();
+        state.farewell = Some(farewell);
+        state.write_farewell_if_new();
     }
 
     /// Ends the watcher without a report, because the server has told the leader itself.
     pub(crate) fn dismiss(&self) {
-        let process = &mut self.0.lock().process;
-        if let Err(error) = process.kill().and_then(|()| process.wait()) {
-            tracing::debug!(%error, "could not end the watcher");
+        let mut state = self.state.lock();
+        state.is_dismissed = true;
+        state.end_watcher_if_dismissed();
+    }
+}
+
+/// Starts the watcher, and another one whenever it has ended, until `stop`.
+pub(crate) async fn keep_watcher_running(watcher: Arc<Watcher>, stop: CancellationToken) {
+    let mut pause = CHECK_PAUSE;
+    loop {
+        let was_missing = net::blocking(|| watcher.start_unless_running());
+        pause = if was_missing { (2 * pause).min(CHECK_PAUSE_MAX) } else { CHECK_PAUSE };
+        if !crate::sleep_unless_stopped(pause, &stop).await {
+            return;
         }
     }
 }
@@ -126,14 +194,37 @@ mod tests {
         assert_eq!(Farewell::parse("c 4 x a:1"), None);
     }
 
+    fn farewell(epoch: u64) -> Farewell {
+        Farewell { leader: "a:1".into(), request: pb::LeaveRequest { cluster: "c".into(), server: 4, epoch } }
+    }
+
     #[test]
     fn pipe_stays_open_as_long_as_the_process() {
-        let watcher = Watcher::start(&["cat".into()]).unwrap();
-        let Running { mut process, .. } = watcher.0.into_inner();
+        let watcher = Watcher::new(&["cat".into()]).unwrap();
+        assert!(watcher.start_unless_running());
+        let Running { mut process, .. } = watcher.state.into_inner().running.unwrap();
         let pipe = std::fs::read_link(format!("/proc/{}/fd/0", process.id())).unwrap();
         let mut own = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
         assert!(own.any(|file| std::fs::read_link(file.path()).is_ok_and(|target| target == pipe)));
         process.kill().unwrap();
         process.wait().unwrap();
+    }
+
+    #[test]
+    fn ended_watcher_is_replaced_and_told_the_farewell() {
+        let directory = tempfile::tempdir().unwrap();
+        let heard = directory.path().join("heard");
+        // This watcher ends after one line.
+        let command = ["sh".into(), "-c".into(), r#"head -n 1 >>"$0""#.into(), heard.clone().into()];
+        let watcher = Watcher::new(&command).unwrap();
+        let wait_for_its_end = || watcher.state.lock().running.as_mut().unwrap().process.wait().unwrap();
+        assert!(watcher.start_unless_running() && !watcher.start_unless_running());
+        watcher.set_farewell(farewell(7));
+        wait_for_its_end();
+        assert!(watcher.start_unless_running());
+        wait_for_its_end();
+        assert_eq!(std::fs::read_to_string(&heard).unwrap(), farewell(7).to_line().repeat(2));
+        watcher.dismiss();
+        assert!(!watcher.start_unless_running());
     }
 }

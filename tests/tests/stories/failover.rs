@@ -73,4 +73,5 @@ async fn watcher_reports_a_killed_chunkserver_and_no_other() {
     until_logged(&cluster, END_REPORTED).await;
     file.append("third".into()).await.unwrap();
     assert_eq!(file.read_at(0, 99).await.unwrap(), "firstsecondthird");
+    until_logged(&cluster, "the watcher has ended: starting another").await;
 }
