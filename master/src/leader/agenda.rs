@@ -8,6 +8,7 @@ use gfs_proto::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::{Moment, UnixMs};
 
+use super::older::heirs_of_members;
 use super::options::{AvailableServers, GrantOptions, plan_grant};
 use super::repair::{RepairJob, RepairPurpose, Repairer, Repairs};
 use crate::cluster::{Cluster, Drain, is_only_in_trash};
@@ -216,7 +217,8 @@ fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHandle, now: M
         let points = read::older_points(view, handle).unwrap_or_default();
         (!points.is_empty()
             || chunk.version > chunk.confirmed
-            || cluster.has_version_newer_than_state(&chunk))
+            || cluster.has_version_newer_than_state(&chunk)
+            || !heirs_of_members(cluster, view, &chunk, now).is_empty())
             && !cluster.non_members_with_whole_replica(&chunk, &BTreeSet::new(), now).is_empty()
     })
 }

@@ -1,10 +1,12 @@
 //! Older replicas that are still current (docs/protocol.md, Older replicas): their servers were left out of a
-//! grant, and no client has got a lease since. Such replicas can be in the base of the next grant.
+//! grant, and no client has got a lease since. Such replicas can be in the base of the next grant. So can those on a
+//! disk that has moved from a member to another server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
 use gfs_proto::{Result, pb};
 use parking_lot::Mutex;
 
@@ -12,11 +14,11 @@ use super::chunkservers::is_intact;
 use super::context::Context;
 use super::level::check_level;
 use super::options::GrantOptions;
-use crate::cluster::Reign;
+use crate::cluster::{Cluster, Reign};
 use crate::plan::grant::WantedMembers;
 use crate::raft::level::BEFORE_FILES;
 use crate::state::lease::POINTS_MAX;
-use crate::state::{Chunk, Point, read};
+use crate::state::{Chunk, Point, View, read};
 
 /// Maximum number of chunks in `OlderReplicas::origins`.
 const ORIGINS_MAX: usize = 10_000;
@@ -79,7 +81,8 @@ impl OlderReplicas {
         }
         let points = read::older_points(&*self.context.log.view(), chunk.handle)?;
         let is_lost = self.context.soft.with(|cluster, _, _| cluster.has_version_newer_than_state(chunk));
-        let has_none = points.is_empty() && chunk.version == chunk.confirmed && !is_lost;
+        let heirs = self.context.soft.with(|cluster, view, now| heirs_of_members(cluster, view, chunk, now));
+        let has_none = points.is_empty() && chunk.version == chunk.confirmed && !is_lost && heirs.is_empty();
         if has_none || chunk.confirmed == ChunkVersion::NONE {
             return Ok(Vec::new());
         }
@@ -91,13 +94,37 @@ impl OlderReplicas {
         let servers: Vec<ServerId> = candidates.iter().map(|(server, _)| *server).collect();
         let replies = self.context.servers.inspect_replicas(reign, chunk.handle, &servers).await;
         let mut replies = replies.into_iter();
-        candidates.retain(|_| {
-            replies.next().is_some_and(|replica| {
-                replica.is_ok_and(|replica| has_all_acknowledged_data(chunk, &points, &replica))
+        candidates.retain(|(server, _)| {
+            replies.next().and_then(Result::ok).is_some_and(|replica| {
+                // Only members have adopted the confirmed version, and each mutation since has needed all of them.
+                let was_a_members = is_intact(&replica) && replica.adopted == chunk.confirmed.raw();
+                was_a_members && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
             })
         });
         Ok(candidates)
     }
+}
+
+/// The servers that are no members, but have a data directory of a member, and report a whole replica that is not stale.
+pub(super) fn heirs_of_members(
+    cluster: &Cluster,
+    view: &dyn View,
+    chunk: &Chunk,
+    now: Moment,
+) -> Vec<ServerId> {
+    let directories = |server: ServerId| {
+        let known = read::server_directories(view, server).ok().flatten();
+        known.into_iter().flat_map(|known| known.directories).map(|directory| directory.uuid)
+    };
+    let is_heir = |server: &ServerId| {
+        let replica = cluster.server(*server).and_then(|known| known.replicas.get(chunk.handle));
+        replica.is_some_and(|replica| replica.version >= chunk.confirmed) && {
+            let own: BTreeSet<_> = directories(*server).collect();
+            chunk.members.iter().flat_map(|member| directories(*member)).any(|uuid| own.contains(&uuid))
+        }
+    };
+    let holders = cluster.non_members_with_whole_replica(chunk, &BTreeSet::new(), now);
+    holders.into_iter().map(|(server, _)| server).filter(is_heir).collect()
 }
 
 /// Whether a replica has everything that was ever acknowledged or read.

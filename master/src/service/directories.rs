@@ -3,6 +3,8 @@
 //! - A directory was restored from an older copy. A chunkserver adds a random stamp to each directory
 //!   whenever it starts, and the masters remember the newest stamp. An older copy lacks this stamp.
 //! - A disk is not mounted: its directory had a disk of its own before, and is on the root disk now.
+//!
+//! A directory may also come from another server (`gfs detach-disk`). It is then compared with that server's stamp.
 
 use std::collections::BTreeMap;
 
@@ -61,6 +63,32 @@ impl ReportedDirectories {
         self.directories.iter().filter_map(lacks).collect()
     }
 
+    /// Whether a directory is reported that the server did not have at its last start.
+    pub(super) fn has_new(&self, known: Option<&ServerDirectories>) -> bool {
+        self.directories.iter().any(|(one, _)| !known.is_some_and(|known| was_in_last_start(one.uuid, known)))
+    }
+
+    /// The path of a reported directory that another server had at its last start.
+    pub(super) fn find_used_by(&self, other: &ServerDirectories) -> Option<&str> {
+        self.directories.iter().find(|(one, _)| was_in_last_start(one.uuid, other)).map(|(one, _)| &*one.path)
+    }
+
+    /// What to remember of another server's directories, if some of them are reported. These get their new stamps, so
+    /// that a copy that has stayed with the other server counts as an older one.
+    pub(super) fn take_over_from(&self, other: &ServerDirectories) -> Option<ServerDirectories> {
+        let mut changed = other.clone();
+        for known in &mut changed.directories {
+            if let Some((reported, _)) = self.directories.iter().find(|(one, _)| one.uuid == known.uuid) {
+                known.stamp = reported.stamp;
+            }
+        }
+        // Keep those first that the other server still has.
+        changed
+            .directories
+            .sort_by_key(|known| self.directories.iter().any(|(one, _)| one.uuid == known.uuid));
+        (changed != *other).then_some(changed)
+    }
+
     /// The directories to remember: those of this registration, and known ones that are missing now.
     pub(super) fn merge_with_known(&self, known: Option<&ServerDirectories>) -> ServerDirectories {
         let mut directories: Vec<DataDirectory> =
@@ -100,9 +128,17 @@ impl ReportedDirectories {
 /// Whether a directory with stamp `stamp` is at least as new as one with stamp `other`. The first 12 bytes of
 /// a stamp identify a start of the chunkserver. The last 4 bytes are a counter.
 fn is_at_least_as_new(stamp: Uuid, other: Uuid) -> bool {
-    let stamp = stamp.bytes();
-    let other = other.bytes();
-    stamp[..12] == other[..12] && stamp[12..] >= other[12..]
+    is_same_start(stamp, other) && stamp.bytes()[12..] >= other.bytes()[12..]
+}
+
+/// All directories of a server's last start have the same stamp, and come first.
+fn was_in_last_start(directory: Uuid, known: &ServerDirectories) -> bool {
+    let Some(first) = known.directories.first() else { return false };
+    known.directories.iter().any(|one| one.uuid == directory && is_same_start(one.stamp, first.stamp))
+}
+
+fn is_same_start(stamp: Uuid, other: Uuid) -> bool {
+    stamp.bytes()[..12] == other.bytes()[..12]
 }
 
 #[cfg(test)]
@@ -153,6 +189,28 @@ mod tests {
         let known = registration(true, &[7]).merge_with_known(None);
         let other = ReportedDirectories { boot: [2; 16], directories: Vec::new() };
         assert_eq!(other.merge_with_known(Some(&known)).directories, known.directories);
+    }
+
+    #[test]
+    fn directory_of_another_server_is_handed_over() {
+        let mut old = registration(true, &[7]).merge_with_known(None);
+        old.directories.push(DataDirectory { uuid: uuid(2), ..old.directories[0].clone() });
+        let moved = registration(true, &[7, 8]);
+        assert!(moved.has_new(None) && !moved.has_new(Some(&old)));
+        assert_eq!(moved.find_used_by(&old), Some("/data"));
+        let handed_over = moved.take_over_from(&old).unwrap();
+        assert_eq!((moved.find_used_by(&handed_over), moved.take_over_from(&handed_over)), (None, None));
+        assert_eq!(moved.find_outdated(&handed_over), []);
+        assert!(moved.has_new(Some(&handed_over)), "the directory may come back");
+        assert_eq!(
+            registration(true, &[7, 9]).find_outdated(&handed_over).len(),
+            1,
+            "a copy has stayed behind"
+        );
+        // The old server has started without the directory.
+        old.directories.reverse();
+        old.directories[0].stamp = uuid(9);
+        assert_eq!(moved.find_used_by(&old), None);
     }
 
     #[test]

@@ -224,9 +224,11 @@ impl Service {
         if self.leader.require_leadership().is_err() || level < BEFORE_FILES {
             return Ok(Vec::new());
         }
-        if let Some(outdated) =
-            known.as_ref().map(|known| reported.find_outdated(known)).filter(|all| !all.is_empty())
-        {
+        let mut outdated = known.as_ref().map(|known| reported.find_outdated(known)).unwrap_or_default();
+        if outdated.is_empty() && reported.has_new(known.as_ref()) {
+            outdated = self.find_outdated_or_take_over(server, &reported).await?;
+        }
+        if !outdated.is_empty() {
             tracing::warn!(
                 %server,
                 directories = outdated.len(),
@@ -237,6 +239,44 @@ impl Service {
         let directories = reported.merge_with_known(known.as_ref());
         if known.as_ref() != Some(&directories) {
             self.propose(None, 0, Command::NoteDirectories { server, directories }).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// On the leader: hands the directories that other servers had before over to this server, unless some of them are
+    /// older copies. These are returned.
+    async fn find_outdated_or_take_over(
+        &self,
+        server: ServerId,
+        reported: &directories::ReportedDirectories,
+    ) -> Result<Vec<pb::OutdatedDirectory>> {
+        let mut former = Vec::new();
+        {
+            let view = self.node.view();
+            for row in read::servers(&view)?.into_iter().filter(|row| row.server != server) {
+                let Some(known) = read::server_directories(&view, row.server)? else { continue };
+                former.extend(reported.take_over_from(&known).map(|changed| (row.server, known, changed)));
+            }
+        }
+        let had_time = self.soft.servers_had_time_to_register();
+        for (other, known, _) in &former {
+            // Guard moved_while_used: a copy lacks the mutations that the original takes later.
+            if let Some(path) = reported.find_used_by(known)
+                && (!had_time || self.soft.with(|cluster, _, now| cluster.is_alive(*other, now)))
+            {
+                return Err(Error::unavailable(format!(
+                    "{other} may still run with {path}, or with the directory of which it is a copy: waiting until \
+                     that server is silent, or has started without it"
+                )));
+            }
+            let outdated = reported.find_outdated(known);
+            if !outdated.is_empty() {
+                return Ok(outdated);
+            }
+        }
+        for (other, _, directories) in former {
+            self.propose(None, 0, Command::NoteDirectories { server: other, directories }).await?;
+            tracing::info!(%server, from = %other, "a chunkserver has taken over a data directory");
         }
         Ok(Vec::new())
     }
@@ -361,7 +401,8 @@ fn admission_to_result(server: ServerId, admission: Admission, address: &str) ->
             tracing::warn!(%server, address, registered = at, "refusing a second server with the same identity");
             Err(Error::bad_argument(format!(
                 "{server} runs at {at} already, so this data directory is a copy of its directory: stop that server to \
-                 run it here, or start with an empty directory to add a new server"
+                 run it here, or start with an empty directory to add a new server; if this is another of its disks, run \
+                 `gfs detach-disk` on it first"
             )))
         }
     }
