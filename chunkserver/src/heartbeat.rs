@@ -260,7 +260,10 @@ impl MasterConnection {
         }
         let (cluster, id) = match server.identity() {
             Ok((cluster, id)) => (cluster.to_string(), id.raw()),
-            Err(_) => (self.info.find_cluster().await?, 0),
+            Err(_) => match server.store.identity().cluster {
+                Some(cluster) => (cluster.to_string(), 0),
+                None => (self.info.find_cluster().await?, 0),
+            },
         };
         let request = pb::RegisterRequest {
             cluster,
@@ -280,7 +283,7 @@ impl MasterConnection {
                 self.try_share_master_list(MasterList::Partial(vec![leader]));
                 return Err(Error::NotLeader { leader: None });
             }
-            // Not fatal for a new server: it has no data yet, and the other configured masters can register it.
+            // Not fatal for a new server: the other configured masters can register it.
             Err(error @ Error::WrongCluster { .. }) if id == 0 => return Err(Error::unavailable(error)),
             Err(error) => return Err(error),
         };

@@ -11,6 +11,7 @@ mod chunk;
 mod config;
 mod credentials;
 pub mod data;
+mod detach;
 mod draft;
 mod expiry;
 mod farewell;
@@ -73,6 +74,7 @@ use crate::watcher::Watcher;
 use crate::welcome::RegistrationStatus;
 
 pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig};
+pub use detach::detach_directory;
 pub use watcher::report_end_of_chunkserver;
 
 /// Maximum number of connections, data plane and gRPC together.
@@ -99,6 +101,8 @@ const LOG_ROUNDS: u32 = 20;
 /// emptier ones. The rate is low, so that clients are hardly slowed down.
 const DISKS_PERIOD: Duration = Duration::from_secs(10);
 const DISKS_BYTES_PER_SECOND: u32 = 25 << 20;
+/// How often the space of deleted replicas in packs is freed.
+const COMPACTION_PERIOD: Duration = Duration::from_secs(1);
 /// How often the scrubber runs, and how many bytes it verifies each time (GFS §5.2).
 const SCRUB_PERIOD: Duration = Duration::from_secs(1);
 const SCRUB_BYTES: u64 = 4 << 20;
@@ -192,6 +196,7 @@ async fn serve(
     if let Some(watcher) = &watcher {
         tasks.spawn(watcher::keep_watcher_running(watcher.clone(), stop.clone()));
     }
+    tasks.spawn(run_compaction(server.clone(), stop.clone()));
     tasks.spawn(run_scrubber(server.clone(), stop.clone()));
     tasks.spawn(run_disk_balancer(server.clone(), stop.clone()));
     tasks.spawn(expiry::run_request_id_expiry(server.clone(), stop.clone()));
@@ -333,6 +338,16 @@ async fn run_format_upgrade(server: Arc<Chunkserver>, stop: CancellationToken) {
         if let Ok(Err(error)) = server.environment.workers.run(move || store.allow_packs()).await {
             tracing::debug!(%error, "could not change the format of a disk: trying again soon");
         }
+    }
+}
+
+async fn run_compaction(server: Arc<Chunkserver>, stop: CancellationToken) {
+    while sleep_unless_stopped(COMPACTION_PERIOD, &stop).await {
+        let store = server.store.clone();
+        let Ok(round) = server.environment.workers.run(move || store.compact_packs()).await else { continue };
+        metrics::counter!("gfs_compacted_packs_total").increment(round.packs);
+        metrics::counter!("gfs_compaction_moved_bytes_total").increment(round.moved_bytes);
+        round.corrupt.into_iter().for_each(|handle| server.mark_corrupt_and_report(handle, 0));
     }
 }
 

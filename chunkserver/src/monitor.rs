@@ -49,6 +49,15 @@ impl Monitored for Chunkserver {
                 set("gfs_disk_free_bytes", disk.free_bytes);
                 set("gfs_disk_chunks", disk.chunks);
                 set("gfs_disk_failed", disk.failure.is_some().into());
+                if let Some(inodes) = disk.free_inodes {
+                    set("gfs_disk_free_inodes", inodes);
+                }
+            }
+            for totals in self.store.pack_totals() {
+                let directory = totals.directory.display().to_string();
+                gauge!("gfs_disk_packs", "directory" => directory.clone()).set(gauge_value(totals.packs));
+                gauge!("gfs_disk_pack_freed_bytes", "directory" => directory)
+                    .set(gauge_value(totals.freed_bytes));
             }
             gauge!("gfs_chunkserver_ready").set(gauge_value(self.reason_not_ready().is_none().into()));
         };

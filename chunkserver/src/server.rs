@@ -177,7 +177,7 @@ impl Chunkserver {
         identity.ok_or_else(|| Error::unavailable("this chunkserver has not registered yet"))
     }
 
-    /// This server's id; 0 before the first registration, when it has no chunks.
+    /// This server's id; 0 before the first registration.
     pub(crate) fn own_id(&self) -> ServerId {
         self.identity.read().map(|(_, server)| server).unwrap_or_default()
     }
@@ -190,6 +190,12 @@ impl Chunkserver {
             return check_identity(ours, us, &cluster.to_string(), server.raw());
         }
         blocking(|| self.store.set_identity(cluster, server)).map_err(|error| error.to_wire(server))?;
+        // These come from a detached directory.
+        for chunk in self.chunks_after(None, usize::MAX) {
+            chunk.with_state_inline(|state| {
+                state.replica.iter_mut().for_each(|replica| replica.set_own_id(server))
+            });
+        }
         self.links.set_identity(cluster, Some(server));
         *self.identity.write() = Some((cluster, server));
         tracing::info!(%cluster, %server, "registered");

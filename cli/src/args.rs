@@ -42,7 +42,7 @@ pub(crate) use masters::{
 };
 pub(crate) use mount::Mount;
 pub(crate) use moving::{Mv, Snapshot};
-pub(crate) use server::{Chunkserver, Dev, Master};
+pub(crate) use server::{Chunkserver, DetachDisk, Dev, Master};
 pub(crate) use servers::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke};
 pub(crate) use setting::{ReadFrom, Setting, parse_read_from};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
@@ -216,6 +216,8 @@ pub(crate) enum Command {
     BackupKey(BackupKey),
     /// Make the first master of a new group from a backup
     Restore(Restore),
+    /// Let another chunkserver take over a data directory with its replicas
+    DetachDisk(DetachDisk),
     /// List, drain and remove chunkservers
     #[command(subcommand)]
     Server(Server),

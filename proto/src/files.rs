@@ -23,7 +23,7 @@ pub enum Open {
     Create,
 }
 
-/// Size and free space of a filesystem, in bytes.
+/// Size and free space of a filesystem.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Space {
     pub total_bytes: u64,
@@ -31,6 +31,8 @@ pub struct Space {
     pub free_bytes: u64,
     /// Free bytes that the filesystem reserves for the administrator.
     pub reserved_bytes: u64,
+    /// How many more files this process may make. `None` if the filesystem has no limit.
+    pub free_inodes: Option<u64>,
 }
 
 /// A held lock. Dropping this value releases the lock.
@@ -187,6 +189,7 @@ impl Files for RealFiles {
             total_bytes: space.f_blocks.saturating_mul(space.f_frsize),
             free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
             reserved_bytes: space.f_bfree.saturating_sub(space.f_bavail).saturating_mul(space.f_frsize),
+            free_inodes: (space.f_files > 0).then_some(space.f_favail),
         })
     }
     fn has_own_disk(&self, directory: &Path) -> io::Result<bool> {

@@ -104,6 +104,11 @@ pub(crate) struct ContentSource {
 }
 
 impl Replica {
+    /// For the replicas that a new server has before it gets its id.
+    pub(crate) fn set_own_id(&mut self, us: ServerId) {
+        self.us = us;
+    }
+
     /// A replica as the store has it; it is not the primary. `commit` says whether all of its content is known to be
     /// committed. After a restart, that is so if the stored commit mark covers the last mutation.
     pub(crate) fn from_disk(

@@ -1,14 +1,13 @@
-//! Adoption: a replica takes over reconciled content in a new file and switches to it in one step
+//! Adoption: a replica takes over reconciled content in new storage and switches to it in one step
 //! (protocol.md, Grant 4).
 //!
 //! A replica keeps its content if it has applied the same mutations after the same adoption as the source.
-//! Otherwise all content is fetched again, into a new file. Comparing checksums would not be enough: blocks of
+//! Otherwise all content is fetched again, into a new file or a pack. Comparing checksums would not be enough: blocks of
 //! records that end with their own CRC-32 can differ and still have the same CRC-32 (docs/decisions/0022). The
 //! switch is one log record. Guard *adopt_in_place*: the replica stays as it was until this record is written.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use gfs_proto::fault;
@@ -16,13 +15,13 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion};
 use gfs_proto::size::BLOCK_BYTES;
 
 use super::block;
-use super::chunk::{Chunk, LentBlocks, State};
+use super::chunk::{Chunk, State};
 use super::content::{Content, REQUESTS_MAX, ReplicaState};
 use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
-use super::files::{File, Open};
 use super::format::Record;
 use super::log::AppendOptions;
+use super::replacement::Replacement;
 
 /// The replica from which an adoption takes its content. Decides whether the bytes have to be fetched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,39 +46,8 @@ pub struct Adoption {
     /// Whether the replica has the content already.
     already_has_content: bool,
     missing: BTreeSet<u32>,
-    replacement: Option<ReplacementFile>,
+    replacement: Option<Replacement>,
     committed: bool,
-}
-
-/// A new chunk file that no log record names yet. The replica keeps its old file while this one is written.
-pub(super) struct ReplacementFile {
-    pub(super) generation: u64,
-    pub(super) path: PathBuf,
-    pub(super) name_change: u64,
-    file: Arc<dyn File>,
-}
-
-impl ReplacementFile {
-    /// Fails if the disk has no space for `length` bytes.
-    pub(super) fn create(disk: &Disk, handle: ChunkHandle, length: u32) -> Result<Self> {
-        disk.check_space(length.into())?;
-        let generation = disk.next_generation();
-        let path = disk.path_of(handle, generation);
-        let file = disk.open_file(&path, Open::Create);
-        let file = file.map_err(|error| disk.stop_disk_unless_full("creating a chunk", &error))?;
-        Ok(Self { generation, path, name_change: disk.count_name_change(), file })
-    }
-
-    pub(super) fn write(&self, disk: &Disk, offset: u32, data: &[u8]) -> Result<()> {
-        let written = self.file.write_at(data, offset.into());
-        written.map_err(|error| disk.stop_disk_unless_full("writing a chunk", &error))
-    }
-
-    /// Makes the file and its name durable.
-    pub(super) fn sync(&self, disk: &Disk) -> Result<()> {
-        self.file.sync_all().map_err(|error| disk.fail("syncing a chunk", &error))?;
-        disk.sync_chunk_directory(self.name_change)
-    }
 }
 
 pub(crate) fn begin_adoption(
@@ -135,7 +103,8 @@ pub(crate) fn begin_adoption(
     } else {
         adoption.missing = (0..adoption.content.length.div_ceil(BLOCK_BYTES)).collect();
         // An empty replica has no content to protect, so the new bytes can go straight into its own file.
-        if state.length() == 0 { Ok(()) } else { adoption.create_and_prefill_replacement(&mut state) }
+        let is_in_place = state.length() == 0 && !disk.packs.accepts(adoption.content.length);
+        if is_in_place { Ok(()) } else { adoption.create_and_prefill_replacement(&mut state) }
     };
     // Unlock the chunk first: if `begun` is an error, the adoption is dropped, which locks the chunk again.
     drop(state);
@@ -217,7 +186,9 @@ impl Adoption {
         let disk = self.disk.clone();
         let chunk = self.chunk.clone();
         let content = std::mem::take(&mut self.content);
-        let bytes = content.encoded_bytes() + SMALL_RECORD_BYTES;
+        let options =
+            self.replacement.as_ref().map_or_else(AppendOptions::with_sync, Replacement::append_options);
+        let bytes = content.encoded_bytes() + SMALL_RECORD_BYTES + options.data.len();
         if let Some(replacement) = &self.replacement {
             fault::try_at("store::adopt::before_sync")
                 .map_err(|error| disk.fail("syncing a chunk", &error))?;
@@ -227,26 +198,21 @@ impl Adoption {
         let mut state = chunk.state.lock();
         self.check_not_overtaken(&state)?;
         let mut old = None;
-        let mut generation = state.meta.generation;
         if let Some(replacement) = &self.replacement {
             old = disk.storage_of(&chunk, &state);
-            state.meta.packed = None;
-            generation = replacement.generation;
-            state.created = true;
-            state.lent_blocks = LentBlocks::None;
-            state.writes_synced = state.writes;
+            replacement.install(&disk, &mut state);
         } else {
             drop(state);
             state = disk.sync_file(&chunk, chunk.state.lock())?;
             self.check_not_overtaken(&state)?;
         }
         fault::at("store::adopt::before_record");
-        state.meta.adopt(self.version, generation, content);
+        state.meta.adopt(self.version, content);
         state.unsynced = false;
         state.restored = false;
         // Guard partial_forgotten: the replica stays partial until this record is written.
         let record = Record::Full { handle, meta: state.meta.clone() };
-        let sequence = disk.log_record(&chunk, &mut state, &mut permit, &record, AppendOptions::with_sync());
+        let sequence = disk.log_record(&chunk, &mut state, &mut permit, &record, options);
         let summary = state.replica_state(handle);
         drop(state);
         self.committed = true;
@@ -269,21 +235,18 @@ impl Adoption {
         let mut state = chunk.state.lock();
         self.check_not_overtaken(&state)?;
         let start = block::start_of(index);
-        // Reserve space block by block, not once at the start: otherwise parallel adoptions would each see the
-        // same free space, and together overfill the disk (trap T34).
-        self.disk.reserve_space(piece.len() as u64)?;
-        match &self.replacement {
-            Some(replacement) => replacement.write(&self.disk, start, piece),
-            None => self.disk.write_file(&chunk, &mut state, start, piece),
+        if let Some(replacement) = &mut self.replacement {
+            return replacement.write(&self.disk, start, piece);
         }
+        self.disk.reserve_space(piece.len() as u64)?;
+        self.disk.write_file(&chunk, &mut state, start, piece)
     }
 
-    /// Creates the adoption's new file. If the replica has the content already, copies its undamaged blocks
-    /// to the new file, so that only damaged ones have to be fetched.
+    /// Creates the adoption's new storage. If the replica has the content already, copies its undamaged blocks
+    /// there, so that only damaged ones have to be fetched.
     fn create_and_prefill_replacement(&mut self, state: &mut State) -> Result<()> {
         let Self { disk, chunk, content, .. } = self;
-        let replacement =
-            self.replacement.insert(ReplacementFile::create(disk, chunk.handle, content.length)?);
+        let replacement = self.replacement.insert(Replacement::create(disk, chunk.handle, content.length)?);
         if !self.already_has_content {
             return Ok(());
         }
@@ -299,7 +262,6 @@ impl Adoption {
             let bytes = &mut buffer[..block::block_length(index, content.length) as usize];
             let read = old.read_at(bytes, block::start_of(index));
             if read.is_ok_and(|read| read == bytes.len()) && crc32fast::hash(bytes) == *crc {
-                disk.reserve_space(bytes.len() as u64)?;
                 replacement.write(disk, block::start_of(index), bytes)?;
                 self.missing.remove(&index);
             } else if state.meta.content.block_crcs.get(index as usize) == Some(crc) {
@@ -319,7 +281,7 @@ impl Drop for Adoption {
         }
         let mut state = self.chunk.state.lock();
         let result = match &self.replacement {
-            Some(replacement) => self.disk.remove_file(&replacement.path),
+            Some(replacement) => replacement.discard(&self.disk),
             // Cut off the bytes that this adoption has written past the chunk's end. If that fails, the next
             // adoption cuts them off; the replica takes no mutation until it has adopted.
             None if self.check_not_overtaken(&state).is_ok() => {

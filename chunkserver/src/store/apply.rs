@@ -52,16 +52,7 @@ enum WritePath {
 
 pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -> Result<Ticket> {
     let limit = disk.options.chunk_bytes_max.raw();
-    let mut path = {
-        let state = chunk.lock();
-        let path = choose_write_path(&state, mutation);
-        if state.meta.packed.is_some() {
-            check_mutation(chunk, &state, mutation, limit)?;
-            drop(state);
-            blocking(|| disk.unpack(chunk))?;
-        }
-        path
-    };
+    let mut path = choose_write_path(&chunk.lock(), mutation);
     loop {
         // Reserve log space before locking the chunk. If the chunk changes meanwhile, the mutation may need
         // more log space: then reserve again.
@@ -74,6 +65,11 @@ pub(crate) fn apply(disk: &Arc<Disk>, chunk: &Arc<Chunk>, mutation: &Mutation) -
         }
         disk.check_not_failed()?;
         check_mutation(chunk, &state, mutation, limit)?;
+        if state.meta.packed.is_some() {
+            drop((state, permit));
+            blocking(|| disk.unpack(chunk))?;
+            continue;
+        }
         fault::at("store::apply::begin");
         if now == WritePath::Overwrite && state.unsynced {
             state = blocking(|| sync_and_log(disk, chunk, state, &mut permit))?;

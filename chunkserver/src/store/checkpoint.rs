@@ -36,8 +36,10 @@ pub(crate) fn checkpoint(disk: &Arc<Disk>, kind: CheckpointKind) -> Result<()> {
     // records before this position, because a chunk is added to it before its record is logged.
     let cut = disk.log.next_sequence();
     let dirty = std::mem::take(&mut *disk.dirty.lock());
-    let full =
-        kind == CheckpointKind::Final || tables.changes_bytes > tables.full_bytes.max(CHANGES_BYTES_MIN);
+    // A full table frees the inodes of all tables before it.
+    let full = kind == CheckpointKind::Final
+        || tables.changes_bytes > tables.full_bytes.max(CHANGES_BYTES_MIN)
+        || disk.is_low_on_reserved_inodes();
     let bytes = write_table(disk, &tables, &dirty, Checkpoint { cut, full, kind }).inspect_err(|error| {
         // Remove the incomplete table, if there is one: it may use the last free space.
         disk.files.remove(&disk.directory.join(TEMPORARY)).unwrap_or_default();

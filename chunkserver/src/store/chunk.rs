@@ -171,10 +171,9 @@ impl Meta {
     }
 
     /// Adopts content. Serials start again from zero.
-    pub(crate) fn adopt(&mut self, version: ChunkVersion, generation: u64, content: Content) {
+    pub(crate) fn adopt(&mut self, version: ChunkVersion, content: Content) {
         let serial = Serial::default();
         self.adopted = version;
-        self.generation = generation;
         self.content = Content { serial, ..content };
         // Guard committed_before_confirm: adopted content is not known to be committed yet.
         self.commit_mark = None;

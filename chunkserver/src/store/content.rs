@@ -146,10 +146,13 @@ pub struct DiskSpaceReport {
     pub directory: std::path::PathBuf,
     /// Size of the filesystem in bytes. All sizes are 0 if the disk has failed.
     pub total_bytes: u64,
-    /// Bytes free for chunks. Excludes the headroom: space that is kept free for the log and its checkpoints.
+    /// Bytes free for chunks. Excludes the headroom: space that is kept free for the log and its checkpoints. 0 if no
+    /// inodes are free.
     pub free_bytes: u64,
     /// Free bytes that chunks may not use: the headroom, and what the filesystem reserves.
     pub reserved_bytes: u64,
+    /// Inodes free for chunks. `None` if the filesystem has no limit.
+    pub free_inodes: Option<u64>,
     pub chunks: u64,
     /// Why the disk failed, if it did.
     pub failure: Option<String>,

@@ -13,7 +13,6 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use super::block;
 use super::chunk::{Chunk, State, StoredBytes};
-use super::content::DiskSpaceReport;
 use super::error::{Error, Result, is_disk_full};
 use super::files::{File, Files, Lock, Open};
 use super::format::{PackPlace, Record};
@@ -23,16 +22,13 @@ use super::names::{chunk_directory, chunk_file_name};
 use super::open_files::OpenFiles;
 use super::options::Options;
 use super::pack::Packs;
+use super::space::Claim;
 use super::table::Tables;
 use super::work::WorkQueue;
 use crate::quick::AdaptiveDiskCalls;
 
 /// Maximum size of a log record without its data and its lists (checksums, requests, clients).
 pub(crate) const SMALL_RECORD_BYTES: usize = 256;
-
-/// Maximum number of bytes written between two checks of the free space. Far less than the space that is kept free
-/// for the log and checkpoints (`headroom_bytes`).
-const SPACE_GRANT_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) type ChunksByHandle = BTreeMap<ChunkHandle, Arc<Chunk>>;
 
@@ -81,6 +77,8 @@ pub(crate) struct Disk {
     pub(crate) renewing: Mutex<()>,
     /// Bytes that mutations may still write before the free space is checked again.
     pub(crate) space_granted: AtomicU64,
+    /// Whether only the reserved inodes were free when the space was last reported.
+    pub(crate) lacks_inodes: AtomicBool,
     /// Held while the history file is written.
     pub(crate) history: Mutex<History>,
     /// The log's next sequence number when the directory's stamp (the id that tells it from older copies) was last
@@ -124,61 +122,6 @@ impl Disk {
             return Error::DiskFull { disk: self.name() };
         }
         self.stop_disk_unless_out_of_fds(doing, cause)
-    }
-
-    pub(crate) fn space_report(&self) -> DiskSpaceReport {
-        // Don't ask a disk that hangs for its free space.
-        let answers = self.check_not_failed().and(self.check_responds());
-        let space = answers
-            .map_err(|error| error.to_string())
-            .and_then(|()| self.files.space(&self.directory).map_err(|error| error.to_string()));
-        let failure = space.as_ref().err().cloned();
-        // A failed disk has no space for anything.
-        let space = space.unwrap_or_default();
-        let headroom_bytes = self.headroom_bytes().min(space.free_bytes);
-        DiskSpaceReport {
-            directory: self.directory.clone(),
-            total_bytes: space.total_bytes,
-            free_bytes: space.free_bytes - headroom_bytes,
-            reserved_bytes: space.reserved_bytes.saturating_add(headroom_bytes),
-            chunks: self.chunks.read().len() as u64,
-            failure,
-        }
-    }
-
-    /// Space that chunks may not use: the configured headroom, plus twice the size of the checkpoint files
-    /// (tables): once for incremental tables, once for the full table that then replaces them. On a large disk the
-    /// tables need more than the configured headroom (trap T34).
-    fn headroom_bytes(&self) -> u64 {
-        let tables = self.table_bytes.load(Ordering::Relaxed);
-        self.options.headroom_bytes.saturating_add(tables.saturating_mul(2))
-    }
-
-    /// Fails if writing this many more bytes would use space that is kept free for the log and checkpoints
-    /// (trap T34).
-    pub(crate) fn check_space(&self, bytes: u64) -> Result<()> {
-        self.check_free_space_after(bytes).map(drop)
-    }
-
-    /// The bytes that chunks may still use after writing `bytes` more. Fails if `bytes` don't fit.
-    fn check_free_space_after(&self, bytes: u64) -> Result<u64> {
-        let space =
-            self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))?;
-        let left = space.free_bytes.checked_sub(self.headroom_bytes().saturating_add(bytes));
-        left.ok_or_else(|| Error::DiskFull { disk: self.name() })
-    }
-
-    /// Reserves space for new bytes. To save system calls, one check of the free space allows further writes of up to a
-    /// sixteenth of the remaining space. So checks become more frequent as the disk fills up.
-    pub(crate) fn reserve_space(&self, bytes: u64) -> Result<()> {
-        let take = |granted: u64| granted.checked_sub(bytes);
-        if self.space_granted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
-            return Ok(());
-        }
-        let left = self.check_free_space_after(bytes)?;
-        let granted = (left.min(self.headroom_bytes()) / 16).min(SPACE_GRANT_BYTES_MAX);
-        self.space_granted.store(granted, Ordering::Relaxed);
-        Ok(())
     }
 
     pub(crate) fn chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
@@ -354,6 +297,9 @@ impl Disk {
     ) -> Result<()> {
         if data.is_empty() {
             return Ok(());
+        }
+        if !state.created {
+            self.check_inodes(Claim::Replica)?;
         }
         let failed = |error: io::Error| self.stop_disk_unless_full("writing a chunk", &error);
         let file =

@@ -15,8 +15,9 @@ use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
 use super::format::Meta;
 use super::log::{AppendOptions, SyncLevel};
-use super::pack::CONTENT_BYTES_MAX;
+use super::pack::Occupant;
 use super::replica;
+use super::space::Claim;
 use super::ticket::{Completion, Ticket};
 
 /// Makes a replica at the first version, with this content as its first mutation. Replica and content are
@@ -32,9 +33,9 @@ pub(crate) fn create_with_content(
     // The commit mark can be set already: nobody reads this replica before the masters have created its file, and
     // by then the content is committed.
     let meta = Meta { adopted: version, commit_mark: Some(serial), ..empty };
-    let limit = CONTENT_BYTES_MAX.min(disk.options.chunk_bytes_max.raw());
-    let length = u32::try_from(data.len()).ok().filter(|length| (1..=limit).contains(length));
-    if let Some(length) = length.filter(|_| disk.packs.is_allowed()) {
+    let length =
+        u32::try_from(data.len()).ok().filter(|length| *length <= disk.options.chunk_bytes_max.raw());
+    if let Some(length) = length.filter(|length| disk.packs.accepts(*length)) {
         let content =
             Content { length, block_crcs: vec![crc32fast::hash(&data)], serial, ..Content::default() };
         return create_in_pack(disk, handle, Meta { content, ..meta }, data);
@@ -75,7 +76,7 @@ fn create_in_pack(
     data: Bytes,
 ) -> Result<(ReplicaState, Ticket)> {
     let (version, length) = (meta.version, meta.content.length);
-    let place = disk.write_to_pack(&data, length)?;
+    let place = disk.write_to_pack(Occupant { handle, length }, &data, Claim::Replica)?;
     let completion = Completion::default();
     let ticket = Ticket::new(0, length, completion.clone());
     let state = State { meta: Meta { packed: Some(place), ..meta }, ..State::default() };

@@ -104,7 +104,7 @@ pub(crate) struct Change {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Record {
     /// Record type 8 (1 in format 1, 10 for a replica in a pack): replaces all metadata of the replica. The first record
-    /// of a packed replica is followed by its content.
+    /// with a place in a pack is followed by the content, unless the pack was synced.
     Full { handle: ChunkHandle, meta: Meta },
     /// Record type 2: the replica got a new version, and keeps its content.
     Version { handle: ChunkHandle, version: ChunkVersion },

@@ -2,7 +2,8 @@
 //!
 //! `identity` is two lines: `gfs-chunkserver FORMAT CRC32` and JSON, whose checksum is in the first line. A
 //! copy of the directory has the same identity: the copy may replace the original, but the masters refuse the
-//! copy while the original runs.
+//! copy while the original runs. A directory with a cluster but no server id is *detached*: it joins any server of this
+//! cluster that is started with it.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +17,7 @@ use super::error::{Error, Result};
 use super::files::{File, Files, Open};
 use super::format::{FORMAT, FORMAT_WITHOUT_PACKS};
 
-const NAME: &str = "identity";
+pub(super) const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.new";
 const TITLE: &str = "gfs-chunkserver";
 const BYTES_MAX: usize = 64 * 1024;
@@ -46,6 +47,13 @@ impl IdentityFile {
     pub(crate) fn with_registration(self, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
         Self { cluster, server, ..self }
+    }
+    /// `uuid` becomes that of a new server, unless the directory joins an existing one.
+    pub(crate) fn detached(self, uuid: Uuid) -> Self {
+        Self { uuid, server: None, ..self }
+    }
+    pub(crate) fn is_detached(&self) -> bool {
+        self.cluster.is_some() && self.server.is_none()
     }
     pub(crate) fn registration(&self) -> Option<(ClusterId, ServerId)> {
         self.cluster.zip(self.server)

@@ -9,9 +9,11 @@ mod apply;
 mod block;
 mod checkpoint;
 mod chunk;
+mod compact;
 mod content;
 mod copy;
 mod deletions;
+mod detach;
 mod disk;
 mod draft;
 mod error;
@@ -33,10 +35,12 @@ mod read;
 mod recover;
 mod relocate;
 mod renew;
+mod replacement;
 mod replica;
 mod requests;
 mod scrub;
 mod segment;
+mod space;
 mod stamp;
 mod table;
 mod ticket;
@@ -59,9 +63,11 @@ use gfs_proto::random::Random;
 use parking_lot::Mutex;
 
 pub use adopt::{Adoption, Origin};
+pub use compact::{CompactionReport, PackTotals};
 pub use content::{Content, DiskSpaceReport, Durability, Membership, Mutation, REQUESTS_MAX, ReplicaState};
 pub use copy::{CopyOptions, VersionedChunk};
 pub use deletions::Deletions;
+pub(crate) use detach::{FILES_OF_DETACH, detach};
 pub use error::{Error, Result};
 pub use options::Options;
 pub use read::{FileRange, VerifiedRead};
@@ -87,6 +93,8 @@ pub struct Identity {
     pub uuid: Uuid,
     /// The server's cluster and its id there, once it has registered.
     pub registered: Option<(ClusterId, ServerId)>,
+    /// The cluster of the replicas. A new server knows it before it registers if it has a detached directory.
+    pub cluster: Option<ClusterId>,
 }
 
 /// All chunks of this server. Clones share one store.
@@ -146,12 +154,19 @@ impl Store {
         Identity {
             uuid: first.map_or(none, |identity| identity.uuid),
             registered: first.and_then(IdentityFile::registration),
+            cluster: identities.iter().find_map(|(_, identity)| identity.cluster),
         }
     }
     /// Stores cluster and server id, durably.
     /// Fails with [`Error::WrongDirectory`] if other ids are stored already; errors of the disks.
     pub fn set_identity(&self, cluster: ClusterId, server: ServerId) -> Result<()> {
         let mut identities = self.inner.identities.lock();
+        for (index, identity) in &*identities {
+            if let Some(own) = identity.cluster.filter(|own| *own != cluster) {
+                let reason = format!("belongs to cluster {own}");
+                return Err(Error::WrongDirectory { disk: self.inner.disks[*index].name(), reason });
+            }
+        }
         for (index, identity) in &mut *identities {
             let disk = &self.inner.disks[*index];
             match identity.registration() {

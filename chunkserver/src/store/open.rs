@@ -23,7 +23,7 @@ use super::log::{InlineHooks, Log, LogOptions};
 use super::names::chunk_directory;
 use super::open_files::{OpenFileLimits, OpenFiles};
 use super::options::Options;
-use super::pack::Packs;
+use super::pack::{Occupant, Packs, Usage, pack_directory};
 use super::recover::{RecoveredDisk, Recovery};
 use super::replica;
 use super::scrub::ScrubCursor;
@@ -33,7 +33,7 @@ use super::work::WorkQueue;
 use super::worker;
 use crate::quick::AdaptiveDiskCalls;
 
-const LOCK_NAME: &str = "lock";
+pub(super) const LOCK_NAME: &str = "lock";
 /// Files that show that a directory belongs to a master (`master/src/identity.rs`).
 const MASTER_IDENTITY: &str = "identity.json";
 const MASTER_LOCK: &str = "LOCK";
@@ -42,6 +42,9 @@ const MASTER_LOCK: &str = "LOCK";
 const SEGMENT_BYTES_MIN: u32 = 64 * 1024;
 /// Maximum number of disks that are recovered at the same time. Each recovery reads segments of a log into memory.
 const RECOVERIES: usize = 4;
+
+const OTHER_SERVER: &str = "it belongs to another server than the other --data directories: if its disk has moved here for \
+                            good, run `gfs detach-disk` on it first";
 
 /// A directory that this process has locked.
 struct LockedDirectory {
@@ -191,6 +194,10 @@ fn lock_directory(files: &dyn Files, path: &Path) -> Result<LockedDirectory> {
         return Err(Error::WrongDirectory { disk: disk(), reason });
     }
     files.create_directory(&chunk_directory(path)).map_err(failed)?;
+    // Some programs leave out empty directories when they copy.
+    if identity.as_ref().is_some_and(|identity| identity.allows_packs) {
+        files.create_directory(&pack_directory(path)).map_err(failed)?;
+    }
     files.sync_directory(path).map_err(failed)?;
     let history = History::load(files, path)?;
     Ok(LockedDirectory { path: path.to_owned(), lock, identity, history })
@@ -232,18 +239,20 @@ fn belongs_to_a_master(files: &dyn Files, path: &Path) -> io::Result<bool> {
 }
 
 /// Checks that all directories belong to one server, and returns their identities. Makes an identity for each
-/// new directory.
+/// new directory, and gives detached ones to this server.
 fn check_or_create_identities(
     files: &dyn Files,
     directories: &mut [LockedDirectory],
     add_directories: bool,
     random: &dyn Random,
 ) -> Result<Vec<IdentityFile>> {
-    let known = directories.iter().find_map(|directory| directory.identity.clone());
-    let uuid = known.as_ref().map_or_else(|| Uuid::from_bytes(random.bits128()), |known| known.uuid);
+    let identities = || directories.iter().filter_map(|directory| directory.identity.as_ref());
+    let known = identities().min_by_key(|identity| identity.is_detached());
+    let uuid = known.map_or_else(|| Uuid::from_bytes(random.bits128()), |known| known.uuid);
     // Take the registration from any directory that has it: an interrupted registration was stored only in
     // some directories.
     let registered = directories.iter().find_map(|directory| directory.identity.as_ref()?.registration());
+    let cluster = identities().find_map(|identity| identity.cluster);
     let mut agreed: Vec<IdentityFile> = Vec::new();
     for directory in &*directories {
         let disk = || directory.path.display().to_string();
@@ -253,6 +262,7 @@ fn check_or_create_identities(
             (Some(_), Ok(None)) => {
                 return wrong("the directory was emptied: it has an identity and nothing else");
             }
+            (Some(identity), _) if identity.is_detached() => identity.clone().detached(uuid),
             (Some(identity), _) => identity.clone(),
             (None, Ok(Some(loaded))) if !loaded.chunks.is_empty() => {
                 return wrong("it has chunks, but its file `identity` is missing");
@@ -265,16 +275,21 @@ fn check_or_create_identities(
             }
             (None, _) => IdentityFile::new(uuid, Uuid::from_bytes(random.bits128()), registered),
         };
+        if identity.cluster.is_some_and(|own| Some(own) != cluster) {
+            return wrong(
+                "it belongs to another server than the --data directories before it, in another cluster",
+            );
+        }
         if identity.uuid != uuid {
-            return wrong("it belongs to another server than the --data directories before it");
+            return wrong(OTHER_SERVER);
         }
         if agreed.iter().any(|other| other.directory == identity.directory) {
             return wrong("another --data directory is the same one, or a copy of it");
         }
         let identity = match identity.registration() {
-            None => identity.with_registration(registered),
-            Some(_) if identity.registration() == registered => identity,
-            Some(_) => return wrong("it belongs to another server than the --data directories before it"),
+            None if registered.is_some() => identity.with_registration(registered),
+            own if own == registered => identity,
+            None | Some(_) => return wrong(OTHER_SERVER),
         };
         agreed.push(identity);
     }
@@ -316,10 +331,11 @@ fn start_disk(
     let path = directory.path.clone();
     let table_bytes = recovered.tables.full_bytes;
     let allows_packs = directory.identity.as_ref().is_some_and(|identity| identity.allows_packs);
-    let packs = Packs::new(
-        allows_packs,
-        recovered.chunks.values().filter_map(|chunk| chunk.state.lock().meta.packed),
-    );
+    let places = recovered.chunks.values().filter_map(|chunk| {
+        let state = chunk.state.lock();
+        Some((state.meta.packed?, Occupant { handle: chunk.handle, length: state.length() }))
+    });
+    let packs = Packs::new(allows_packs, Usage::recovered(places));
     let disk = Arc::new(Disk {
         directory: directory.path,
         options,
@@ -342,6 +358,7 @@ fn start_disk(
         name_changes: AtomicU64::new(0),
         names_synced: Mutex::new(0),
         space_granted: AtomicU64::new(0),
+        lacks_inodes: AtomicBool::new(false),
         history: Mutex::new(directory.history),
         stamped_at: AtomicU64::new(recovered.next_sequence),
         lock: Mutex::new(Some(directory.lock)),
@@ -351,7 +368,7 @@ fn start_disk(
 }
 
 /// Removes one of two replicas of a chunk on different disks. Duplicates arise when a failed disk returns after
-/// its replicas were made again on another disk. The newer version stays. Equal versions mean that a disk failed
+/// its replicas were made again on another disk, and when a disk comes from another server. The newer version stays. Equal versions mean that a disk failed
 /// while the replica was being made, so the fuller replica stays. An error stops only the affected disk.
 fn remove_duplicate_replicas(disks: &[Arc<Disk>]) {
     for (index, disk) in disks.iter().enumerate() {

@@ -1,12 +1,16 @@
 //! Packs: files that hold the content of many small replicas, so that these need no files of their own
 //! (docs/decisions/0042).
 //!
-//! Only a draft enters a pack. Its bytes go to the pack's page cache and to the log, and the next checkpoint syncs the
-//! pack. They never change there: the first mutation moves the replica to a file of its own. No place in a pack is used
-//! twice. A freed one becomes a hole, and a pack without replicas is removed.
+//! A content that arrives whole enters a pack: a draft, or a copy from another server or disk. Its bytes go to the
+//! pack's page cache and to the log, and the next checkpoint syncs the pack. They never change there: the first mutation
+//! moves the replica to a file of its own. No place in a pack is used twice. A freed one becomes a hole, and a pack
+//! without replicas is removed. `compact.rs` frees the space that holes don't.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod usage;
+
+use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +18,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gfs_proto::size::BLOCK_BYTES;
 use parking_lot::Mutex;
 
-use super::adopt::ReplacementFile;
 use super::chunk::Chunk;
 use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
@@ -22,10 +25,14 @@ use super::files::{File, Files, Open};
 use super::format::{PackPlace, Record};
 use super::log::AppendOptions;
 use super::read;
+use super::replacement::ReplacementFile;
+use super::space::Claim;
+
+pub(crate) use usage::{Occupant, Usage};
 
 /// Largest content in a pack: one block, with one checksum.
 pub(crate) const CONTENT_BYTES_MAX: u32 = BLOCK_BYTES;
-/// Size of a full pack. On a filesystem without holes, one replica can keep this much space in use.
+/// Size of a full pack.
 pub(crate) const PACK_BYTES: u32 = 16 << 20;
 /// Contents begin at multiples of this. So each has its own blocks of the disk: they can be freed, and a torn write
 /// can't damage a neighbour.
@@ -54,23 +61,11 @@ pub(crate) struct Packs {
     /// Whether the disk has a format that may have packs.
     is_allowed: AtomicBool,
     /// Held only briefly, never while waiting for the disk or another lock.
-    usage: Mutex<Usage>,
-}
-
-#[derive(Default)]
-struct Usage {
-    /// The first free place of the pack that is being filled.
-    next: Option<PackPlace>,
-    /// For each pack, how many need it: its replicas, a running sync, and `next`.
-    users: BTreeMap<u64, u64>,
-    unsynced: BTreeSet<u64>,
+    pub(super) usage: Mutex<Usage>,
 }
 
 impl Packs {
-    /// `places` has the place of each packed replica.
-    pub(crate) fn new(is_allowed: bool, places: impl Iterator<Item = PackPlace>) -> Self {
-        let mut usage = Usage::default();
-        places.for_each(|place| *usage.users.entry(place.pack).or_default() += 1);
+    pub(crate) fn new(is_allowed: bool, usage: Usage) -> Self {
         Self { is_allowed: is_allowed.into(), usage: Mutex::new(usage) }
     }
 
@@ -80,32 +75,38 @@ impl Packs {
     pub(crate) fn allow(&self) {
         self.is_allowed.store(true, Ordering::Release);
     }
+    /// Whether a content of this length goes into a pack.
+    pub(crate) fn accepts(&self, length: u32) -> bool {
+        (1..=CONTENT_BYTES_MAX).contains(&length) && self.is_allowed()
+    }
 }
 
 impl Disk {
     /// Writes a content to a new place, into the page cache. The caller logs it, or frees the place.
-    pub(crate) fn write_to_pack(&self, data: &[u8], length: u32) -> Result<PackPlace> {
-        let bytes = length.next_multiple_of(ALIGN_BYTES);
-        self.reserve_space(bytes.into())?;
-        let (place, full) = {
-            let mut usage = self.packs.usage.lock();
-            let full = usage.next.take_if(|next| next.offset + bytes > PACK_BYTES);
-            let place = usage.next.unwrap_or_else(|| PackPlace { pack: self.next_generation(), offset: 0 });
-            *usage.users.entry(place.pack).or_insert(1) += 1;
-            usage.next = Some(PackPlace { offset: place.offset + bytes, ..place });
-            (place, full)
+    pub(crate) fn write_to_pack(&self, occupant: Occupant, data: &[u8], claim: Claim) -> Result<PackPlace> {
+        match claim {
+            Claim::Replica => self.reserve_space(occupant.place_bytes().into())?,
+            Claim::Compaction => self.check_space_for_compaction(occupant.place_bytes().into())?,
+        }
+        let in_open_pack = self.packs.usage.lock().take_place_in_open_pack(occupant);
+        let (place, full) = match in_open_pack {
+            Some(place) => (place, None),
+            None => {
+                self.quick.run(|| self.check_inodes(claim))?;
+                self.packs.usage.lock().take_place(occupant, self.next_generation())
+            }
         };
         let written = self.quick.run(|| {
-            full.map_or(Ok(()), |full| self.release_pack(full.pack))?;
+            full.map_or(Ok(()), |full| self.release_pack(full))?;
             let pack = self.open_file(&pack_path(&self.directory, place.pack), Open::Create);
             let written = pack.and_then(|pack| pack.write_at(data, place.offset.into()));
             written.map_err(|error| self.stop_disk_unless_full("writing a pack", &error))
         });
         if let Err(error) = written {
-            self.quick.run(|| self.free_place(place, length))?;
+            self.quick.run(|| self.free_place(place, occupant.length))?;
             return Err(error);
         }
-        self.packs.usage.lock().unsynced.insert(place.pack);
+        self.packs.usage.lock().mark_unsynced(place.pack);
         Ok(place)
     }
 
@@ -115,53 +116,56 @@ impl Disk {
 
     /// Gives the space of a content back. No durable record may name its place any more.
     pub(crate) fn free_place(&self, place: PackPlace, length: u32) -> Result<()> {
-        let bytes = length.next_multiple_of(ALIGN_BYTES).into();
-        if let Err(error) =
-            self.open_pack(place.pack).and_then(|pack| pack.punch_hole(place.offset.into(), bytes))
-        {
-            tracing::debug!(%error, "could not make a hole in a pack: the space is freed with the whole pack");
-        }
-        self.release_pack(place.pack)
+        let start = u64::from(place.offset);
+        self.make_hole(place.pack, start..start + u64::from(length.next_multiple_of(ALIGN_BYTES)));
+        self.vacate_place(place)
     }
 
-    fn release_pack(&self, pack: u64) -> Result<()> {
-        let mut usage = self.packs.usage.lock();
-        let Some(users) = usage.users.get_mut(&pack) else { return Ok(()) };
-        *users -= 1;
-        if *users > 0 {
-            return Ok(());
+    /// Like [`Self::free_place`], but makes no hole.
+    pub(super) fn vacate_place(&self, place: PackPlace) -> Result<()> {
+        let is_unused = self.packs.usage.lock().vacate(place);
+        if is_unused { self.remove_file(&pack_path(&self.directory, place.pack)) } else { Ok(()) }
+    }
+
+    /// Returns whether the hole was made.
+    pub(super) fn make_hole(&self, pack: u64, range: Range<u64>) -> bool {
+        let made =
+            self.open_pack(pack).and_then(|file| file.punch_hole(range.start, range.end - range.start));
+        if let Err(error) = &made {
+            tracing::debug!(%error, "could not make a hole in a pack: compaction frees the space");
         }
-        usage.users.remove(&pack);
-        usage.unsynced.remove(&pack);
-        drop(usage);
-        self.remove_file(&pack_path(&self.directory, pack))
+        made.is_ok()
+    }
+
+    /// Ends a hold on a pack, and removes the pack if nothing else needs it.
+    pub(super) fn release_pack(&self, pack: u64) -> Result<()> {
+        let is_unused = self.packs.usage.lock().release(pack);
+        if is_unused { self.remove_file(&pack_path(&self.directory, pack)) } else { Ok(()) }
     }
 
     /// Makes all that was written to packs durable, with their names. Only checkpoints call this, one at a time.
     pub(crate) fn sync_packs(&self) -> Result<()> {
-        let packs = {
-            let mut usage = self.packs.usage.lock();
-            let packs = std::mem::take(&mut usage.unsynced);
-            packs.iter().for_each(|pack| *usage.users.entry(*pack).or_default() += 1);
-            packs
-        };
+        let packs = self.packs.usage.lock().take_and_hold_unsynced();
+        let synced = self.sync_held_packs(&packs);
+        if synced.is_err() {
+            packs.iter().for_each(|pack| self.packs.usage.lock().mark_unsynced(*pack));
+        }
+        packs.iter().try_for_each(|pack| self.release_pack(*pack)).and(synced)
+    }
+
+    /// Makes some packs and their names durable. The caller has a hold on each, or a place in it.
+    pub(super) fn sync_held_packs(&self, packs: &BTreeSet<u64>) -> Result<()> {
         if packs.is_empty() {
             return Ok(());
         }
-        let sync = |pack: &u64| {
+        for pack in packs {
             let file = self
                 .open_pack(*pack)
                 .map_err(|error| self.stop_disk_unless_out_of_fds("opening a pack", &error))?;
-            file.sync_data().map_err(|error| self.fail("syncing a pack", &error))
-        };
-        let synced = packs.iter().try_for_each(sync).and_then(|()| {
-            let synced = self.files.sync_directory(&pack_directory(&self.directory));
-            synced.map_err(|error| self.stop_disk_unless_out_of_fds("syncing a directory", &error))
-        });
-        if synced.is_err() {
-            self.packs.usage.lock().unsynced.extend(&packs);
+            file.sync_data().map_err(|error| self.fail("syncing a pack", &error))?;
         }
-        packs.iter().try_for_each(|pack| self.release_pack(*pack)).and(synced)
+        let synced = self.files.sync_directory(&pack_directory(&self.directory));
+        synced.map_err(|error| self.stop_disk_unless_out_of_fds("syncing a directory", &error))
     }
 
     /// Moves a replica from its pack to a file of its own, durably. Waits for the disk.

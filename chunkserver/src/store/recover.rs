@@ -347,9 +347,10 @@ fn replay_record(
             if chunks.get(&handle).is_none_or(|chunk| chunk.as_of < sequence) {
                 let mut replayed = ReplayedChunk::new(meta, sequence);
                 if replayed.meta.packed.is_some() {
-                    // This record or an earlier one has the content, which may be missing in the pack.
-                    replayed.logged =
-                        chunks.remove(&handle).map(|earlier| earlier.logged).unwrap_or_default();
+                    // This record or an earlier one with the same place may have content that is missing in the pack.
+                    let earlier =
+                        chunks.remove(&handle).filter(|earlier| earlier.meta.packed == replayed.meta.packed);
+                    replayed.logged = earlier.map(|earlier| earlier.logged).unwrap_or_default();
                     replayed.logged.push(sequence);
                 }
                 chunks.insert(handle, replayed);

@@ -1,6 +1,6 @@
 //! Moves replicas from one disk of this server to another, so that a new disk fills and a full one gets room.
 //!
-//! The replica's file is first copied to the new disk. Then the new disk logs the whole replica, and after that
+//! The replica's content is first copied to the new disk. Then the new disk logs the whole replica, and after that
 //! the old disk logs its removal. After a crash in between, both disks have the replica, and the next start
 //! removes one of the two (see `open.rs`).
 
@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use gfs_proto::id::ChunkHandle;
 
-use super::adopt::ReplacementFile;
 use super::chunk::{Chunk, State};
 use super::content::DiskSpaceReport;
 use super::disk::{Disk, SMALL_RECORD_BYTES};
 use super::error::{Error, Result};
 use super::format::Meta;
-use super::log::AppendOptions;
+use super::replacement::Replacement;
+use super::space::INODES_RESERVED;
 use super::{read, replica};
 
 /// Bytes copied at a time.
@@ -30,7 +30,7 @@ pub struct Relocation {
     chunk: Arc<Chunk>,
     /// The metadata of the replica when it was copied.
     meta: Meta,
-    file: ReplacementFile,
+    copy: Replacement,
     is_used: bool,
 }
 
@@ -44,7 +44,9 @@ pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Optio
         u128::from(disk.free_bytes) * 1_000_000 / u128::from(disk.total_bytes.max(1))
     };
     let (from, fullest) = usable().filter(|(_, disk)| disk.chunks > 0).min_by_key(|(_, disk)| free(disk))?;
-    let (to, emptiest) = usable().max_by_key(|(_, disk)| free(disk))?;
+    // A disk that got a few inodes back would lose them again, and replicas would move to and fro.
+    let has_inodes = |disk: &DiskSpaceReport| disk.free_inodes.is_none_or(|free| free >= INODES_RESERVED);
+    let (to, emptiest) = usable().filter(|(_, disk)| has_inodes(disk)).max_by_key(|(_, disk)| free(disk))?;
     (free(emptiest) > free(fullest) + u128::from(1_000_000 / EVEN_PARTS)).then_some((from, to))
 }
 
@@ -70,19 +72,18 @@ pub(crate) fn copy_to_disk(
         state.meta.clone()
     };
     let length = meta.content.length;
-    let file = ReplacementFile::create(to, chunk.handle, length)?;
-    let relocation =
-        Relocation { from: from.clone(), to: to.clone(), chunk: chunk.clone(), meta, file, is_used: false };
+    let copy = Replacement::create(to, chunk.handle, length)?;
+    let mut relocation =
+        Relocation { from: from.clone(), to: to.clone(), chunk: chunk.clone(), meta, copy, is_used: false };
     for at in (0..length).step_by(PIECE_BYTES as usize) {
         let data = match read::read(from, chunk, at, PIECE_BYTES.min(length - at)) {
             // The replica was truncated or removed meanwhile.
             Err(Error::OutOfRange { .. } | Error::NoSuchChunk { .. }) => return Ok(None),
             read => read?.data,
         };
-        to.reserve_space(data.len() as u64)?;
-        relocation.file.write(to, at, &data)?;
+        relocation.copy.write(to, at, &data)?;
     }
-    relocation.file.sync(to)?;
+    relocation.copy.sync(to)?;
     Ok(Some(relocation))
 }
 
@@ -107,19 +108,15 @@ impl Relocation {
             if !can_move(&state) || !is_same(&state.meta) {
                 return Ok(false);
             }
-            // The copy is synced, so a power cut can't undo acknowledged mutations.
-            Meta {
-                generation: self.file.generation,
-                has_unsynced_acks: false,
-                packed: None,
-                ..state.meta.clone()
-            }
+            // The copy is durable with its record, so a power cut can't undo acknowledged mutations.
+            Meta { has_unsynced_acks: false, ..state.meta.clone() }
         };
         let version = meta.version;
-        let bytes = meta.content.encoded_bytes() + SMALL_RECORD_BYTES;
-        let state = State { meta, created: true, name_change: self.file.name_change, ..State::default() };
-        let added =
-            replica::add_to_disk(&self.to, self.chunk.handle, state, bytes, AppendOptions::with_sync())?;
+        let options = self.copy.append_options();
+        let bytes = meta.content.encoded_bytes() + SMALL_RECORD_BYTES + options.data.len();
+        let mut state = State { meta, ..State::default() };
+        self.copy.install(&self.to, &mut state);
+        let added = replica::add_to_disk(&self.to, self.chunk.handle, state, bytes, options)?;
         let Some((_, sequence)) = added else { return Ok(false) };
         self.is_used = true;
         self.to.log.wait_durable(sequence)?;
@@ -131,7 +128,7 @@ impl Relocation {
 impl Drop for Relocation {
     fn drop(&mut self) {
         if !self.is_used
-            && let Err(error) = self.to.remove_file(&self.file.path)
+            && let Err(error) = self.copy.discard(&self.to)
         {
             let handle = self.chunk.handle;
             tracing::debug!(%handle, %error, "could not remove an unused copy: the next start removes it");

@@ -13,6 +13,7 @@ use super::disk::{Disk, SMALL_RECORD_BYTES, Storage};
 use super::error::{Error, Result};
 use super::format::{Meta, Record};
 use super::log::{AppendOptions, LogPermit};
+use super::space::Claim;
 use super::ticket::Completion;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +42,7 @@ pub(crate) fn create_empty(
     empty: EmptyReplicaKind,
 ) -> Result<Option<ReplicaState>> {
     disk.check_space(0)?;
+    disk.check_inodes(Claim::Replica)?;
     let meta = empty.meta(version, disk.next_generation());
     let state = State { meta, ..State::default() };
     let added = add_to_disk(disk, handle, state, SMALL_RECORD_BYTES, AppendOptions::with_sync())?;

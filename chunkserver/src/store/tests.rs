@@ -15,9 +15,11 @@ use super::*;
 use gfs_proto::random::SeededRandom;
 use gfs_proto::work::Workers;
 
+mod compact;
 mod copy;
 mod crash;
 mod damage;
+mod detach;
 mod doubles;
 mod draft;
 mod flips;

@@ -114,6 +114,24 @@ pub(crate) struct Master {
     pub(crate) config: Option<PathBuf>,
 }
 
+const DETACH_DISK_HELP: &str = "\
+For a disk of a dead or stopped chunkserver. Run it on the machine that has the disk; it needs no masters. Then add the \
+directory to the --data of any chunkserver of the same cluster, or start a new one with it. The directory loses the keys of \
+its former server, so a new server of a closed cluster needs an invitation.
+
+Example:
+  gfs detach-disk /disk2/gfs";
+
+#[derive(Args, Debug)]
+#[command(after_help = DETACH_DISK_HELP)]
+pub(crate) struct DetachDisk {
+    /// The directory, as it was given to --data
+    pub(crate) directory: PathBuf,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
 const CHUNKSERVER_HELP: &str = "\
 Example:
   gfs chunkserver --data /disk1/gfs,/disk2/gfs --listen 10.0.0.5:7100 \\

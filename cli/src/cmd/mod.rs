@@ -71,6 +71,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Master(args::Master { command: Some(command), .. }) => master::run(&top, command).await,
         Command::Master(args) => server::run_master(&top, args).await,
         Command::Chunkserver(args) => server::run_chunkserver(&top, args).await,
+        Command::DetachDisk(args) => server::detach_disk(&top, &args),
         Command::WatchChunkserver(args) => server::watch_chunkserver(&args).await,
         Command::Gateway(args) => gateway::run(&top, args).await,
         Command::Key(args) => key::run(&top, args).await,

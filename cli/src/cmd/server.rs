@@ -10,12 +10,12 @@ use gfs_proto::net::Listener;
 use rustix::fs::Access;
 use tokio_util::sync::CancellationToken;
 
-use crate::cmd::shell_quote;
+use crate::cmd::{print_json, print_line, shell_quote};
 use crate::exit::usage_error;
 use crate::signal::StopSignal;
 use crate::telemetry::publish_metrics;
 use crate::users::NameCache;
-use crate::{args, config};
+use crate::{args, config, local_path};
 
 pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> Result<()> {
     let (config, listen) = config::master_settings(top, flags)?;
@@ -42,6 +42,16 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
     gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
     Ok(())
+}
+
+pub(crate) fn detach_disk(top: &args::TopSettings, flags: &args::DetachDisk) -> Result<()> {
+    let directory = local_path::resolve(&flags.directory)?;
+    tokio::task::block_in_place(|| gfs_chunkserver::detach_directory(&directory))?;
+    let directory = directory.display().to_string();
+    if flags.json || top.json {
+        return print_json(&serde_json::json!({"directory": directory}));
+    }
+    print_line(&format!("{directory} is detached: add it to the --data of a chunkserver of its cluster"))
 }
 
 pub(crate) async fn watch_chunkserver(flags: &args::WatchChunkserver) -> Result<()> {

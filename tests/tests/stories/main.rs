@@ -12,6 +12,7 @@ mod balance;
 mod command_line;
 mod conditions;
 mod copies;
+mod disks;
 mod doors;
 mod drains;
 mod evidence;

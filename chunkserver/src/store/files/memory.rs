@@ -44,6 +44,8 @@ struct Machine {
     capacity_bytes: u64,
     /// Quota: writes beyond it fail, but the free space does not show it.
     quota_bytes: u64,
+    /// Maximum number of files, if there is one.
+    inodes: Option<u64>,
     /// Number of further file changes after which the simulated process dies.
     changes_until_death: Option<u64>,
     syncs_fail: bool,
@@ -77,6 +79,7 @@ impl MemoryFiles {
             process: 1,
             capacity_bytes,
             quota_bytes: u64::MAX,
+            inodes: None,
             changes_until_death: None,
             syncs_fail: false,
             sync_fails_once: None,
@@ -232,6 +235,11 @@ impl MemoryFiles {
         self.machine.lock().quota_bytes = quota_bytes;
     }
 
+    /// Limits the number of files.
+    pub fn set_inodes(&self, inodes: u64) {
+        self.machine.lock().inodes = Some(inodes);
+    }
+
     fn open_node(&self, node: u64, process: u64) -> Arc<dyn File> {
         if let Some(node) = self.machine.lock().nodes.get_mut(&node) {
             node.opened += 1;
@@ -291,6 +299,9 @@ impl Machine {
     fn free_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.used_bytes())
     }
+    fn free_inodes(&self) -> Option<u64> {
+        self.inodes.map(|inodes| inodes.saturating_sub(self.names.len() as u64))
+    }
     /// How many more bytes fit, and the error for a write beyond that: disk full, or quota exceeded.
     fn room_left(&self) -> (u64, io::ErrorKind) {
         let free = self.free_bytes();
@@ -319,6 +330,9 @@ impl Files for MemoryFiles {
         }
         let node = match machine.names.get(path).copied() {
             Some(node) => node,
+            None if how == Open::Create && machine.free_inodes() == Some(0) => {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
             None if how == Open::Create => {
                 machine.count_change(process)?;
                 machine.create(path)
@@ -389,7 +403,12 @@ impl Files for MemoryFiles {
         if machine.space_fails {
             return Err(io::Error::other("injected"));
         }
-        Ok(Space { total_bytes: machine.capacity_bytes, free_bytes: machine.free_bytes(), reserved_bytes: 0 })
+        Ok(Space {
+            total_bytes: machine.capacity_bytes,
+            free_bytes: machine.free_bytes(),
+            reserved_bytes: 0,
+            free_inodes: machine.free_inodes(),
+        })
     }
     fn has_own_disk(&self, _directory: &Path) -> io::Result<bool> {
         Ok(false)

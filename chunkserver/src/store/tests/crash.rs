@@ -7,7 +7,7 @@ use super::version as v;
 use super::*;
 
 /// Number of runs. The number of a run is its seed.
-const SEEDS: u64 = 30;
+const SEEDS: u64 = 40;
 const CHUNKS: u64 = 3;
 const CRASHES: u64 = 4;
 const STEPS: u64 = 60;
@@ -100,6 +100,9 @@ impl Run {
     fn run(&mut self) {
         for _ in 0..CRASHES {
             let store = open_in(&self.files, self.random.bits64()).unwrap();
+            if self.seed % 2 == 1 {
+                store.allow_packs().unwrap();
+            }
             let ends_well = self.below(8) == 0;
             if !ends_well {
                 self.memory.die_after(1 + self.below(150));
@@ -225,6 +228,7 @@ impl Run {
     }
 
     fn step(&mut self, store: &Store) -> Result<()> {
+        store.compact_packs();
         let chunk = self.below(CHUNKS);
         let Some(world) = self.world(chunk).cloned() else {
             let version = 1 + self.below(3);
@@ -323,7 +327,10 @@ impl Run {
         match self.below(4) {
             0 => {}
             1 => held.bytes.extend(pattern(self.below(150_000) as usize, self.random.bits64())),
-            2 => held.bytes = pattern(self.below(200_000) as usize, self.random.bits64()).to_vec(),
+            2 => {
+                let limit = if self.below(2) == 0 { 60_000 } else { 200_000 };
+                held.bytes = pattern(self.below(limit) as usize, self.random.bits64()).to_vec();
+            }
             _ => {
                 // Give the content a different second half than this replica has.
                 held.bytes.truncate(held.bytes.len() / 2);

@@ -477,7 +477,10 @@ fn wrong_directories_are_refused_with_the_reason() {
     assert!(reason(open(&["/disk", "/copy"], options())).starts_with("another --data"));
     assert!(reason(open(&["/disk", "/new"], options())).starts_with("the directory is empty"));
     let both = open(&["/disk", "/new"], Options { add_directories: true, ..options() }).unwrap();
-    assert_eq!(both.identity(), Identity { uuid, registered: Some((cluster, server)) });
+    assert_eq!(
+        both.identity(),
+        Identity { uuid, registered: Some((cluster, server)), cluster: Some(cluster) }
+    );
     both.close().unwrap();
     let other = open(&["/other"], options()).unwrap();
     other.close().unwrap();

@@ -4,27 +4,90 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-fn open_with_packs(files: &Arc<dyn Files>, seed: u64) -> Store {
+pub(super) fn open_with_packs(files: &Arc<dyn Files>, seed: u64) -> Store {
     let store = open_in(files, seed).unwrap();
     store.allow_packs().unwrap();
     store
 }
-fn put(store: &Store, chunk: u64, data: &Bytes) -> Result<()> {
+pub(super) fn put(store: &Store, chunk: u64, data: &Bytes) -> Result<()> {
     store.create_with_content(handle(chunk), data.clone())?.1.wait()
 }
-fn files_in(memory: &MemoryFiles, directory: &str) -> Vec<PathBuf> {
+pub(super) fn files_in(memory: &MemoryFiles, directory: &str) -> Vec<PathBuf> {
     memory.paths().into_iter().filter(|path| path.starts_with(directory)).collect()
 }
 /// Gives a replica the next version with the content that it has, as a grant does.
-fn regrant(store: &Store, chunk: u64) -> Result<ChunkVersion> {
+pub(super) fn regrant(store: &Store, chunk: u64) -> Result<ChunkVersion> {
     let next = store.state(handle(chunk))?.version.next();
     store.store_version(handle(chunk), next, Membership::Base)?;
     store.begin_adoption(handle(chunk), next, store.content(handle(chunk))?, Origin::Own)?.commit()?;
     Ok(next)
 }
-fn extend(store: &Store, chunk: u64, data: &Bytes) -> Result<()> {
+pub(super) fn extend(store: &Store, chunk: u64, data: &Bytes) -> Result<()> {
     let version = regrant(store, chunk)?;
     store.apply(handle(chunk), &Mutation { version, ..append(1, data.clone()) })?.wait()
+}
+/// Copies a content from another server, as a repair does.
+fn fetch(store: &Store, chunk: u64, data: &Bytes) -> Result<()> {
+    store.store_version(handle(chunk), version(2), Membership::Joiner)?;
+    let block_crcs = data.chunks(BLOCK_BYTES as usize).map(crc32fast::hash).collect();
+    let content = Content { length: data.len() as u32, block_crcs, ..Content::default() };
+    let mut adoption = store.begin_adoption(handle(chunk), version(2), content, Origin::Unknown)?;
+    adoption.write(0, data)?;
+    adoption.commit().map(drop)
+}
+
+#[test]
+fn small_copies_are_packed() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    let contents = [1, 64 << 10, (64 << 10) + 1].map(|length| pattern(length, 1));
+    (1..).zip(&contents).for_each(|(chunk, data)| fetch(&store, chunk, data).unwrap());
+    let [source, target] = [2, 4].map(|chunk| VersionedChunk { handle: handle(chunk), version: version(2) });
+    store.copy(source, target, CopyOptions::default()).unwrap();
+    assert_eq!((files_in(&memory, "/disk/packs").len(), files_in(&memory, "/disk/chunks").len()), (1, 1));
+    memory.cut_power(&SeededRandom::new(1));
+    drop(store);
+    let store = open_in(&files, 2).unwrap();
+    assert!((1..).zip(&contents).all(|(chunk, data)| whole(&store, handle(chunk)).unwrap() == data));
+    assert_eq!(whole(&store, handle(4)).unwrap(), contents[1]);
+}
+
+#[test]
+fn abandoned_copy_frees_its_place() {
+    let (_, files) = memory();
+    let store = open_with_packs(&files, 1);
+    put(&store, 1, &pattern(100, 1)).unwrap();
+    store.store_version(handle(2), version(1), Membership::Joiner).unwrap();
+    let content = store.content(handle(1)).unwrap();
+    let mut adoption = store.begin_adoption(handle(2), version(1), content, Origin::Unknown).unwrap();
+    adoption.write(0, &pattern(100, 1)).unwrap();
+    drop(adoption);
+    assert_eq!(store.pack_totals()[0].freed_bytes, 4096);
+}
+
+#[test]
+fn disk_without_inodes_is_full_and_starts_again() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    put(&store, 1, &pattern(100, 1)).unwrap();
+    memory.set_inodes(memory.paths().len() as u64 + space::INODES_RESERVED + 1);
+    let large = pattern(70_000, 2);
+    fetch(&store, 2, &large).unwrap();
+    let is_full = |outcome| matches!(outcome, Err(Error::DiskFull { .. }));
+    assert!(is_full(fetch(&store, 3, &large)) && is_full(put(&store, 4, &large)));
+    assert!(is_full(extend(&store, 1, &large)));
+    let report = store.disks().remove(0);
+    assert_eq!((report.free_bytes, report.free_inodes, report.failure), (0, Some(0), None));
+    // Each checkpoint makes a file.
+    for _ in 0..2 * space::INODES_RESERVED {
+        checkpoint::checkpoint(&store.inner.disks[0], checkpoint::CheckpointKind::Periodic).unwrap();
+    }
+    store.close().unwrap();
+    let store = open_in(&files, 2).unwrap();
+    assert!(is_full(put(&store, 5, &pattern(100, 5))), "a new pack needs an inode");
+    store.delete(handle(2), version(2)).unwrap();
+    assert!(store.disks()[0].free_bytes > 0);
+    put(&store, 5, &pattern(100, 5)).unwrap();
 }
 
 #[test]
@@ -107,6 +170,7 @@ fn damage_in_a_pack_costs_one_replica_and_is_repaired() {
     repair.write(0, &data).unwrap();
     repair.commit().unwrap();
     assert!((1..=2).all(|chunk| whole(&store, handle(chunk)).unwrap() == data));
+    extend(&store, 1, &data).unwrap();
     store.close().unwrap();
     files.remove(&pack).unwrap();
     let corrupt: Vec<_> = open_in(&files, 2).unwrap().list().iter().map(|replica| replica.corrupt).collect();

@@ -75,14 +75,37 @@ fn moving_a_replica_survives_any_crash() {
 }
 
 #[test]
+fn small_replica_moves_into_a_pack_and_survives_any_crash() {
+    let bytes = pattern(1000, 1);
+    for changes in 0.. {
+        let (memory, files) = memory();
+        let (store, other) = one(&files, &bytes);
+        store.allow_packs().unwrap();
+        memory.die_after(changes);
+        // From a file into a pack, and from there into another pack.
+        let moved = [other, 1 - other].iter().try_for_each(|disk| {
+            store.copy_to_disk(handle(1), *disk)?.unwrap().finish().map(|is_moved| assert!(is_moved))
+        });
+        let cut_off = memory.is_dead();
+        drop(store);
+        memory.cut_power(&SeededRandom::new(changes));
+        let store = open_on(&files, 3);
+        assert_eq!((whole(&store, handle(1)).unwrap(), on(&store).iter().sum()), (bytes.clone(), 1_u64));
+        if !cut_off {
+            moved.unwrap();
+            assert!(memory.paths().iter().all(|path| !path.to_str().unwrap().contains("/chunks/")));
+            break;
+        }
+    }
+}
+
+#[test]
 fn disks_are_uneven_if_one_is_much_fuller() {
     let disk = |free_bytes, total_bytes, chunks| DiskSpaceReport {
-        directory: PathBuf::new(),
         total_bytes,
         free_bytes,
-        reserved_bytes: 0,
         chunks,
-        failure: None,
+        ..DiskSpaceReport::default()
     };
     let uneven = |disks: &[DiskSpaceReport]| crate::store::relocate::fullest_and_emptiest_if_uneven(disks);
     assert_eq!(uneven(&[disk(90, 100, 1), disk(10, 100, 1), disk(50, 100, 1)]), Some((1, 0)));
@@ -95,4 +118,6 @@ fn disks_are_uneven_if_one_is_much_fuller() {
     let failed = DiskSpaceReport { failure: Some("dead".into()), ..disk(0, 0, 0) };
     assert_eq!(uneven(&[disk(90, 100, 1), failed]), None);
     assert_eq!(uneven(&[]), None);
+    let few_inodes = DiskSpaceReport { free_inodes: Some(1), ..disk(90, 100, 1) };
+    assert_eq!(uneven(&[few_inodes, disk(10, 100, 1)]), None);
 }

@@ -167,8 +167,8 @@ impl ProblemCounts {
                 exit::CORRUPTION,
             ),
             (_, 1.., ..) => advice(
-                "bring back the servers or disks that held the lost chunks; if they are gone for good, restore the files from a \
-                 backup or `gfs rm` them",
+                "bring back the servers or disks that held the lost chunks (`gfs detach-disk` lets another server use a disk); if \
+                 they are gone for good, restore the files from a backup or `gfs rm` them",
                 exit::CORRUPTION,
             ),
             (_, _, 1.., ..) => advice(
