@@ -176,7 +176,8 @@ impl ProblemCounts {
                 exit::CORRUPTION,
             ),
             (.., 1.., _) => advice(
-                "start the servers that are away; if they are lost for good, the commands above choose an older replica",
+                "start the servers that are away, or give their disks to others (`gfs detach-disk`); if they are lost for good, \
+                 the commands above choose an older replica",
                 exit::UNAVAILABLE,
             ),
             (.., 1..) if without_space > 0 => advice(
