@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use futures::TryStreamExt;
-use gfs_client::{Client, Comparison, Options};
+use gfs_client::Comparison;
+use gfs_client::fs::{File, Gfs, Kind};
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
 use gfs_tests::{Cluster, compare_states, eventually};
 
@@ -117,7 +117,7 @@ async fn goals(cluster: &Cluster) -> Result<Goals> {
     // A chunk shared by snapshots counts once.
     let mut seen = BTreeSet::new();
     for file in files(&client).await? {
-        for chunk in file.chunks().await? {
+        for chunk in client.admin().chunks(&file).await? {
             if seen.insert(chunk.handle) {
                 goals.chunks += 1;
                 goals.replicas += u64::from(chunk.goal);
@@ -132,34 +132,22 @@ async fn goals(cluster: &Cluster) -> Result<Goals> {
 /// until an operator decides (docs/decisions/0029).
 async fn release_orphans(cluster: &Cluster, verdict: &mut Verdict) -> Result<()> {
     let client = client(cluster).await?;
-    let orphans = client.orphans(ChunkHandle::default()).await?;
+    let orphans = client.admin().orphans(ChunkHandle::default()).await?;
     if !orphans.is_empty() {
         verdict.note(format!("{} orphans released after a restart of all masters", orphans.len()));
-        client.release_orphans().await?;
+        client.admin().release_orphans().await?;
     }
     Ok(())
 }
 
-async fn client(cluster: &Cluster) -> Result<Client> {
-    let options = Options { patience: Duration::from_secs(20), ..Options::default() };
-    cluster.client_with(&cluster.masters(), options).await
+async fn client(cluster: &Cluster) -> Result<Gfs> {
+    Ok(cluster.connect().patience(Duration::from_secs(20)).await?)
 }
 
 /// All files of the namespace.
-async fn files(client: &Client) -> Result<Vec<gfs_client::File>> {
-    let mut files = Vec::new();
-    let mut directories = vec!["/".to_owned()];
-    while let Some(directory) = directories.pop() {
-        let entries: Vec<_> = client.list(&directory).try_collect().await?;
-        for entry in entries {
-            if entry.is_directory() {
-                directories.push(format!("{}/{}", directory.trim_end_matches('/'), entry.name));
-            } else {
-                files.push(client.file(&entry)?);
-            }
-        }
-    }
-    Ok(files)
+async fn files(client: &Gfs) -> Result<Vec<File>> {
+    let found = client.find("/").kind(Kind::File).await?;
+    found.iter().map(|found| Ok(client.file_from_attributes(&found.attributes)?)).collect()
 }
 
 /// Reads all files, as a user would.
@@ -169,7 +157,7 @@ async fn files(client: &Client) -> Result<Vec<gfs_client::File>> {
 pub(crate) async fn read_files(cluster: &Cluster) -> Result<()> {
     let client = client(cluster).await?;
     for file in files(&client).await? {
-        file.read_at(0, file.len().await?).await?;
+        file.read().await?;
     }
     Ok(())
 }
@@ -183,9 +171,9 @@ pub(crate) async fn read_everything(cluster: &Cluster) -> Result<()> {
         let client = client(cluster).await?;
         let mut damaged = Vec::new();
         for file in files(&client).await? {
-            for index in 0..file.chunks().await?.len() {
+            for index in 0..client.admin().chunks(&file).await?.len() {
                 let index = ChunkIndex::from_raw(u32::try_from(index)?);
-                if file.compare_replicas(index).await?.is_corrupt() {
+                if client.admin().compare_replicas(&file, index).await?.is_corrupt() {
                     damaged.push(format!("chunk {index} of {}", file.path()));
                 }
             }
@@ -234,10 +222,10 @@ async fn compare_chunks(cluster: &Cluster, verdict: &mut Verdict) -> Result<BTre
     let mut sound = BTreeSet::new();
     let mut compared_count = 0;
     for file in files(&client).await? {
-        for index in 0..file.chunks().await?.len() {
+        for index in 0..client.admin().chunks(&file).await?.len() {
             let index = ChunkIndex::from_raw(u32::try_from(index)?);
             let compared = eventually("all replicas answer", PATIENCE, async || {
-                let compared = file.compare_replicas(index).await?;
+                let compared = client.admin().compare_replicas(&file, index).await?;
                 all_there(&compared)?;
                 Ok(compared)
             });

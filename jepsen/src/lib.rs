@@ -8,6 +8,7 @@
 
 mod check;
 mod converge;
+mod doors;
 mod export;
 mod flaky;
 #[cfg(any(test, fuzzing))]
@@ -45,7 +46,7 @@ pub use history::{Event, Operation, pair_up};
 pub use hosts::{Placement, Site};
 pub use ledger::{Ledger, Sum, tally};
 pub use matrix::{Mixes, Strikes, cells, mixes};
-pub use measure::{Loss, Measured, Subject, measure};
+pub use measure::{Loss, Measured, Subject, WaitLimits, measure};
 pub use nemesis::{FAULTS, Fault, Needs};
 pub use outcome::{Outcome, Refusal};
 pub use power::{PowerReport, Promise, power};

@@ -6,11 +6,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::builder::PossibleValuesParser;
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
     ACTIONS, Format, Ledger, Loss, Measured, Mixes, Placement, Plan, Promise, RepairPlan, Site, StopPlan,
-    Strikes, Subject, Sweep, Verdict, WORKLOADS, cells, check_file, export, grow, measure, mixes, parse_time,
-    power, repair, report, restore, rot, run, stop, sweep, tally,
+    Strikes, Subject, Sweep, Verdict, WORKLOADS, WaitLimits, cells, check_file, export, grow, measure, mixes,
+    parse_time, power, repair, report, restore, rot, run, stop, sweep, tally,
 };
 use tokio::runtime::Runtime;
 
@@ -35,7 +36,8 @@ struct Arguments {
 enum Command {
     /// Run one workload under some faults.
     Run {
-        #[arg(long, help = workload_help())]
+        /// What the clients do.
+        #[arg(long, value_parser = workload_names())]
         workload: String,
         /// Names of faults, separated by commas, or none.
         #[arg(long, value_delimiter = ',', default_value = "none")]
@@ -61,6 +63,9 @@ enum Command {
         /// How long the clients of each run work.
         #[arg(long, default_value = "8s", value_parser = parse_time)]
         time: Duration,
+        /// Run only these workloads.
+        #[arg(long, value_delimiter = ',', value_parser = workload_names())]
+        workload: Vec<String>,
         /// Run only these mixes of faults. The faults of a mix are joined by +.
         #[arg(long, value_delimiter = ',')]
         nemesis: Vec<String>,
@@ -169,9 +174,8 @@ enum Command {
         /// How to take the server away.
         #[arg(long, value_enum, default_value_t = How::Kill)]
         by: How,
-        /// Fail if one wait is longer than this.
-        #[arg(long, value_parser = parse_time)]
-        within: Option<Duration>,
+        #[command(flatten)]
+        limits: WaitLimits,
         /// Number of rounds.
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
         rounds: u32,
@@ -231,9 +235,8 @@ enum Promised {
 }
 
 /// The names of all workloads.
-fn workload_help() -> String {
-    let names: Vec<_> = WORKLOADS.iter().map(|workload| workload.name).collect();
-    format!("One of {}", names.join(", "))
+fn workload_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(WORKLOADS.iter().map(|workload| workload.name))
 }
 
 /// A random seed.
@@ -288,9 +291,9 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             let plan = Plan { workload, nemesis, time_ms, seed, clients, operations };
             Ok(run_one(&plan, site, keep, ledger).await?.is_good())
         }
-        Command::Matrix { time, nemesis, seed } => {
+        Command::Matrix { time, workload, nemesis, seed } => {
             let runs = Runs { time, seed: seed.unwrap_or_else(draw), site, ledger };
-            run_matrix(&nemesis, &runs).await
+            run_matrix(&workload, &nemesis, &runs).await
         }
         Command::Check { file, workload } => {
             let verdict = check_file(&file, workload.as_deref())?;
@@ -335,9 +338,8 @@ async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<
             print_line(&stalls.to_string())?;
             Ok(plan.allows(&stalls))
         }
-        Command::Measure { subject, by, within, rounds, holds } => {
-            let measured = run_measure(subject, holds, by, rounds, site).await?;
-            Ok(within.is_none_or(|within| measured.longest() <= within))
+        Command::Measure { subject, by, limits, rounds, holds } => {
+            print_findings(&run_measure(subject, holds, by, rounds, site).await?.excesses(limits), None, "")
         }
         Command::Faults { points, actions, batch, strikes, seed } => {
             run_sweep(&Sweep { points, actions, batch, strikes, seed: seed.unwrap_or_else(draw) }).await
@@ -444,7 +446,7 @@ struct Runs<'a> {
     ledger: Option<&'a Ledger>,
 }
 
-async fn run_matrix(nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
+async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
     let Runs { time, seed, site, ledger } = *runs;
     let Mixes { runs: mixes, left_out } = mixes(nemesis, |needs| site.has(needs))?;
     for mix in &left_out {
@@ -453,9 +455,9 @@ async fn run_matrix(nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
     let mut strikes = Strikes::of(&left_out);
     let mut passed = 0;
     let mut failed = 0;
-    for plan in cells(&mixes, u64::try_from(time.as_millis())?, seed) {
+    for plan in cells(workloads, &mixes, u64::try_from(time.as_millis())?, seed) {
         strikes.expect(&plan.nemesis);
-        // Some workloads have nothing that these faults could affect.
+        // Some workloads need root, or have nothing that these faults could affect.
         if let Err(why) = plan.fault_names(site) {
             print_line(&format!("{:<10} left out: {why:#}", plan.workload))?;
             continue;

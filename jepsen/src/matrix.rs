@@ -21,9 +21,12 @@ pub struct Mixes {
 /// Number of clients of each run.
 const CLIENTS: u64 = 8;
 
-/// The runs of a matrix. Each run has its own seed, so that faults differ between workloads.
-pub fn cells(mixes: &[Vec<String>], time_ms: u64, seed: u64) -> impl Iterator<Item = Plan> {
-    let pairs = WORKLOADS.iter().flat_map(move |workload| mixes.iter().map(move |mix| (workload, mix)));
+/// The runs of a matrix with these workloads, or with all if none is named. Each run has its own seed, so that
+/// faults differ between workloads.
+pub fn cells(names: &[String], mixes: &[Vec<String>], time_ms: u64, seed: u64) -> impl Iterator<Item = Plan> {
+    let is_wanted = |name: &str| names.is_empty() || names.iter().any(|wanted| wanted == name);
+    let workloads = WORKLOADS.iter().filter(move |workload| is_wanted(workload.name));
+    let pairs = workloads.flat_map(move |workload| mixes.iter().map(move |mix| (workload, mix)));
     (0..).zip(pairs).map(move |(number, (workload, mix))| Plan {
         workload: workload.name.into(),
         nemesis: mix.clone(),
@@ -117,11 +120,14 @@ mod tests {
 
     #[test]
     fn each_run_of_a_matrix_has_its_own_seed() {
-        let plans: Vec<Plan> = cells(&[vec![], asked(&["kill"])], 7000, u64::MAX).collect();
+        let plans: Vec<Plan> = cells(&[], &[vec![], asked(&["kill"])], 7000, u64::MAX).collect();
         assert_eq!(plans.len(), 2 * WORKLOADS.len());
         let seeds: BTreeSet<u64> = plans.iter().map(|plan| plan.seed).collect();
         assert_eq!(seeds.len(), plans.len());
         assert_eq!((plans[0].seed, plans[1].seed, &*plans[1].nemesis[0]), (u64::MAX, 0, "kill"));
+        let some: Vec<_> =
+            cells(&asked(&["bank", "files"]), &[vec![]], 1, 1).map(|plan| plan.workload).collect();
+        assert_eq!(some, ["files", "bank"]);
     }
 
     #[test]

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use gfs_client::{Chunk, Client, File, Options};
+use gfs_client::Chunk;
+use gfs_client::fs::{File, Gfs};
 use gfs_proto::pb::ClusterStatusReply;
 use gfs_proto::size::CHUNK_BYTES_DEFAULT;
 use gfs_tests::{Cluster, Shape};
@@ -15,6 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::hosts::Site;
 use crate::runner::wait_until_whole;
+use crate::units::parse_time;
 
 /// Number of chunkservers in the cluster, and number of replicas of a chunk.
 const CHUNKSERVERS: usize = 4;
@@ -33,6 +36,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const VANISHED_FOR: Duration = Duration::from_secs(2);
 /// In the first seconds of its term, a leader waits for the fence of a lost chunkserver in any case.
 const YOUNG_LEADER: Duration = Duration::from_millis(3500);
+/// Pause of the client that reads and writes while the leader is lost.
+const DATA_PAUSE: Duration = Duration::from_millis(5);
 /// How long the masters may take to notice a missing server.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(30);
 /// How long repair may take.
@@ -80,6 +85,28 @@ pub enum Loss {
     Vanish,
 }
 
+/// How long users may wait.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct WaitLimits {
+    /// Fail if one wait is longer than this.
+    #[arg(long, value_parser = parse_time)]
+    within: Option<Duration>,
+    /// Fail if more than one wait in a hundred is longer than this.
+    #[arg(long, value_parser = parse_time)]
+    p99: Option<Duration>,
+    /// Fail if a read, or a write under a lease, takes longer than this in more than one of a hundred losses of the
+    /// leader.
+    #[arg(long, value_parser = parse_time)]
+    data_p99: Option<Duration>,
+}
+
+/// What users notice of one loss.
+struct Round {
+    wait: Duration,
+    /// The longest read or write while the leader was lost; `None` for other servers.
+    data_wait: Option<Duration>,
+}
+
 /// The measured waits.
 #[derive(Clone, Debug)]
 pub struct Measured {
@@ -87,17 +114,33 @@ pub struct Measured {
     loss: Loss,
     /// The wait of each round, in ascending order.
     waits: Vec<Duration>,
+    /// The same for reads and writes while the leader was lost.
+    data_waits: Vec<Duration>,
 }
 
 impl Measured {
-    fn add(&mut self, wait: Duration) {
-        let at = self.waits.partition_point(|other| *other <= wait);
-        self.waits.insert(at, wait);
+    fn add(&mut self, round: &Round) {
+        self.waits.push(round.wait);
+        self.waits.sort_unstable();
+        self.data_waits.extend(round.data_wait);
+        self.data_waits.sort_unstable();
     }
 
-    /// The longest wait.
-    pub fn longest(&self) -> Duration {
-        self.waits.last().copied().unwrap_or_default()
+    /// A line for each limit that is exceeded.
+    pub fn excesses(&self, limits: WaitLimits) -> Vec<String> {
+        let excess = |what: &str, waits: &[Duration], percent, limit: Option<Duration>| {
+            let (limit_ms, wait_ms) = (limit?.as_millis(), percentile_ms(waits, percent));
+            if waits.is_empty() {
+                return Some(format!("{what} is not measured for this server"));
+            }
+            (wait_ms > limit_ms).then(|| format!("{what} is {wait_ms} ms, the limit is {limit_ms} ms"))
+        };
+        let excesses = [
+            excess("the longest wait", &self.waits, 100, limits.within),
+            excess("p99 of the waits", &self.waits, 99, limits.p99),
+            excess("p99 of reads and writes", &self.data_waits, 99, limits.data_p99),
+        ];
+        excesses.into_iter().flatten().collect()
     }
 }
 
@@ -113,8 +156,13 @@ impl fmt::Display for Measured {
             at(50),
             at(90),
             at(99),
-            self.longest().as_millis()
-        )
+            at(100)
+        )?;
+        if self.data_waits.is_empty() {
+            return Ok(());
+        }
+        let at = |percent| percentile_ms(&self.data_waits, percent);
+        write!(f, "; longest read or write meanwhile: p50 {} ms, p99 {} ms", at(50), at(99))
     }
 }
 
@@ -161,10 +209,10 @@ pub async fn measure(
     // The loss makes servers log errors, which don't matter here.
     cluster.judge_elsewhere();
     // The client runs on the clients' host, because faults don't affect the control host.
-    let masters = cluster.masters();
+    let connect = cluster.connect();
     let user = site.clients().spawn(async move {
-        let client = Client::connect(&masters, Options::default()).await?;
-        let file = client.create("/measured", 0).await?;
+        let client = connect.await?;
+        let file = client.create("/measured").await?;
         anyhow::Ok(User { client, file: Arc::new(file) })
     });
     let mut user = user.await??;
@@ -183,12 +231,12 @@ pub async fn measure(
         Subject::Leader | Subject::Primary { .. } => {}
     }
     tokio::time::sleep(YOUNG_LEADER).await;
-    let mut measured = Measured { subject, loss, waits: Vec::new() };
+    let mut measured = Measured { subject, loss, waits: Vec::new(), data_waits: Vec::new() };
     for round in 0..rounds {
         match one_round(&mut cluster, subject, loss, round, &mut user, site).await {
-            Ok(wait) => {
-                progress(&format!("round {round}: {} ms", wait.as_millis()))?;
-                measured.add(wait);
+            Ok(noticed) => {
+                progress(&format!("round {round}: {} ms", noticed.wait.as_millis()))?;
+                measured.add(&noticed);
             }
             Err(error) => {
                 progress(&format!("measured before the error: {measured}"))?;
@@ -211,7 +259,7 @@ async fn one_round(
     round: u32,
     user: &mut User,
     site: &Site,
-) -> Result<Duration> {
+) -> Result<Round> {
     if subject == (Subject::Primary { holds: 0 }) {
         // Uses a new file, because the chunk of the last round may still lack a replica.
         user.begin_file(round, site).await?;
@@ -229,6 +277,11 @@ async fn one_round(
         }
         Subject::Chunkserver { .. } => fullest(cluster, &user.chunks(site).await?)?,
     };
+    let is_over = Arc::new(AtomicBool::new(false));
+    let mut data = JoinSet::new();
+    if subject == Subject::Leader {
+        data.spawn_on(longest_read_or_write(user.file.clone(), is_over.clone()), &site.clients());
+    }
     // The time that the kernel takes to end a killed process counts, too.
     let lost = Instant::now();
     take_away(cluster, &victim, loss, site)?;
@@ -238,6 +291,8 @@ async fn one_round(
         Subject::Chunkserver { .. } => wait_until_replaced(cluster).await?,
     }
     let wait = lost.elapsed();
+    is_over.store(true, Ordering::Relaxed);
+    let data_wait = data.join_next().await.transpose()?.transpose()?;
     if loss == Loss::Vanish {
         cluster.kill(&victim)?;
         tokio::time::sleep(VANISHED_FOR).await;
@@ -251,27 +306,44 @@ async fn one_round(
     if loss == Loss::Vanish {
         tokio::time::sleep(VANISHED_FOR).await;
     }
-    Ok(wait)
+    Ok(Round { wait, data_wait })
+}
+
+/// Reads and appends until it is told to stop. Returns the time of the longest call.
+async fn longest_read_or_write(file: Arc<File>, is_over: Arc<AtomicBool>) -> Result<Duration> {
+    let mut longest = Duration::ZERO;
+    loop {
+        let began = Instant::now();
+        let offset = file.append_padded("a").await.context("a write failed while the leader was lost")?;
+        let written = Instant::now();
+        let read = file.read_at(offset, 1).await.context("a read failed while the leader was lost")?;
+        ensure!(read == "a", "read {read:?} while the leader was lost");
+        longest = longest.max(written - began).max(written.elapsed());
+        if is_over.load(Ordering::Relaxed) {
+            return Ok(longest);
+        }
+        tokio::time::sleep(DATA_PAUSE).await;
+    }
 }
 
 /// The client whose wait is measured. All its calls run on the clients' host, because a connection starts on
 /// the host of its thread.
 struct User {
-    client: Client,
+    client: Gfs,
     file: Arc<File>,
 }
 
 impl User {
     async fn append(&self, site: &Site) -> Result<()> {
         let file = self.file.clone();
-        site.clients().spawn(async move { file.append("a record".into()).await }).await??;
+        site.clients().spawn(async move { file.append_padded("a record").await }).await??;
         Ok(())
     }
 
     /// Switches to a new file.
     async fn begin_file(&mut self, round: u32, site: &Site) -> Result<()> {
         let client = self.client.clone();
-        let create = async move { client.create(&format!("/measured-{round}"), 0).await };
+        let create = async move { client.create(format!("/measured-{round}")).await };
         self.file = Arc::new(site.clients().spawn(create).await??);
         Ok(())
     }
@@ -282,7 +354,7 @@ impl User {
         let appending = async move {
             loop {
                 // Errors are expected while a server is away.
-                if file.append("another record".into()).await.is_err() {
+                if file.append_padded("another record").await.is_err() {
                     tokio::time::sleep(PAUSE).await;
                 }
             }
@@ -305,13 +377,13 @@ impl User {
     }
 
     async fn chunks(&self, site: &Site) -> Result<Vec<Chunk>> {
-        let file = self.file.clone();
-        Ok(site.clients().spawn(async move { file.chunks().await }).await??)
+        let (admin, file) = (self.client.admin(), self.file.clone());
+        Ok(site.clients().spawn(async move { admin.chunks(&file).await }).await??)
     }
 
     async fn mkdir(&self, round: u32, site: &Site) -> Result<()> {
         let client = self.client.clone();
-        site.clients().spawn(async move { client.mkdir(&format!("/{round}")).await }).await??;
+        site.clients().spawn(async move { client.create_dir(format!("/{round}")).await }).await??;
         Ok(())
     }
 }
@@ -368,15 +440,37 @@ mod tests {
 
     #[test]
     fn percentiles_are_taken_from_sorted_waits() {
-        let mut measured = Measured { subject: Subject::Leader, loss: Loss::Kill, waits: Vec::new() };
-        assert_eq!(measured.longest(), Duration::ZERO);
+        let mut measured = Measured {
+            subject: Subject::Leader,
+            loss: Loss::Kill,
+            waits: Vec::new(),
+            data_waits: Vec::new(),
+        };
         for wait_ms in [30, 10, 20, 10] {
-            measured.add(Duration::from_millis(wait_ms));
+            measured.add(&Round { wait: Duration::from_millis(wait_ms), data_wait: None });
         }
         let text = measured.to_string();
         assert!(
             text.contains("lost 4 times by Kill: p50 10 ms, p90 30 ms, p99 30 ms, longest 30 ms"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn each_limit_fails_a_measurement_alone() {
+        let ms = Duration::from_millis;
+        let limits = WaitLimits { within: Some(ms(500)), p99: Some(ms(300)), data_p99: Some(ms(100)) };
+        // Some of a hundred rounds are slow.
+        for (slow, wait, data_wait, excesses) in
+            [(1, 500, 900, 0), (1, 501, 1, 1), (2, 301, 1, 1), (2, 300, 101, 1), (2, 501, 101, 3)]
+        {
+            let mut measured =
+                Measured { subject: Subject::Leader, loss: Loss::Kill, waits: vec![], data_waits: vec![] };
+            for round in 0..100 {
+                let (wait, data_wait) = if round < slow { (wait, data_wait) } else { (1, 1) };
+                measured.add(&Round { wait: ms(wait), data_wait: Some(ms(data_wait)) });
+            }
+            assert_eq!(measured.excesses(limits).len(), excesses, "{measured}");
+        }
     }
 }

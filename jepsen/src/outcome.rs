@@ -1,5 +1,6 @@
 //! What a client knows about an operation after its call has returned.
 
+use gfs_client::fs;
 use gfs_proto::Error;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +47,8 @@ pub enum Refusal {
     NotEmpty,
     /// The target lies inside the source.
     IntoItself,
+    /// The entry does not meet the condition of the call.
+    Changed,
     /// The request is invalid in every state.
     Invalid,
 }
@@ -87,8 +90,8 @@ impl<T> Outcome<T> {
     /// Only a refusal by the cluster is a `Fail`. Every error that leaves open whether the request was or
     /// will be applied is `Info`. That includes a refused connection, because the client may have sent the
     /// request over an earlier connection.
-    pub fn of_mutation(result: Result<T, Error>) -> Self {
-        match result {
+    pub fn of_mutation(result: Result<T, impl Into<Error>>) -> Self {
+        match result.map_err(Into::into) {
             Ok(value) => Self::Ok { value },
             Err(error) => match Refusal::of(&error) {
                 None => Self::Info { reason: error.to_string() },
@@ -97,10 +100,25 @@ impl<T> Outcome<T> {
         }
     }
 
+    /// Takes the SDK at its word: a change that has not [perhaps happened](fs::Error::may_have_happened) is a
+    /// `Fail`, even after a timeout. So checkers also judge this promise.
+    pub(crate) fn as_reported(result: fs::Result<T>) -> Self {
+        match result {
+            Ok(value) => Self::Ok { value },
+            Err(error) if error.may_have_happened() => Self::Info { reason: error.to_string() },
+            Err(error) => {
+                let reason = error.to_string();
+                let cause = Error::from(error);
+                let changed = matches!(cause, Error::Changed { .. }).then_some(Refusal::Changed);
+                Self::Fail { reason, refusal: changed.or(Refusal::of(&cause)) }
+            }
+        }
+    }
+
     /// Judges the result of an operation that changes nothing: it has no late effect, so every error is a
     /// `Fail`.
-    pub fn of_read(result: Result<T, Error>) -> Self {
-        match result {
+    pub fn of_read(result: Result<T, impl Into<Error>>) -> Self {
+        match result.map_err(Into::into) {
             Ok(value) => Self::Ok { value },
             Err(error) => Self::Fail { reason: error.to_string(), refusal: Refusal::of(&error) },
         }
@@ -128,7 +146,7 @@ mod tests {
     #[test]
     fn a_read_without_answer_has_failed() {
         assert!(matches!(Outcome::<()>::of_read(Err(Error::unavailable("x"))), Outcome::Fail { .. }));
-        assert_eq!(Outcome::of_read(Ok(1)), Outcome::Ok { value: 1 });
+        assert_eq!(Outcome::of_read(Ok::<_, Error>(1)), Outcome::Ok { value: 1 });
     }
 
     #[test]

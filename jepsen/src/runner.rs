@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::check::lease;
 use crate::converge;
+use crate::doors::{self, Doors};
 use crate::hosts::Site;
 use crate::inside::Inside;
 use crate::nemesis::{CHUNKSERVERS, FAULTS, Fault, FaultCounts, Needs, Nemesis, STRUCK};
@@ -69,6 +70,9 @@ impl Plan {
     /// The requested faults: those that are possible here, and those that are not.
     fn faults(&self, site: &Site) -> Result<(Vec<&'static Fault>, Vec<&'static Fault>)> {
         let workload = self.workload()?;
+        if let Some(obstacle) = doors::obstacle().filter(|_| workload.uses_doors) {
+            bail!("the workload {} is impossible here: {obstacle}", workload.name);
+        }
         let find = |name: &String| {
             let known = || FAULTS.iter().map(|fault| fault.name).collect::<Vec<_>>().join(", ");
             FAULTS
@@ -89,7 +93,7 @@ impl Plan {
     /// Names of the requested faults: those that are possible here, and those that are not.
     ///
     /// # Errors
-    /// A name is unknown, or none of the faults is possible.
+    /// A name is unknown, or the workload or all of the faults are impossible.
     pub fn fault_names(&self, site: &Site) -> Result<(Vec<&'static str>, Vec<&'static str>)> {
         let (possible, impossible) = self.faults(site)?;
         let names = |faults: Vec<&'static Fault>| faults.into_iter().map(|fault| fault.name).collect();
@@ -210,7 +214,14 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     let scene = Scene::new(cluster.masters(), Recorder::create(&history)?, plan.seed);
     // With the default lifetime, deleted files stay in the trash for days.
     let trash_expires = shape.trash < Shape::default().trash;
+    // Declared after the cluster, so that the mounts end first.
+    let mut door_processes = doors::Processes::default();
+    let doors = match workload.uses_doors {
+        true => Some(Arc::new(Doors::start(&cluster, site, plan.clients, &mut door_processes).await?)),
+        false => None,
+    };
     let scene = Arc::new(Scene {
+        doors,
         environment: cluster.environment()?,
         shadows,
         operations: plan.operations,
@@ -239,6 +250,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     }
     end.counts = fault_counts.counts;
     findings.into_iter().for_each(|finding| end.finding(finding));
+    door_processes.stop_and_judge(&mut end).await?;
     if outcome.is_ok() {
         outcome = converge::check(&cluster, &corruptions, shape.trash, &mut end).await;
     }

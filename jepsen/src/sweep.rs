@@ -25,7 +25,7 @@ use stage::Stage;
 /// The actions that are tested at each fail point, in this order.
 pub const ACTIONS: [&str; 3] = ["crash", "error", "sleep"];
 /// Workloads that run during a test.
-const LOADS: [&str; 3] = ["append", "cells", "namespace"];
+const LOADS: [&str; 4] = ["append", "cells", "namespace", "files"];
 const CLIENTS_EACH: u64 = 3;
 /// How long a fail point is armed on one server only. Afterwards it is armed on all servers of the same role.
 const ALONE: Duration = Duration::from_millis(1200);

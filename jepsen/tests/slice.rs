@@ -15,15 +15,33 @@ fn each_append_is_stored_once_despite_kills_and_cuts() {
     }
     let faults: &[&str] =
         if site.has(Needs::Network) { &["kill", "cut", "cut-leader"] } else { &["kill", "leader"] };
+    expect_good(&site, "append", faults, 4);
+}
+
+#[test]
+fn small_files_keep_their_conditions_and_links() {
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "files", &[], 1);
+}
+
+#[test]
+fn mounts_and_s3_find_what_exists_while_others_delete() {
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "doors", &[], 1);
+}
+
+fn expect_good(site: &Site, workload: &str, faults: &[&str], seed: u64) {
     let plan = Plan {
-        workload: "append".into(),
+        workload: workload.into(),
         nemesis: faults.iter().map(|name| (*name).to_owned()).collect(),
         time_ms: TIME_MS,
-        seed: 4,
+        seed,
         clients: 4,
         operations: None,
     };
-    let (directory, verdict) = Runtime::new().unwrap().block_on(run(&plan, &site)).unwrap();
+    if let Err(why) = plan.fault_names(site) {
+        eprintln!("skipped: {why}");
+        return;
+    }
+    let (directory, verdict) = Runtime::new().unwrap().block_on(run(&plan, site)).unwrap();
     // Throughput depends on the machine, and doesn't matter here.
     let doubts: Vec<_> =
         verdict.doubts.iter().filter(|doubt| !doubt.starts_with("too little load")).collect();

@@ -3,6 +3,8 @@
 pub(crate) mod append;
 pub(crate) mod bank;
 pub(crate) mod cells;
+pub(crate) mod doors;
+pub(crate) mod files;
 pub(crate) mod lease;
 pub(crate) mod lengths;
 pub(crate) mod namespace;

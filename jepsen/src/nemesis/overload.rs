@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use gfs_client::{Client, File, Options};
+use gfs_client::fs::{File, Gfs};
 use gfs_tests::Role;
 use tokio::task::JoinSet;
 
@@ -76,8 +76,8 @@ impl Nemesis<'_> {
         // This task runs on the clients' runtime, so that its connections start on the clients' host.
         let path = format!("/overload-{number}");
         let open = async move {
-            let client = Client::connect_with(&environment, &masters, Options::default()).await?;
-            anyhow::Ok(Arc::new(client.create(&path, 0).await?))
+            let client = Gfs::connect(masters).environment(&environment).await?;
+            anyhow::Ok(Arc::new(client.create(&path).await?))
         };
         let file = self.clients.spawn(open).await??;
         let mut clients = JoinSet::new();
@@ -108,7 +108,7 @@ async fn append(file: Arc<File>, stop: Arc<AtomicBool>) -> Appended {
     let record = Bytes::from(vec![0xA5; RECORD_BYTES]);
     let mut appended = Appended::default();
     while !stop.load(Ordering::Relaxed) {
-        match file.append(record.clone()).await {
+        match file.append_padded(record.clone()).await {
             Ok(_) => appended.records += 1,
             Err(error) => appended.errors.push(error.to_string()),
         }

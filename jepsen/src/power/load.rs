@@ -71,7 +71,7 @@ impl Answers {
     }
 
     /// Counts the outcome of a call.
-    fn note<T>(&mut self, result: Result<T, Error>) -> Outcome<T> {
+    fn note<T>(&mut self, result: Result<T, impl Into<Error>>) -> Outcome<T> {
         let outcome = Outcome::of_mutation(result);
         match &outcome {
             Outcome::Ok { .. } => self.acknowledged += 1,
@@ -185,7 +185,7 @@ async fn write(round: Arc<Round>, number: u64) -> Result<Answers> {
 async fn rename(round: Arc<Round>) -> Result<Answers> {
     let mut answers = Answers::default();
     let mut dice = round.dice(200);
-    let client = round.connect().await?;
+    let client = round.connect().await?.fs();
     let path = |name: &str| round.path(&format!("{NAMES}/{name}"));
     for number in 0_u64.. {
         if !round.goes_on() {
@@ -194,12 +194,12 @@ async fn rename(round: Arc<Round>) -> Result<Answers> {
         let old = answers.names.iter().choose(&mut dice).cloned();
         let new = format!("n{number}");
         let (outcome, gone, come) = match (dice.random_range(0..4), old) {
-            (0, Some(old)) => (answers.note(client.delete(&path(&old)).await), Some(old), None),
+            (0, Some(old)) => (answers.note(client.remove(path(&old)).await), Some(old), None),
             (1, Some(old)) => {
-                (answers.note(client.rename(&path(&old), &path(&new)).await), Some(old), Some(new))
+                (answers.note(client.rename(path(&old), path(&new)).await.map(drop)), Some(old), Some(new))
             }
-            (2, _) => (answers.note(client.mkdir(&path(&new)).await.map(drop)), None, Some(new)),
-            _ => (answers.note(client.create(&path(&new), 0).await.map(drop)), None, Some(new)),
+            (2, _) => (answers.note(client.create_dir(path(&new)).await.map(drop)), None, Some(new)),
+            _ => (answers.note(client.create(path(&new)).await.map(drop)), None, Some(new)),
         };
         match outcome {
             Outcome::Ok { .. } => {

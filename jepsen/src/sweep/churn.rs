@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
-use gfs_client::{Client, Durability, Options};
+use gfs_client::fs::{Durability, Gfs};
 
 /// Timeout of a call.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -31,25 +31,24 @@ pub(super) async fn churn(masters: Vec<String>) {
 fn die(masters: &[String]) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let client = Client::connect(masters, Options { patience: PATIENCE, ..Options::default() }).await?;
-        client.mkdir_all("/churn").await?;
+        let client = Gfs::connect(masters).patience(PATIENCE).await?;
+        client.create_dir("/churn").parents().await?;
         Ok(())
     })
 }
 
 async fn round(masters: &[String], number: u64, durability: Durability) -> Result<()> {
-    let options = Options { patience: PATIENCE, durability, ..Options::default() };
-    let client = Client::connect(masters, options).await?;
+    let client = Gfs::connect(masters).patience(PATIENCE).durability(durability).await?;
     let path = format!("/churn-{number}");
     let copy = format!("/churn-{number}-copy");
-    let file = client.create(&path, 0).await?;
+    let file = client.create(&path).await?;
     file.write_at(0, Bytes::from(vec![1; LARGE])).await?;
     file.write_at(1000, Bytes::from(vec![2; 5000])).await?;
     file.write_at(LARGE as u64, Bytes::from(vec![3; LARGE])).await?;
     file.flush().await?;
     file.read_at(500, 100_000).await?;
-    client.snapshot(&path, &copy).await?;
+    client.copy(&path, &copy).await?;
     file.write_at(2000, Bytes::from(vec![4; 3000])).await?;
-    client.delete(&copy).await?;
-    Ok(client.delete(&path).await?)
+    client.remove(&copy).await?;
+    Ok(client.remove(&path).await?)
 }

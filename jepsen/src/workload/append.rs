@@ -40,7 +40,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 pub(super) async fn prepare(scene: Arc<Scene>, path: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create(path, 0).await?;
+    scene.connect(LAST_PATIENCE).await?.create(path).await?;
     Ok(())
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn client(
     while scene.goes_on_after(process.performed()) {
         sequence += 1;
         let (record, bytes) = record(number, sequence, &payload(&mut dice))?;
-        let append = async { Outcome::of_mutation(file.append(bytes).await.map(Reply::At)) };
+        let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };
         process.perform(Call::Append(record), append).await?;
     }
     Ok(())
@@ -83,16 +83,18 @@ fn payload(dice: &mut StdRng) -> Vec<u8> {
 pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
     let chunk_bytes = client.chunk_bytes().raw();
-    let file = client.open(path).await?;
+    let (admin, file) = (client.admin(), client.open(path).await?);
     let mut process = scene.recorder.process();
     // A chunk looks healthy even if its primary accepts no more mutations, so append once more.
     let (last, bytes) = record(LAST_PRODUCER, 1, b"after the faults")?;
-    let append = async { Outcome::of_mutation(file.append(bytes).await.map(Reply::At)) };
+    let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };
     let appended = process.perform(Call::Append(last), append).await?;
     'layout: for round in 1..=LAYOUTS_MAX {
         let look = async {
             Outcome::of_read(
-                layout(&file).await.map(|servers| Reply::Layout { chunk_bytes: chunk_bytes.into(), servers }),
+                layout(&admin, &file)
+                    .await
+                    .map(|servers| Reply::Layout { chunk_bytes: chunk_bytes.into(), servers }),
             )
         };
         let Outcome::Ok { value: Reply::Layout { servers, .. } } =
@@ -104,7 +106,7 @@ pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
             let start = u64::from(chunk) * u64::from(chunk_bytes);
             for server in servers {
                 let scan = async {
-                    let bytes = read_replica(&file, server, start, chunk_bytes).await;
+                    let bytes = read_replica(&admin, &file, chunk.into(), server).await;
                     Outcome::of_read(bytes.map(|bytes| Reply::Scan(scan(&bytes, start))))
                 };
                 let scanned = process.perform(Call::Scan { chunk, server }, scan).await?;

@@ -53,7 +53,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 pub(super) async fn prepare(scene: Arc<Scene>, path: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create(path, 0).await?;
+    scene.connect(LAST_PATIENCE).await?.create(path).await?;
     Ok(())
 }
 
@@ -139,7 +139,7 @@ pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
     let chunk_bytes = client.chunk_bytes().raw();
     let cells_per_chunk = u64::from(chunk_bytes) / CELL_BYTES as u64;
-    let file = client.open(path).await?;
+    let (admin, file) = (client.admin(), client.open(path).await?);
     let mut process = scene.recorder.process();
     // A chunk looks healthy even if its primary accepts no more mutations, so write once more.
     let mut last = Vec::new();
@@ -156,7 +156,9 @@ pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
     }
     'layout: for round in 1..=LAYOUTS_MAX {
         let look = async {
-            Outcome::of_read(layout(&file).await.map(|servers| Reply::Layout { cells_per_chunk, servers }))
+            Outcome::of_read(
+                layout(&admin, &file).await.map(|servers| Reply::Layout { cells_per_chunk, servers }),
+            )
         };
         let Outcome::Ok { value: Reply::Layout { servers, .. } } =
             process.perform(Call::Layout, look).await?
@@ -166,8 +168,7 @@ pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
         for (chunk, servers) in (0_u64..).zip(servers) {
             for server in servers {
                 let scan = async {
-                    let start = chunk * u64::from(chunk_bytes);
-                    let bytes = read_replica(&file, server, start, chunk_bytes).await;
+                    let bytes = read_replica(&admin, &file, chunk, server).await;
                     let first = chunk * cells_per_chunk;
                     Outcome::of_read(bytes.map(|bytes| Reply::Cells(decode(&bytes, first, cells_per_chunk))))
                 };

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryStreamExt};
-use gfs_client::{Attributes, Client, File, Kind, Search, TransferError, UploadOptions};
-use gfs_proto::Error;
+use gfs_client::fs::{self, Admin, Attributes, File, Gfs, Kind};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently};
+use super::{AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently, unavailable};
 use crate::check::lengths::{Call, Reply, Reported, check};
 use crate::outcome::Outcome;
 
@@ -56,11 +55,11 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
-    client.mkdir_all(ROOT).await?;
+    client.create_dir(ROOT).parents().await?;
     // Wait until the masters keep the lengths of files. They begin when all masters are known to support it.
     patiently(async || match client.usage(ROOT).await?.complete {
         true => Ok(()),
-        false => Err(Error::unavailable("the masters don't keep lengths yet")),
+        false => Err(unavailable("the masters don't keep lengths yet")),
     })
     .await?;
     let call = Call::Put { path: SHARED.to_owned(), length: 0 };
@@ -94,7 +93,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let writer = scene.connect(PATIENCE).await?;
     let reader = scene.connect(PATIENCE).await?;
     let home = format!("{ROOT}/{number}");
-    writer.mkdir_all(&home).await?;
+    writer.create_dir(&home).parents().await?;
     let shared = writer.open(SHARED).await?;
     let mut process = scene.recorder.process();
     let mut files = Files::default();
@@ -235,32 +234,31 @@ impl Files {
 }
 
 /// An answer, and the file if the operation made one.
-type Answer = Result<(Reply, Option<File>), TransferError>;
+type Answer = fs::Result<(Reply, Option<File>)>;
 
 fn split(answer: Answer) -> (Outcome<Reply>, Option<File>) {
     match answer {
         Ok((value, file)) => (Outcome::Ok { value }, file),
-        Err(TransferError::Gfs(error)) => (Outcome::of_mutation(Err(error)), None),
-        Err(TransferError::Local(error)) => (Outcome::Info { reason: error.to_string() }, None),
+        Err(error) => (Outcome::of_mutation(Err(error)), None),
     }
 }
 
-async fn perform(client: &Client, file: &File, call: &Call, dropped: Option<Duration>) -> Answer {
+async fn perform(client: &Gfs, file: &File, call: &Call, dropped: Option<Duration>) -> Answer {
     let reply = match call {
         Call::Put { path, length } => return put(client, path, *length).await,
         Call::Copy { source, target } => {
-            let copy = client.snapshot(source, target).await?;
-            return Ok((Reply::Done, Some(client.file(&copy)?)));
+            let copy = client.copy(source, target).returning_id().await?;
+            return Ok((Reply::Done, Some(client.file_by_id(copy))));
         }
-        Call::Append { length, .. } => Reply::At(file.append(content(*length)).await?),
+        Call::Append { length, .. } => Reply::At(file.append_padded(content(*length)).await?),
         Call::Write { offset, length, closes: true, .. } => {
             let write = async {
                 let mut writer = file.writer(*offset);
-                writer.write(&content(*length)).await?;
+                writer.write_slice(&content(*length)).await?;
                 writer.finish().await
             };
             let written = timeout(dropped.unwrap_or(Duration::MAX), write).await;
-            written.map_err(|_| Error::unavailable("the writer was dropped"))??;
+            written.map_err(|_| unavailable("the writer was dropped"))??;
             Reply::Done
         }
         Call::Write { offset, length, .. } => {
@@ -273,7 +271,7 @@ async fn perform(client: &Client, file: &File, call: &Call, dropped: Option<Dura
             Reply::Done
         }
         Call::Remove { path } => {
-            client.delete(path).await?;
+            client.remove(path).await?;
             Reply::Done
         }
         Call::Look { .. } | Call::Measure { .. } | Call::Rest { .. } | Call::Sums { .. } => Reply::Done,
@@ -281,10 +279,9 @@ async fn perform(client: &Client, file: &File, call: &Call, dropped: Option<Dura
     Ok((reply, None))
 }
 
-async fn put(client: &Client, path: &str, length: u64) -> Answer {
-    let options = UploadOptions::new().replace(true);
-    let stored = client.upload(&content(length)[..], path, options, |_| {}).await?;
-    Ok((Reply::Reported(Reported::from(&stored)), Some(client.file_of(&stored)?)))
+async fn put(client: &Gfs, path: &str, length: u64) -> Answer {
+    let stored = client.write(path, content(length)).await?;
+    Ok((Reply::Reported(Reported::from(&stored)), Some(client.file_from_attributes(&stored)?)))
 }
 
 impl From<&Attributes> for Reported {
@@ -299,20 +296,20 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
     // Half of the runs wait until the leases expire. In the others a snapshot ends the leases at once.
     if scene.seed.is_multiple_of(2) {
-        client.snapshot(ROOT, SNAPSHOT).await?;
+        client.copy(ROOT, SNAPSHOT).await?;
     } else {
         sleep(LEASES_END).await;
     }
     sleep(NOTED).await;
     let until = Instant::now() + REST_PATIENCE;
-    let files = async || client.find(ROOT, Search::new().kind(Kind::File)).try_collect::<Vec<_>>().await;
+    let files = async || client.find(ROOT).kind(Kind::File).await;
     let mut process = scene.recorder.process();
     for found in patiently(files).await? {
         let path = format!("{ROOT}{}", found.path);
         let look = async { Outcome::of_read(rest(&client, &path, until).await) };
         process.perform(Call::Rest { path: path.clone() }, look).await?;
     }
-    let homes = async || client.list(ROOT).try_collect::<Vec<_>>().await;
+    let homes = async || client.list(ROOT).await;
     let homes = patiently(homes).await?.into_iter().filter(|entry| entry.is_directory());
     for path in homes.map(|entry| format!("{ROOT}/{}", entry.name)).chain([ROOT.to_owned()]) {
         let look = async {
@@ -326,7 +323,7 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
 
 /// Returns what the masters report about a file once they are sure of its length, and the lengths of its
 /// replicas.
-async fn rest(client: &Client, path: &str, until: Instant) -> gfs_client::Result<Reply> {
+async fn rest(client: &Gfs, path: &str, until: Instant) -> fs::Result<Reply> {
     let attributes = loop {
         let attributes = patiently(async || client.attributes(path).await).await?;
         if attributes.settled || Instant::now() > until {
@@ -334,23 +331,23 @@ async fn rest(client: &Client, path: &str, until: Instant) -> gfs_client::Result
         }
         sleep(AGAIN).await;
     };
-    let file = client.file_of(&attributes)?;
-    let chunks = patiently(async || replica_lengths(&file).await).await?;
+    let file = client.file_from_attributes(&attributes)?;
+    let chunks = patiently(async || replica_lengths(&client.admin(), &file).await).await?;
     let chunk_bytes = file.chunk_bytes().raw().into();
     Ok(Reply::Rest { reported: Reported::from(&attributes), chunk_bytes, chunks })
 }
 
-async fn replica_lengths(file: &File) -> gfs_client::Result<Vec<Vec<u64>>> {
+async fn replica_lengths(admin: &Admin, file: &File) -> fs::Result<Vec<Vec<u64>>> {
     let end = file.chunk_bytes().raw() - 1;
     let mut chunks = Vec::new();
-    for chunk in file.chunks().await? {
+    for chunk in admin.chunks(file).await? {
         if chunk.replicas.len() < chunk.goal as usize {
-            return Err(Error::unavailable(format!("replicas of chunk {} are missing", chunk.index)));
+            return Err(unavailable(format!("replicas of chunk {} are missing", chunk.index)));
         }
         let mut lengths = Vec::new();
         for server in &chunk.replicas {
             // Read at the end of the chunk: for earlier bytes a replica may report an outdated length.
-            lengths.push(file.read_replica(&chunk, server, end, 1).await?.committed_length.into());
+            lengths.push(admin.read_replica(&chunk, server, end, 1).await?.committed_length.into());
         }
         chunks.push(lengths);
     }

@@ -1,4 +1,4 @@
-//! Runs all other workloads at once on one cluster; each uses its own files and is judged by its own checker.
+//! Runs other workloads at once on one cluster; each uses its own files and is judged by its own checker.
 
 use std::sync::Arc;
 
@@ -11,6 +11,8 @@ use crate::recorder::part_of;
 use crate::verdict::Verdict;
 
 const NAME: &str = "mixed";
+/// `doors` is not possible on every machine. The last two would take time from the others, and add little.
+const LEFT_OUT: [&str; 4] = [NAME, "doors", "older-names", "retry-files"];
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: NAME,
@@ -41,7 +43,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 /// The workloads that each client runs.
 fn parts() -> impl Iterator<Item = &'static Workload> {
-    WORKLOADS.iter().filter(|workload| workload.name != NAME)
+    WORKLOADS.iter().filter(|workload| !LEFT_OUT.contains(&workload.name))
 }
 
 /// Every client runs every part. If the clients were divided among the parts, most parts would have only one

@@ -4,6 +4,8 @@
 pub(crate) mod append;
 mod bank;
 mod cells;
+mod doors;
+mod files;
 mod lengths;
 mod mixed;
 mod namespace;
@@ -22,14 +24,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use gfs_client::{Client, Options};
-use gfs_proto::id::ServerId;
+use gfs_client::Chunk;
+use gfs_client::fs::{self, Admin, File, Gfs};
 use gfs_proto::{Environment, Error};
 use gfs_tests::Shape;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use crate::doors::Doors;
 use crate::nemesis::Needs;
 use crate::outcome::Outcome;
 use crate::recorder::Recorder;
@@ -67,6 +70,8 @@ pub struct Workload {
     pub(crate) tune: fn(&mut Shape),
     /// Whether the files of the workload have chunks, which can then be damaged.
     pub(crate) writes_chunks: bool,
+    /// Whether the clients go through mounts and a gateway.
+    pub(crate) uses_doors: bool,
 }
 
 impl Workload {
@@ -85,6 +90,7 @@ impl Workload {
         check: |_| Ok(Verdict::new()),
         tune: |_| (),
         writes_chunks: true,
+        uses_doors: false,
     };
 }
 
@@ -102,6 +108,9 @@ pub const WORKLOADS: &[Workload] = &[
     append::WORKLOAD,
     cells::WORKLOAD,
     namespace::WORKLOAD,
+    namespace::OLDER,
+    files::WORKLOAD,
+    doors::WORKLOAD,
     bank::WORKLOAD,
     snapshot::WORKLOAD,
     shadow::WORKLOAD,
@@ -110,6 +119,7 @@ pub const WORKLOADS: &[Workload] = &[
     retry::APPENDS,
     retry::CELLS,
     retry::NAMES,
+    retry::FILES,
     mixed::WORKLOAD,
 ];
 
@@ -131,6 +141,8 @@ pub struct Scene {
     pub(crate) masters: Vec<String>,
     /// Shadow masters.
     pub(crate) shadows: Vec<String>,
+    /// Mounts and a gateway, if the workload uses them.
+    pub(crate) doors: Option<Arc<Doors>>,
     pub(crate) recorder: Recorder,
     pub(crate) seed: u64,
     /// Set when the clients must stop.
@@ -153,6 +165,7 @@ impl Scene {
                 environment: self.environment.clone(),
                 masters: self.masters.clone(),
                 shadows: self.shadows.clone(),
+                doors: self.doors.clone(),
                 recorder: self.recorder.part(name),
                 // Each part needs its own seed, because session nonces are drawn from it.
                 seed: self.seed.wrapping_add(u64::from(crc32fast::hash(name.as_bytes()))),
@@ -177,6 +190,7 @@ impl Scene {
             environment,
             masters,
             shadows,
+            doors: None,
             recorder,
             seed,
             stop,
@@ -244,14 +258,13 @@ impl Scene {
         StdRng::seed_from_u64(self.seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ client)
     }
 
-    async fn connect(&self, patience: Duration) -> Result<Client> {
+    async fn connect(&self, patience: Duration) -> Result<Gfs> {
         self.connect_over(&self.environment, patience).await
     }
 
     /// Connects over a given network.
-    async fn connect_over(&self, environment: &Environment, patience: Duration) -> Result<Client> {
-        let options = Options { patience, ..Options::default() };
-        Ok(Client::connect_with(environment, &self.masters, options).await?)
+    async fn connect_over(&self, environment: &Environment, patience: Duration) -> Result<Gfs> {
+        Ok(Gfs::connect(&self.masters).environment(environment).patience(patience).await?)
     }
 }
 
@@ -266,33 +279,38 @@ fn demand<T>(outcome: &Outcome<T>, what: &str) -> Result<()> {
 }
 
 /// Reads a whole replica. Repeats failed reads, because a new member may not be validated yet.
-async fn read_replica(
-    file: &gfs_client::File,
-    server: u64,
-    start: u64,
-    chunk_bytes: u32,
-) -> gfs_client::Result<Vec<u8>> {
-    patiently(async || read_once(file, server, start, chunk_bytes).await).await
+async fn read_replica(admin: &Admin, file: &File, index: u64, server: u64) -> fs::Result<Vec<u8>> {
+    patiently(async || {
+        let chunks = admin.chunks(file).await?;
+        let chunk = chunks.iter().find(|chunk| u64::from(chunk.index.raw()) == index);
+        let chunk = chunk.ok_or_else(|| unavailable(format!("chunk {index} is gone")))?;
+        read_once(admin, file, chunk, server).await
+    })
+    .await
 }
 
 /// Reads a whole replica once.
-async fn read_once(
-    file: &gfs_client::File,
-    server: u64,
-    start: u64,
-    chunk_bytes: u32,
-) -> gfs_client::Result<Vec<u8>> {
+async fn read_once(admin: &Admin, file: &File, chunk: &Chunk, server: u64) -> fs::Result<Vec<u8>> {
     const PIECE_BYTES: u32 = 256 << 10;
+    let replica = chunk.replicas.iter().find(|replica| replica.id.raw() == server);
+    let replica =
+        replica.ok_or_else(|| unavailable(format!("server {server} lacks chunk {}", chunk.index)))?;
+    let chunk_bytes = file.chunk_bytes().raw() as usize;
     let mut bytes = Vec::new();
-    while (bytes.len() as u64) < u64::from(chunk_bytes) {
-        let at = start + bytes.len() as u64;
-        let piece = file.read_from(ServerId::from_raw(server), at, PIECE_BYTES).await?;
-        if piece.is_empty() {
-            break;
+    loop {
+        let at = u32::try_from(bytes.len()).map_err(Error::internal)?;
+        let piece = admin.read_replica(chunk, replica, at, PIECE_BYTES).await?;
+        bytes.extend_from_slice(&piece.bytes);
+        // Before the end, a replica may report an outdated length.
+        if piece.bytes.is_empty() || bytes.len() >= chunk_bytes {
+            return Ok(bytes);
         }
-        bytes.extend_from_slice(&piece);
     }
-    Ok(bytes)
+}
+
+/// An error that leaves the outcome of a call unknown.
+fn unavailable(why: impl std::fmt::Display) -> fs::Error {
+    Error::unavailable(why.to_string()).into()
 }
 
 /// Waits until every chunk has all its replicas and each replica can be read, and returns the servers of each
@@ -300,14 +318,14 @@ async fn read_once(
 ///
 /// The reads find hidden damage, which is then repaired. Each chunk has its own timeout: if a killed primary
 /// has left mutations undecided, a read of the chunk waits until they are decided.
-async fn layout(file: &gfs_client::File) -> gfs_client::Result<Vec<Vec<u64>>> {
+async fn layout(admin: &Admin, file: &File) -> fs::Result<Vec<Vec<u64>>> {
     let until = Instant::now() + LAYOUT_PATIENCE;
-    let count = patiently(async || file.chunks().await).await?.len();
+    let count = patiently(async || admin.chunks(file).await).await?.len();
     let read_chunk = async |at: usize| {
         let left = until.saturating_duration_since(Instant::now()).min(LAST_PATIENCE);
-        let read_it = async || match file.chunks().await?.get(at) {
-            Some(chunk) => read_all_replicas(file, chunk).await,
-            None => Err(Error::unavailable(format!("chunk {at} of {count} is gone"))),
+        let read_it = async || match admin.chunks(file).await?.get(at) {
+            Some(chunk) => read_all_replicas(admin, file, chunk).await,
+            None => Err(unavailable(format!("chunk {at} of {count} is gone"))),
         };
         within(left, read_it).await
     };
@@ -317,8 +335,8 @@ async fn layout(file: &gfs_client::File) -> gfs_client::Result<Vec<Vec<u64>>> {
     // Reads all chunks once more in one pass, because chunks may have changed or been added in the meantime.
     patiently(async || {
         let mut layout = Vec::new();
-        for chunk in file.chunks().await? {
-            layout.push(read_all_replicas(file, &chunk).await?);
+        for chunk in admin.chunks(file).await? {
+            layout.push(read_all_replicas(admin, file, &chunk).await?);
         }
         Ok(layout)
     })
@@ -326,32 +344,24 @@ async fn layout(file: &gfs_client::File) -> gfs_client::Result<Vec<Vec<u64>>> {
 }
 
 /// Reads every replica of a complete chunk; returns their servers.
-async fn read_all_replicas(
-    file: &gfs_client::File,
-    chunk: &gfs_client::Chunk,
-) -> gfs_client::Result<Vec<u64>> {
-    let index = u64::from(chunk.index.raw());
-    let count = chunk.replicas.len();
-    if count < chunk.goal as usize {
-        return Err(Error::unavailable(format!("chunk {index} has {count} of {} replicas", chunk.goal)));
+async fn read_all_replicas(admin: &Admin, file: &File, chunk: &Chunk) -> fs::Result<Vec<u64>> {
+    let Chunk { index, goal, replicas, .. } = chunk;
+    if replicas.len() < *goal as usize {
+        return Err(unavailable(format!("chunk {index} has {} of {goal} replicas", replicas.len())));
     }
-    let chunk_bytes = file.chunk_bytes().raw();
-    for replica in &chunk.replicas {
-        read_once(file, replica.id.raw(), index * u64::from(chunk_bytes), chunk_bytes).await?;
+    for replica in replicas {
+        read_once(admin, file, chunk, replica.id.raw()).await?;
     }
-    Ok(chunk.replicas.iter().map(|replica| replica.id.raw()).collect())
+    Ok(replicas.iter().map(|replica| replica.id.raw()).collect())
 }
 
 /// Repeats an attempt until it succeeds or times out, because faults have after-effects.
-async fn patiently<T>(attempt: impl AsyncFnMut() -> gfs_client::Result<T>) -> gfs_client::Result<T> {
+async fn patiently<T>(attempt: impl AsyncFnMut() -> fs::Result<T>) -> fs::Result<T> {
     within(LAST_PATIENCE, attempt).await
 }
 
 /// Like [`patiently`], with another timeout.
-async fn within<T>(
-    patience: Duration,
-    mut attempt: impl AsyncFnMut() -> gfs_client::Result<T>,
-) -> gfs_client::Result<T> {
+async fn within<T>(patience: Duration, mut attempt: impl AsyncFnMut() -> fs::Result<T>) -> fs::Result<T> {
     let until = Instant::now() + patience;
     loop {
         match attempt().await {

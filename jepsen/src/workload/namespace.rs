@@ -12,15 +12,16 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
-use super::raw_client::{RawClient, make_root};
+use super::raw_client::{RawClient, Requests, make_root};
 use super::{LAST_PATIENCE, Minimum, Scene, Workload, demand};
 use crate::check::namespace::check;
 use crate::check::tree::{Call, Reply};
 use crate::outcome::Outcome;
 use crate::recorder::Process;
 
-/// Directory of this workload.
+/// Directories of the two workloads.
 const ROOT: &str = "/namespace";
+const OLDER_ROOT: &str = "/older-names";
 /// Few names, so that clients conflict.
 const NAMES: &[&str] = &["a", "b", "c", "d"];
 /// Number of trees used at a time, and number of operations until clients move on to new trees.
@@ -40,7 +41,7 @@ pub(super) const WORKLOAD: Workload = Workload {
     prepare: |scene| async move { make_root(&scene, ROOT).await }.boxed_local(),
     client: |scene, number| -> BoxFuture<'static, Result<()>> {
         let environment = scene.environment.clone();
-        client(scene, number, ROOT, environment).boxed()
+        client(scene, number, ROOT, environment, Requests::Current).boxed()
     },
     finish: |scene| finish(scene, ROOT).boxed_local(),
     check,
@@ -48,14 +49,27 @@ pub(super) const WORKLOAD: Workload = Workload {
     ..Workload::PLAIN
 };
 
+/// The same with the requests that programs of older releases send.
+pub(super) const OLDER: Workload = Workload {
+    name: "older-names",
+    prepare: |scene| async move { make_root(&scene, OLDER_ROOT).await }.boxed_local(),
+    client: |scene, number| -> BoxFuture<'static, Result<()>> {
+        let environment = scene.environment.clone();
+        client(scene, number, OLDER_ROOT, environment, Requests::Older).boxed()
+    },
+    finish: |scene| finish(scene, OLDER_ROOT).boxed_local(),
+    ..WORKLOAD
+};
+
 pub(super) async fn client(
     scene: Arc<Scene>,
     number: u64,
     root: &'static str,
     environment: Environment,
+    requests: Requests,
 ) -> Result<()> {
     let mut dice = scene.dice(number);
-    let mut raw_client = RawClient::open_with(&environment, &scene, &mut dice, root).await?;
+    let mut raw_client = RawClient::open_with(&environment, &scene, &mut dice, root, requests).await?;
     let mut process = scene.recorder.process();
     let mut entered = None;
     let mut deleted = Deleted::default();

@@ -1,9 +1,10 @@
 //! A client that calls the masters directly, because the checker needs the log index of each reply. It
-//! repeats requests of unknown outcome under their ids until a master answers.
+//! sends the requests of the SDK, and repeats those of unknown outcome under their ids until a master answers.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use futures::FutureExt;
 use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::{Environment, Error, pb};
 use rand::Rng;
@@ -19,6 +20,15 @@ const LIST_LIMIT: u32 = 1000;
 /// runner waits for clients to end.
 const REPEATS_MAX: usize = 4;
 
+/// Which requests a client sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requests {
+    /// Those of `Gfs`, mounts and gateways: the service `Files`.
+    Current,
+    /// Those of `Client` and of older releases: the service `Master`.
+    Older,
+}
+
 /// One client, and its session.
 pub(super) struct RawClient {
     /// One channel for each master. Each channel tries its master first, and then follows hints to the
@@ -30,11 +40,12 @@ pub(super) struct RawClient {
     sequence: u64,
     /// The directory that contains all paths of the history.
     root: &'static str,
+    requests: Requests,
 }
 
 impl RawClient {
     pub(super) async fn open(scene: &Scene, dice: &mut StdRng, root: &'static str) -> Result<Self> {
-        Self::open_with(&scene.environment, scene, dice, root).await
+        Self::open_with(&scene.environment, scene, dice, root, Requests::Current).await
     }
 
     /// Opens a client over a given network.
@@ -43,6 +54,7 @@ impl RawClient {
         scene: &Scene,
         dice: &mut StdRng,
         root: &'static str,
+        requests: Requests,
     ) -> Result<Self> {
         let channels = (0..scene.masters.len())
             .map(|first| {
@@ -52,7 +64,7 @@ impl RawClient {
             })
             .collect::<Result<Vec<_>, Error>>()?;
         let nonce = u128::from_be_bytes(dice.random());
-        let mut raw_client = Self { channels, nonce, client: 0, sequence: 0, root };
+        let mut raw_client = Self { channels, nonce, client: 0, sequence: 0, root, requests };
         raw_client.open_session(LAST_PATIENCE).await?;
         Ok(raw_client)
     }
@@ -85,7 +97,12 @@ impl RawClient {
         patience: Duration,
     ) -> Result<Reply, Error> {
         let channel = &self.channels[first % self.channels.len()];
-        channel.call(patience, |master: Master| ask(master, call.clone(), request, self.root)).await
+        let (root, requests) = (self.root, self.requests);
+        let send = |master: Master| match requests {
+            Requests::Current => ask(master, call.clone(), request, root).boxed(),
+            Requests::Older => ask_master_service(master, call.clone(), request, root).boxed(),
+        };
+        channel.call(patience, send).await
     }
 
     /// Performs one operation. Repeats the request under its id until the outcome is known; the masters apply
@@ -114,26 +131,86 @@ impl RawClient {
 
 /// Creates the directory of a workload.
 pub(super) async fn make_root(scene: &Scene, root: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.mkdir_all(root).await?;
+    scene.connect(LAST_PATIENCE).await?.create_dir(root).parents().await?;
     Ok(())
 }
 
 /// Asks one master, and no other if it doesn't answer.
 pub(super) async fn ask(
+    master: Master,
+    call: Call,
+    request: pb::RequestId,
+    root: &str,
+) -> Result<Reply, Error> {
+    let at = |path: &str| Some(pb::Address { path: below(root, path), ..Default::default() });
+    let one =
+        |reply: pb::FileReply| Reply { rev: reply.rev, entries: reply.file.into_iter().map(file).collect() };
+    let none = |rev| Reply { rev, entries: vec![] };
+    let make = |path: &str, kind: pb::FileKind| pb::MakeRequest {
+        request: Some(request),
+        at: at(path),
+        kind: kind.into(),
+        ..Default::default()
+    };
+    let freshness = freshness(&call);
+    let mut files = master.clone().files();
+    Ok(match &call {
+        Call::Mkdir { path } => one(files.make(make(path, pb::FileKind::Directory)).await?.into_inner()),
+        Call::Create { path } => one(files.make(make(path, pb::FileKind::File)).await?.into_inner()),
+        Call::Delete { path, recursive } => {
+            let (request, recursive) = (Some(request), *recursive);
+            let request = pb::RemoveRequest { request, at: at(path), recursive, ..Default::default() };
+            none(files.remove(request).await?.into_inner().rev)
+        }
+        Call::Rename { source, target, replace } => {
+            let (request, source, target) = (Some(request), at(source), at(target));
+            let request =
+                pb::MoveRequest { request, source, target, replace: *replace, ..Default::default() };
+            none(files.r#move(request).await?.into_inner().rev)
+        }
+        Call::Stat { path, .. } => {
+            let request = pb::LookRequest { at: at(path), freshness, ..Default::default() };
+            one(files.look(request).await?.into_inner())
+        }
+        Call::List { path, .. } => {
+            let request =
+                pb::BrowseRequest { at: at(path), limit: LIST_LIMIT, freshness, ..Default::default() };
+            let reply = files.browse(request).await?.into_inner();
+            Reply { rev: reply.rev, entries: reply.files.into_iter().map(file).collect() }
+        }
+        // Only the service `Master` has these.
+        Call::Snapshot { .. } | Call::Undelete { .. } => {
+            ask_master_service(master, call.clone(), request, root).await?
+        }
+    })
+}
+
+fn below(root: &str, path: &str) -> String {
+    if path == "/" { root.to_owned() } else { format!("{root}{path}") }
+}
+
+fn freshness(call: &Call) -> Option<pb::Freshness> {
+    call.stale().map(|stale| pb::Freshness { max_staleness_ms: stale.bound_ms, min_rev: stale.floor })
+}
+
+fn file(file: pb::Attributes) -> Entry {
+    Entry { id: file.id, directory: file.kind() == pb::FileKind::Directory, name: file.name }
+}
+
+async fn ask_master_service(
     mut master: Master,
     call: Call,
     request: pb::RequestId,
     root: &str,
 ) -> Result<Reply, Error> {
     let request = Some(request);
-    let below = |path: String| if path == "/" { root.to_owned() } else { format!("{root}{path}") };
+    let below = |path: String| below(root, &path);
     let one = |reply: pb::EntryReply| Reply {
         rev: reply.rev,
         entries: reply.entry.into_iter().map(entry).collect(),
     };
     let none = |reply: pb::RevReply| Reply { rev: reply.rev, entries: vec![] };
-    let freshness =
-        call.stale().map(|stale| pb::Freshness { max_staleness_ms: stale.bound_ms, min_rev: stale.floor });
+    let freshness = freshness(&call);
     Ok(match call {
         Call::Mkdir { path } => {
             let request = pb::MkdirRequest { request, path: below(path), parents: false };

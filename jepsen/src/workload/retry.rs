@@ -5,7 +5,8 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::{Minimum, Workload, append, cells, namespace};
+use super::raw_client::{Requests, make_root};
+use super::{Minimum, Workload, append, cells, files, namespace};
 use crate::check;
 use crate::flaky::flaky;
 
@@ -44,13 +45,27 @@ pub(super) const CELLS: Workload = Workload {
 pub(super) const NAMES: Workload = Workload {
     name: "retry-names",
     minimum: Minimum { all_per_second: 3, quiet_per_second: 3 },
-    prepare: |scene| async move { super::raw_client::make_root(&scene, ROOT).await }.boxed_local(),
+    prepare: |scene| async move { make_root(&scene, ROOT).await }.boxed_local(),
     client: |scene, number| -> BoxFuture<'static, anyhow::Result<()>> {
         let environment = flaky(&scene.environment);
-        namespace::client(scene, number, ROOT, environment).boxed()
+        namespace::client(scene, number, ROOT, environment, Requests::Current).boxed()
     },
     finish: |scene| namespace::finish(scene, ROOT).boxed_local(),
     check: check::namespace::check,
     writes_chunks: false,
+    ..Workload::PLAIN
+};
+
+/// Small files: a repeated group must not make its files again, nor a repeated condition fail on its own change.
+pub(super) const FILES: Workload = Workload {
+    name: "retry-files",
+    minimum: Minimum { all_per_second: 3, quiet_per_second: 3 },
+    prepare: |scene| files::prepare(scene, "/retry-files").boxed_local(),
+    client: |scene, number| -> BoxFuture<'static, anyhow::Result<()>> {
+        let environment = flaky(&scene.environment);
+        files::client(scene, number, "/retry-files", environment).boxed()
+    },
+    finish: |scene| files::finish(scene, "/retry-files").boxed_local(),
+    check: check::files::check,
     ..Workload::PLAIN
 };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use gfs_client::Client;
+use gfs_client::fs::{self, Gfs};
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -42,8 +42,8 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
-    client.mkdir_all(ROOT).await?;
-    client.create(PATH, 0).await?;
+    client.create_dir(ROOT).parents().await?;
+    client.create(PATH).await?;
     Ok(())
 }
 
@@ -61,8 +61,8 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     while scene.goes_on_after(process.performed()) {
         if let Some(copy) = copies.next_if(|_| due <= Instant::now()) {
             let make = async {
-                let made = client.snapshot(PATH, &format!("{ROOT}/{copy}")).await;
-                Outcome::of_mutation(made.map(|_| Reply::Made))
+                let made = client.copy(PATH, format!("{ROOT}/{copy}")).await;
+                Outcome::of_mutation(made.map(|()| Reply::Made))
             };
             process.perform(Call::Snapshot { copy }, make).await?;
             pause = pause.mul_f64(PAUSE_GROWS);
@@ -73,23 +73,22 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         let mut payload = vec![0; dice.random_range(PAYLOAD_BYTES)];
         dice.fill(&mut payload[..]);
         let (record, bytes) = record(number, sequence, &payload)?;
-        let append = async { Outcome::of_mutation(file.append(bytes).await.map(Reply::At)) };
+        let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };
         process.perform(Call::Append(record), append).await?;
     }
     Ok(())
 }
 
 async fn finish(scene: Arc<Scene>) -> Result<()> {
-    use futures::TryStreamExt;
     let client = scene.connect(LAST_PATIENCE).await?;
     let file = client.open(PATH).await?;
     let mut process = scene.recorder.process();
     // A chunk looks healthy even if its primary accepts no more mutations, perhaps after a snapshot. So
     // append once more.
     let (last, bytes) = record(LAST_PRODUCER, 1, b"after the faults")?;
-    let append = async { Outcome::of_mutation(file.append(bytes).await.map(Reply::At)) };
+    let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };
     let appended = process.perform(Call::Append(last), append).await?;
-    let entries: Vec<_> = patiently(async || client.list(ROOT).try_collect().await).await?;
+    let entries = patiently(async || client.list(ROOT).await).await?;
     for entry in entries {
         let copy = entry.name.parse().ok();
         let read = async {
@@ -101,9 +100,8 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
     demand(&appended, LAST)
 }
 
-async fn content(client: &Client, path: &str) -> gfs_client::Result<Reply> {
-    let file = client.open(path).await?;
-    let bytes = file.read_at(0, file.len().await?).await?;
+async fn content(client: &Gfs, path: &str) -> fs::Result<Reply> {
+    let bytes = client.read(path).await?;
     Ok(records(&bytes, client.chunk_bytes().raw()))
 }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use anyhow::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use gfs_client::Client;
-use gfs_proto::Error;
+use gfs_client::fs::{self, Gfs};
+use gfs_client::is_unfinished;
 use rand::Rng;
 use rand::seq::IteratorRandom;
 
-use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently};
+use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently, unavailable};
 use crate::check::trash::{Call, Reply, TRASH, check};
 use crate::outcome::Outcome;
 
@@ -30,11 +30,11 @@ pub(super) const WORKLOAD: Workload = Workload {
     finish: |scene| finish(scene).boxed_local(),
     check,
     tune: |shape| shape.trash = TRASH,
-    writes_chunks: true,
+    ..Workload::PLAIN
 };
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.mkdir_all(ROOT).await?;
+    scene.connect(LAST_PATIENCE).await?.create_dir(ROOT).parents().await?;
     Ok(())
 }
 
@@ -83,41 +83,47 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     Ok(())
 }
 
-async fn perform(client: &Client, call: Call) -> Outcome<Reply> {
-    let done = |result: gfs_client::Result<()>| Outcome::of_mutation(result.map(|()| Reply::Done));
+async fn perform(client: &Gfs, call: Call) -> Outcome<Reply> {
+    let done = |result: fs::Result<()>| Outcome::of_mutation(result.map(|()| Reply::Done));
     match call {
         Call::Put { path, tag } => done(put(client, &path, tag).await),
-        Call::Copy { source, target } => done(client.snapshot(&source, &target).await.map(drop)),
-        Call::Remove { path } => done(client.delete(&path).await),
-        Call::Undelete { path } => done(client.undelete(&path).await.map(drop)),
+        Call::Copy { source, target } => done(client.copy(source, target).await),
+        Call::Remove { path } => done(client.remove(path).await),
+        Call::Undelete { path } => done(client.restore(path).await),
         // A missing answer doesn't prove that the file is gone.
         Call::Read { path } => Outcome::of_mutation(read(client, &path).await.map(Reply::Tag)),
         Call::Names => Outcome::Ok { value: Reply::Names(vec![]) },
     }
 }
 
-async fn put(client: &Client, path: &str, tag: u64) -> gfs_client::Result<()> {
-    let file = client.create(path, 0).await?;
+async fn put(client: &Gfs, path: &str, tag: u64) -> fs::Result<()> {
+    // Every other file is stored in one step, so that its replicas lie in packs.
+    if tag.is_multiple_of(2) {
+        return client.write(path, tag.to_string()).only_new().await.map(drop);
+    }
+    let file = client.create(path).await?;
     // If the append fails, the outcome of the whole put is unknown, because the file already exists.
-    let written = file.append(tag.to_string().into()).await;
-    written.map(drop).map_err(|error| Error::unavailable(error.to_string()))
+    let written = file.append_padded(tag.to_string()).await;
+    written.map(drop).map_err(unavailable)
 }
 
-async fn read(client: &Client, path: &str) -> gfs_client::Result<Option<u64>> {
+async fn read(client: &Gfs, path: &str) -> fs::Result<Option<u64>> {
     let bytes = client.open(path).await?.read_at(0, 64).await?;
     Ok(std::str::from_utf8(&bytes).ok().and_then(|text| text.parse().ok()))
 }
 
 /// Reads every listed file.
 async fn finish(scene: Arc<Scene>) -> Result<()> {
-    use futures::TryStreamExt;
     let client = scene.connect(LAST_PATIENCE).await?;
     let mut process = scene.recorder.process();
     let look = async {
-        let entries: gfs_client::Result<Vec<_>> =
-            patiently(async || client.list(ROOT).try_collect().await).await;
-        let names =
-            entries.map(|all| all.into_iter().map(|entry| format!("{ROOT}/{}", entry.name)).collect());
+        let entries = patiently(async || client.list(ROOT).await).await;
+        let names = entries.map(|all| {
+            all.into_iter()
+                .filter(|entry| !is_unfinished(&entry.name))
+                .map(|entry| format!("{ROOT}/{}", entry.name))
+                .collect()
+        });
         Outcome::of_mutation(names.map(Reply::Names))
     };
     let Outcome::Ok { value: Reply::Names(names) } = process.perform(Call::Names, look).await? else {

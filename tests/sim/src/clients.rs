@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use gfs_client::{Client, Options};
+use gfs_client::fs::{ErrorKind, Gfs};
 use gfs_jepsen::{Load, Scene, Verdict, WORKLOADS, Workload};
-use gfs_proto::{Environment, Error};
+use gfs_proto::Environment;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +20,7 @@ use crate::plan::Plan;
 use crate::points;
 
 /// Workloads that always run, in addition to one that the seed may choose.
-const NAMES: [&str; 4] = ["append", "cells", "namespace", "bank"];
+const NAMES: [&str; 5] = ["append", "cells", "namespace", "files", "bank"];
 /// How often tasks check the phase.
 const LOOK: Duration = Duration::from_millis(20);
 /// How long the cluster may take to start.
@@ -75,7 +75,7 @@ impl Stage {
         plan: &Plan,
     ) -> Result<Rc<Self>> {
         let mut scenes = Vec::new();
-        let is_played = |name: &str| NAMES.contains(&name) || plan.retry == Some(name);
+        let is_played = |name: &str| NAMES.contains(&name) || plan.extra_workload == Some(name);
         let workloads = WORKLOADS.iter().filter(|workload| is_played(workload.name));
         for (number, workload) in (0_u64..).zip(workloads) {
             // Each workload needs its own seed: clients with equal nonces would share a session.
@@ -145,19 +145,18 @@ impl Stage {
         masters: &[String],
         number: &mut u64,
     ) -> Result<()> {
-        let options = Options { patience: PATIENCE, ..Options::default() };
-        let client = Client::connect_with(environment, masters, options).await?;
+        let client = Gfs::connect(masters).environment(environment).patience(PATIENCE).await?;
         while tokio::time::timeout(self.snapshots_pause, self.wait_for(Phase::Heal)).await.is_err() {
             *number += 1;
             let source = if number.is_multiple_of(2) { "/log" } else { "/cells" };
             let path = format!("/snapshot-{number}");
-            client.snapshot(source, &path).await?;
+            client.copy(source, &path).await?;
             self.snapshots_made.set(self.snapshots_made.get() + 1);
-            let crc = read_all(&client, &path).await.ok().map(|bytes| crc32fast::hash(&bytes));
+            let crc = client.read(&path).await.ok().map(|bytes| crc32fast::hash(&bytes));
             self.snapshots.borrow_mut().push(Snapshot { path, crc });
             if self.snapshots.borrow().len() as u64 > SNAPSHOTS {
                 let old = self.snapshots.borrow_mut().remove(0);
-                client.delete(&old.path).await?;
+                client.remove(&old.path).await?;
             }
         }
         Ok(())
@@ -172,10 +171,9 @@ impl Stage {
     }
 
     async fn try_judge(&self, servers: &Servers, environment: &Environment) -> Result<()> {
-        let options = Options { patience: PATIENCE, ..Options::default() };
         let until = Instant::now() + UP_PATIENCE;
         let client = loop {
-            match Client::connect_with(environment, &servers.masters(), options.clone()).await {
+            match Gfs::connect(servers.masters()).environment(environment).patience(PATIENCE).await {
                 Ok(client) => break client,
                 Err(error) if Instant::now() > until => return Err(error).context("no leader"),
                 Err(_) => sleep(LOOK).await,
@@ -215,11 +213,11 @@ impl Stage {
     }
 
     /// Checks that snapshots are unchanged, on all replicas.
-    async fn look_at_snapshots(&self, client: &Client) -> Result<()> {
+    async fn look_at_snapshots(&self, client: &Gfs) -> Result<()> {
         for Snapshot { path, crc } in self.snapshots.take() {
-            match read_all(client, &path).await {
+            match client.read(&path).await {
                 // Deleted snapshots are not in the list, so this one must exist.
-                Err(error @ Error::NotFound { .. }) => {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
                     self.findings.borrow_mut().push(format!("the snapshot {path} is lost: {error}"));
                     continue;
                 }
@@ -237,12 +235,12 @@ impl Stage {
     }
 
     /// Checks that all replicas of each chunk of a file are equal.
-    async fn compare(&self, client: &Client, path: &str) -> Result<()> {
+    async fn compare(&self, client: &Gfs, path: &str) -> Result<()> {
         let file = client.open(path).await?;
-        for chunk in file.chunks().await? {
+        for chunk in client.admin().chunks(&file).await? {
             let until = Instant::now() + WHOLE_PATIENCE;
             loop {
-                let comparison = file.compare_replicas(chunk.index).await?;
+                let comparison = client.admin().compare_replicas(&file, chunk.index).await?;
                 let all = comparison.replicas.len() >= chunk.goal as usize;
                 if all && comparison.is_complete() && !comparison.is_corrupt() {
                     break;
@@ -282,17 +280,11 @@ async fn persist(stage: Rc<Stage>, workload: &'static Workload, scene: Arc<Scene
     }
 }
 
-async fn read_all(client: &Client, path: &str) -> Result<Vec<u8>, Error> {
-    let file = client.open(path).await?;
-    let length = file.len().await?;
-    Ok(file.read_at(0, length).await?.to_vec())
-}
-
-async fn wait_until_whole(client: &Client, servers: &Servers, patience: Duration) -> Result<()> {
+async fn wait_until_whole(client: &Gfs, servers: &Servers, patience: Duration) -> Result<()> {
     let until = Instant::now() + patience;
     let masters = servers.plan.masters + servers.plan.shadows;
     loop {
-        let missing = match client.cluster_status().await {
+        let missing = match client.admin().cluster_status().await {
             Err(error) => error.to_string(),
             Ok(status) => {
                 let alive = status.servers.iter().filter(|server| server.alive).count();

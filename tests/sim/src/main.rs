@@ -1,8 +1,6 @@
 //! `gfs-sim`: simulates a whole cluster, masters to clients, in one process. Network, clocks, randomness and
 //! disks are simulated, and everything that happens follows from one seed.
 
-#![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
-
 mod clients;
 mod doors;
 mod hosts;

@@ -44,8 +44,8 @@ pub(crate) struct Plan {
     pub(crate) client_hosts: usize,
     /// Number of clients of each workload.
     pub(crate) clients: u64,
-    /// The workload whose connections break after a short while, if there is one.
-    pub(crate) retry: Option<&'static str>,
+    /// A workload that runs beside those of every seed.
+    pub(crate) extra_workload: Option<&'static str>,
     /// Pause of a client after each operation.
     pub(crate) think: Duration,
     /// Pause between two snapshots of the clients' files.
@@ -126,10 +126,14 @@ fn moves(seed: u64) -> bool {
     StdRng::seed_from_u64(seed ^ 0x30E5).random_bool(0.25)
 }
 
-/// Draws the workload whose connections break after a short while. Half of the seeds have one.
-fn retry(seed: u64) -> Option<&'static str> {
+/// Draws a workload whose connections break after a short while, or the one with older requests. Half of the seeds
+/// have one.
+fn extra_workload(seed: u64) -> Option<&'static str> {
     let dice = &mut StdRng::seed_from_u64(seed ^ 0x4E74);
-    ["retry", "retry-cells", "retry-names"].choose(dice).copied().filter(|_| dice.random_bool(0.5))
+    ["retry", "retry-cells", "retry-names", "retry-files", "older-names"]
+        .choose(dice)
+        .copied()
+        .filter(|_| dice.random_bool(0.5))
 }
 
 /// Minimum length of a run that loses the only server that still serves some chunks.
@@ -186,7 +190,7 @@ impl Plan {
             session: session(seed),
             client_hosts: dice.random_range(2..=3),
             clients: dice.random_range(2..=4),
-            retry: retry(seed),
+            extra_workload: extra_workload(seed),
             think: millis(dice, 20..=200),
             snapshots: snapshots(seed),
             faults: Fault::ALL.into_iter().filter(|_| dice.random_bool(0.5)).collect(),

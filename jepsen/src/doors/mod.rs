@@ -1,0 +1,183 @@
+//! Two mounts and an S3 gateway on the clients' host. All three show the same directory.
+
+mod mount;
+mod s3;
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use gfs_tests::{Cluster, eventually};
+use rustix::mount::{UnmountFlags, unmount};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+
+use crate::check::doors::{Action, Door, Reply};
+use crate::hosts::{CLIENTS, Site};
+use crate::outcome::Outcome;
+use crate::verdict::Verdict;
+
+use mount::Threads;
+use s3::Gateway;
+
+/// The bucket, and the directory of the cluster that is mounted.
+pub(crate) const ROOT: &str = "/doors";
+/// How long a mount or a gateway may take to start, and to stop.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout of the calls of a mount: short enough that some outcomes stay unknown.
+const MOUNT_TIMEOUT: &str = "10s";
+/// Most files are small. Some are too large to be stored in one step.
+const SMALL_BYTES: u64 = 5000;
+const LARGE_BYTES: u64 = 1_200_000;
+const LARGE_ONE_IN: u64 = 101;
+
+/// Why nothing can be mounted here, if that is so.
+pub(crate) fn obstacle() -> Option<&'static str> {
+    if !geteuid().is_root() {
+        return Some("its mounts need root");
+    }
+    File::options().read(true).write(true).open("/dev/fuse").err().map(|_| "its mounts need /dev/fuse")
+}
+
+/// The content of the file with this tag.
+pub(crate) fn content(tag: u64) -> Vec<u8> {
+    let length =
+        if tag.is_multiple_of(LARGE_ONE_IN) { LARGE_BYTES } else { 8 + tag.wrapping_mul(997) % SMALL_BYTES };
+    tag.to_le_bytes().into_iter().cycle().take(usize::try_from(length).unwrap_or_default()).collect()
+}
+
+/// The tag of a file; `None` unless these bytes are its whole content.
+fn tag_of(bytes: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*bytes.first_chunk()?)).filter(|tag| content(*tag) == bytes)
+}
+
+/// Access to the mounts and the gateway.
+pub(crate) struct Doors {
+    first: PathBuf,
+    second: PathBuf,
+    threads: Threads,
+    gateway: Gateway,
+}
+
+impl Doors {
+    /// Makes [`ROOT`], and starts the mounts and the gateway for this many clients.
+    pub(crate) async fn start(
+        cluster: &Cluster,
+        site: &Site,
+        clients: u64,
+        processes: &mut Processes,
+    ) -> Result<Self> {
+        cluster.connect().await?.create_dir(ROOT).await?;
+        let first = processes.mount(cluster, site, "mount-1").await?;
+        let second = processes.mount(cluster, site, "mount-2").await?;
+        let address = site.hosts().address(CLIENTS)?;
+        processes.start(cluster, site, "gateway", &["gateway", "--s3", &address], None)?;
+        let key = cluster.run_gfs(&["--json", "key", "create"])?;
+        ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
+        let gateway = Gateway::new(address, &key.stdout)?;
+        eventually("the gateway answers", PATIENCE, async || gateway.check().await).await?;
+        Ok(Self { first, second, threads: Threads::start(clients)?, gateway })
+    }
+
+    pub(crate) async fn perform(&self, door: Door, action: Action) -> Outcome<Reply> {
+        match door {
+            Door::FirstMount => self.threads.perform(self.first.clone(), action).await,
+            Door::SecondMount => self.threads.perform(self.second.clone(), action).await,
+            Door::S3 => self.gateway.perform(&action).await,
+        }
+    }
+}
+
+/// The processes of the mounts and the gateway. They are killed when this value is dropped.
+#[derive(Default)]
+pub(crate) struct Processes(Vec<Process>);
+
+struct Process {
+    name: &'static str,
+    child: Child,
+    log: PathBuf,
+    mount_point: Option<PathBuf>,
+}
+
+impl Processes {
+    /// Starts a command of `gfs`, and returns the path of its log.
+    fn start(
+        &mut self,
+        cluster: &Cluster,
+        site: &Site,
+        name: &'static str,
+        arguments: &[&str],
+        mount_point: Option<PathBuf>,
+    ) -> Result<PathBuf> {
+        let log = cluster.directory().join("logs").join(format!("{name}.log"));
+        let output = File::create(&log)?;
+        let mut command = cluster.gfs(arguments)?;
+        command.args(&mount_point).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+        let child = site.hosts().spawn(CLIENTS, &mut command)?;
+        self.0.push(Process { name, child, log: log.clone(), mount_point });
+        Ok(log)
+    }
+
+    async fn mount(&mut self, cluster: &Cluster, site: &Site, name: &'static str) -> Result<PathBuf> {
+        let point = cluster.directory().join(name);
+        std::fs::create_dir(&point)?;
+        let arguments = ["mount", "--timeout", MOUNT_TIMEOUT, ROOT];
+        let log = self.start(cluster, site, name, &arguments, Some(point.clone()))?;
+        eventually("the cluster is mounted", PATIENCE, async || {
+            let said = std::fs::read_to_string(&log)?;
+            ensure!(said.contains("is mounted at"), "{name} says {said:?}");
+            Ok(())
+        })
+        .await?;
+        Ok(point)
+    }
+
+    /// Stops the processes as systemd does. Reports those that have ended by themselves, panicked, or don't stop.
+    pub(crate) async fn stop_and_judge(self, verdict: &mut Verdict) -> Result<()> {
+        for mut process in self.0 {
+            let Process { name, child, log, .. } = &mut process;
+            if let Some(status) = child.try_wait()? {
+                verdict.finding(format!("ended: {name} with {status}"));
+            } else {
+                kill_process(Pid::from_child(child), Signal::TERM)?;
+                let stopped = eventually("it stops", PATIENCE, async || child.try_wait()?.context("it runs"));
+                if let Err(error) = stopped.await {
+                    verdict.finding(format!("hangs: {name}: {error:#}"));
+                }
+            }
+            for line in String::from_utf8_lossy(&std::fs::read(log)?).lines() {
+                if line.contains("panicked at") {
+                    verdict.finding(format!("panic: {name}: {line}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // After a clean stop there is nothing left to kill or to unmount.
+        self.child.kill().ok();
+        self.child.wait().ok();
+        if let Some(point) = &self.mount_point {
+            unmount(point, UnmountFlags::DETACH).ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_content_has_a_tag() {
+        let whole = content(3);
+        assert_eq!(tag_of(&whole), Some(3));
+        let mixed = [&whole[..8], &content(4)[8..whole.len()]].concat();
+        for wrong in [&whole[..whole.len() - 1], &mixed, &vec![0; whole.len()], &[]] {
+            assert_eq!(tag_of(wrong), None);
+        }
+    }
+}

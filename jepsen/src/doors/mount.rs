@@ -1,0 +1,116 @@
+//! The calls of programs on a mount.
+
+use std::fs::{File, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::mem::MaybeUninit;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use nix::sched::{CloneFlags, unshare};
+use parking_lot::Mutex;
+use rustix::fs::{FileType, RawDir};
+use tokio::sync::oneshot;
+
+use super::{content, tag_of};
+use crate::check::doors::{Action, JOBS, Reply, TAKEN, TEMPORARY};
+use crate::outcome::{Outcome, Refusal};
+
+/// A listing asks for this many bytes of names at a time, and pauses in between, so that others change the directory
+/// meanwhile.
+const LISTED_BYTES: usize = 4096;
+const LISTING_PAUSE: Duration = Duration::from_millis(50);
+/// A listing that has more names never ends.
+const NAMES_MAX: usize = 100_000;
+
+struct Job {
+    point: PathBuf,
+    action: Action,
+    answer: oneshot::Sender<Outcome<Reply>>,
+}
+
+/// The threads that use the mounts.
+///
+/// Each has a table of file descriptors of its own. Otherwise a server that is restarted would inherit their files, and
+/// closing those would wait for the cluster, which waits for this server.
+pub(super) struct Threads(SyncSender<Job>);
+
+impl Threads {
+    /// Starts threads that end when this value is dropped.
+    pub(super) fn start(count: u64) -> Result<Self> {
+        let (jobs, waiting) = sync_channel::<Job>(usize::try_from(count)?);
+        let waiting = Arc::new(Mutex::new(waiting));
+        for _ in 0..count {
+            let (waiting, (ready, started)) = (waiting.clone(), sync_channel(1));
+            std::thread::Builder::new().name("program".into()).spawn(move || {
+                ready.send(unshare(CloneFlags::CLONE_FILES)).ok();
+                let next = || waiting.lock().recv();
+                while let Ok(Job { point, action, answer }) = next() {
+                    answer.send(outcome(perform(&point, &action))).ok();
+                }
+            })?;
+            started.recv()?.context("a thread can't get file descriptors of its own")?;
+        }
+        Ok(Self(jobs))
+    }
+
+    pub(super) async fn perform(&self, point: PathBuf, action: Action) -> Outcome<Reply> {
+        let (answer, answered) = oneshot::channel();
+        // If the job is dropped, so is its `answer`.
+        self.0.try_send(Job { point, action, answer }).ok();
+        answered.await.unwrap_or_else(|_| Outcome::Info { reason: "no thread has made the call".into() })
+    }
+}
+
+fn outcome(result: io::Result<Reply>) -> Outcome<Reply> {
+    match result {
+        Ok(value) => Outcome::Ok { value },
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Outcome::Fail { reason: error.to_string(), refusal: Some(Refusal::NotFound) }
+        }
+        Err(error) if error.kind() == ErrorKind::StaleNetworkFileHandle => {
+            Outcome::Fail { reason: error.to_string(), refusal: Some(Refusal::Changed) }
+        }
+        Err(error) => Outcome::Info { reason: error.to_string() },
+    }
+}
+
+fn perform(point: &Path, action: &Action) -> io::Result<Reply> {
+    match action {
+        Action::Put { path, tag, is_empty } => {
+            let temporary = point.join(format!("{path}{TEMPORARY}{tag}"));
+            let mut file = File::create_new(&temporary)?;
+            if !is_empty {
+                file.write_all(&content(*tag))?;
+            }
+            file.sync_all()?;
+            drop(file);
+            std::fs::rename(temporary, point.join(path))?;
+        }
+        Action::Delete { path } => std::fs::remove_file(point.join(path))?,
+        Action::Touch { path } => std::fs::set_permissions(point.join(path), Permissions::from_mode(0o644))?,
+        Action::Take { job } => std::fs::rename(point.join(JOBS).join(job), point.join(TAKEN).join(job))?,
+        Action::Read { path } => return Ok(Reply::Tag(tag_of(&std::fs::read(point.join(path))?))),
+        Action::List { directory } => return list(&point.join(directory)).map(Reply::Names),
+    }
+    Ok(Reply::Done)
+}
+
+/// The names of the files in a directory.
+fn list(directory: &Path) -> io::Result<Vec<String>> {
+    let mut buffer = [MaybeUninit::uninit(); LISTED_BYTES];
+    let mut entries = RawDir::new(File::open(directory)?, &mut buffer);
+    let mut names = Vec::new();
+    while let Some(entry) = entries.next().transpose()?.filter(|_| names.len() < NAMES_MAX) {
+        if entry.file_type() != FileType::Directory {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+        if entries.is_buffer_empty() {
+            std::thread::sleep(LISTING_PAUSE);
+        }
+    }
+    Ok(names)
+}

@@ -1,0 +1,180 @@
+//! Programs on two mounts and S3 clients list and read one directory while they replace and delete its files. The
+//! programs also compete for jobs, which they take by renaming them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use rand::Rng;
+use rand::rngs::StdRng;
+
+use super::{AGAIN, LAST_PATIENCE, Minimum, Scene, Workload, demand};
+use crate::check::doors::{Action, Call, Door, JOBS, Reply, SHELF, TAKEN, check, is_temporary};
+use crate::doors::ROOT;
+use crate::outcome::Outcome;
+use crate::recorder::Process;
+
+const DOORS: [Door; 3] = [Door::FirstMount, Door::SecondMount, Door::S3];
+/// The shelf has this many places. Each has a file that always exists, and the first ones have names that come and go.
+const PLACES: u64 = 48;
+const CHANGING_PLACES: u64 = 12;
+/// Part of the name of a file that always exists.
+const LASTING: &str = "lasting";
+/// Only the files of every so many places are replaced, so that readers often meet a replacement.
+const REPLACED_ONE_IN: u64 = 6;
+/// A client makes or deletes its own names at this many places in a row.
+const RUN_PLACES: u64 = 6;
+/// Makes names so long that the kernel takes fewer than a mount has fetched.
+const PADDING: &str = "with-a-name-as-long-as-that-of-a-mail-or-a-photo";
+/// How many of the listed jobs a program tries to take.
+const TAKEN_MAX: usize = 3;
+/// The first tag of a client is the client's number, counted from one, times this.
+const TAGS_PER_CLIENT: u64 = 1 << 32;
+/// How often an operation is tried after the faults.
+const LAST_ATTEMPTS: u32 = 3;
+
+pub(super) const WORKLOAD: Workload = Workload {
+    name: "doors",
+    minimum: Minimum { all_per_second: 3, quiet_per_second: 5 },
+    prepare: |scene| prepare(scene).boxed_local(),
+    client: |scene, number| -> BoxFuture<'static, Result<()>> { client(scene, number).boxed() },
+    finish: |scene| finish(scene).boxed_local(),
+    check,
+    uses_doors: true,
+    ..Workload::PLAIN
+};
+
+/// The file of a place that always exists.
+fn lasting(place: u64) -> String {
+    format!("{SHELF}/{place:02}-{LASTING}-{PADDING}")
+}
+
+async fn perform(
+    scene: &Scene,
+    process: &mut Process<'_>,
+    door: Door,
+    action: Action,
+) -> Result<Outcome<Reply>> {
+    let doors = scene.doors.as_ref().context("the run has no mounts")?;
+    let call = Call { door, action: action.clone() };
+    let outcome = process.perform(call, doors.perform(door, action).boxed()).await?;
+    if matches!(outcome, Outcome::Info { .. }) {
+        tokio::time::sleep(AGAIN).await;
+    }
+    Ok(outcome)
+}
+
+async fn prepare(scene: Arc<Scene>) -> Result<()> {
+    let fs = scene.connect(LAST_PATIENCE).await?;
+    for directory in [SHELF, JOBS, TAKEN] {
+        fs.create_dir(format!("{ROOT}/{directory}")).await?;
+    }
+    let mut process = scene.recorder.process();
+    for place in 0..PLACES {
+        let put = Action::Put { path: lasting(place), tag: place + 1, is_empty: false };
+        // The checker judges the outcome.
+        perform(&scene, &mut process, Door::S3, put).await?;
+    }
+    Ok(())
+}
+
+async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
+    let door = DOORS[usize::try_from(number)? % DOORS.len()];
+    let tag = (number + 1) * TAGS_PER_CLIENT;
+    let mut chooser = Chooser { dice: scene.dice(number), number, door, tag, made: BTreeSet::new() };
+    let mut process = scene.recorder.process();
+    let mut actions = Vec::new();
+    while scene.goes_on_after(process.performed()) {
+        let Some(action) = actions.pop() else {
+            actions = chooser.next_actions();
+            continue;
+        };
+        let looks_for_jobs = matches!(&action, Action::List { directory } if directory == JOBS);
+        if let Outcome::Ok { value: Reply::Names(names) } =
+            perform(&scene, &mut process, door, action).await?
+            && looks_for_jobs
+        {
+            let jobs = names.into_iter().filter(|name| !is_temporary(name)).take(TAKEN_MAX);
+            actions.extend(jobs.map(|job| Action::Take { job }));
+        }
+    }
+    Ok(())
+}
+
+/// Chooses the operations of one client.
+struct Chooser {
+    dice: StdRng,
+    number: u64,
+    door: Door,
+    tag: u64,
+    /// The places at which the client has made a name of its own.
+    made: BTreeSet<u64>,
+}
+
+impl Chooser {
+    /// The next operations, the last one first.
+    fn next_actions(&mut self) -> Vec<Action> {
+        let place = self.dice.random_range(0..PLACES);
+        let replaced = lasting(place - place % REPLACED_ONE_IN);
+        let is_mount = self.door != Door::S3;
+        let action = match self.dice.random_range(0..100) {
+            0..20 => return self.make_or_delete_run((place - place % RUN_PLACES) % CHANGING_PLACES),
+            20..30 => self.put(replaced),
+            30..50 => Action::Read { path: replaced },
+            50..55 => Action::Read { path: lasting(place) },
+            55..62 if is_mount => Action::Touch { path: replaced },
+            62..72 => self.put(format!("{JOBS}/{}", self.tag)),
+            72..84 if is_mount => Action::List { directory: JOBS.into() },
+            _ => Action::List { directory: SHELF.into() },
+        };
+        vec![action]
+    }
+
+    fn put(&mut self, path: String) -> Action {
+        self.tag += 1;
+        // The other files are never read, and empty ones come and go faster.
+        Action::Put { is_empty: !path.contains(LASTING), path, tag: self.tag }
+    }
+
+    /// Makes the client's own names from this place on, or deletes them if they exist.
+    fn make_or_delete_run(&mut self, first: u64) -> Vec<Action> {
+        // Each object of an S3 client has a directory, which comes and goes with it.
+        let below = if self.door == Door::S3 { "/object" } else { "" };
+        let toggle = |place| {
+            let path = format!("{SHELF}/{place:02}-of-{}-{PADDING}{below}", self.number);
+            if self.made.remove(&place) {
+                return Action::Delete { path };
+            }
+            self.made.insert(place);
+            self.put(path)
+        };
+        (first..first + RUN_PLACES).map(toggle).collect()
+    }
+}
+
+/// Replaces a file through each door. Then lists and reads the shelf through each.
+async fn finish(scene: Arc<Scene>) -> Result<()> {
+    let mut process = scene.recorder.process();
+    let mut tag = PLACES;
+    let put = |door| (door, Action::Put { path: lasting(0), tag: 0, is_empty: false });
+    let reads = (0..PLACES).map(|place| Action::Read { path: lasting(place) });
+    let looks = reads.chain([Action::List { directory: SHELF.into() }]);
+    let looks = looks.flat_map(|action| DOORS.map(|door| (door, action.clone())));
+    for (door, mut action) in DOORS.map(put).into_iter().chain(looks) {
+        // A call may still fail on a connection from before the faults.
+        for attempt in 1..=LAST_ATTEMPTS {
+            if let Action::Put { tag: new, .. } = &mut action {
+                tag += 1;
+                *new = tag;
+            }
+            let outcome = perform(&scene, &mut process, door, action.clone()).await?;
+            if !matches!(outcome, Outcome::Info { .. }) || attempt == LAST_ATTEMPTS {
+                demand(&outcome, &format!("{action:?} through {door:?}"))?;
+                break;
+            }
+        }
+    }
+    Ok(())
+}
