@@ -107,6 +107,9 @@ impl NamePositions {
         Ok(entries)
     }
     fn resume_point(&mut self, position: u64) -> ResumePoint {
+        if gfs_proto::fault::has_bug("listing") {
+            *self = Self::default();
+        }
         let start = self.before.range(..=position).next_back();
         let (known, after) = start.map(|(known, name)| (*known, name.clone())).unwrap_or_default();
         self.before.retain(|kept, _| kept % KEPT == 0 || *kept == position);

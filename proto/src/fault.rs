@@ -8,10 +8,12 @@
 //! action := crash | error | sleep(MILLISECONDS), then @N: from the N-th pass on, then *N: at most N times
 //! GFS_FAILPOINTS_FILE=path   a file with the same text, polled for changes; counts are written to path.PID
 //! GFS_TUNED='checkpoint_every=200'   smaller values of constants, for short tests
+//! GFS_BUG=move               a deliberate bug, which `make bugs` must find
 //! GFS_CLOCK_FILE=path        a file with this process's clock error, polled for changes (`fault/clock.rs`)
 //! ```
 //! Without the feature, the compiler removes all fail points (docs/decisions/0016).
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 #[cfg(not(feature = "faults"))]
@@ -37,6 +39,13 @@ pub use live::{
 
 /// Whether this build has fail points.
 pub const BUILT: bool = cfg!(feature = "faults");
+
+/// Whether this process has the deliberate bug with this name. Never without the feature `faults`.
+#[inline]
+pub fn has_bug(name: &str) -> bool {
+    static BUG: LazyLock<String> = LazyLock::new(|| std::env::var("GFS_BUG").unwrap_or_default());
+    BUILT && *BUG == name
+}
 
 /// How often a fail point was passed, and how often it triggered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -47,6 +47,7 @@ impl pb::drafts_server::Drafts for Service {
         self.leader.require_leadership()?;
         let files =
             request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;
+        let files = mixed_up_if_bug(files);
         let command = Command::PublishAll { files: files.iter().cloned().map(Framed).collect() };
         let mut unaudited =
             UnauditedFiles { service: self, files: &files, error: Error::unavailable("the caller has left") };
@@ -116,6 +117,14 @@ impl pb::drafts_server::Drafts for Service {
         self.parts.drafts.record_published([(handle, &*members)]);
         self.file_reply(published)
     }
+}
+
+/// The deliberate bug of giving two files of a group each other's name, for `make bugs`.
+fn mixed_up_if_bug(mut files: Vec<SmallFile>) -> Vec<SmallFile> {
+    if let ([first, .., last], true) = (&mut files[..], gfs_proto::fault::has_bug("publish-all")) {
+        std::mem::swap(&mut first.at, &mut last.at);
+    }
+    files
 }
 
 /// Files whose command was proposed. Unless it succeeds, the audit log gets their lines when this is dropped, also if

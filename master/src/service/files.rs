@@ -105,6 +105,7 @@ impl pb::files_server::Files for Service {
         let only = attributes::parse_removable_kinds(&request)?;
         let pb::RemoveRequest { recursive, forever, .. } = request;
         let condition = attributes::parse_condition(request.condition);
+        let condition = without_condition_if_bug("remove", condition);
         let command = Command::Remove { at: at.clone(), recursive, only, forever, condition };
         let rev = self.end_leases_and_propose_unlink(request.request, &at, command).await?.rev;
         Ok(Response::new(pb::RevReply { rev }))
@@ -267,6 +268,11 @@ fn requesting_client(request: &pb::HoldRequest) -> ClientId {
     ClientId::from_raw(request.request.map_or(0, |request| request.client))
 }
 
+/// The deliberate bug of ignoring a condition, for `make bugs`.
+fn without_condition_if_bug(bug: &str, condition: Condition) -> Condition {
+    if gfs_proto::fault::has_bug(bug) { Condition::default() } else { condition }
+}
+
 impl Service {
     /// Records what clients have written to a file up to now, so that its attributes include these writes. If no
     /// chunkserver can report the writes, the attributes stay as they are.
@@ -310,6 +316,7 @@ impl Service {
             }
             command
         } else {
+            let condition = without_condition_if_bug("move", condition);
             Command::Move { source, target, replace, condition, length, changes }
         };
         let moved = if replace {
