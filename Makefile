@@ -7,7 +7,7 @@ RUN = $(CARGO) run --locked --release --quiet --bin
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
-.PHONY: help setup build python demo install package check-package test doors posix verify fix jepsen proof faults mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup build python demo install package check-package test doors posix verify fix jepsen proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
 
 help:
 	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
@@ -25,6 +25,7 @@ help:
 	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
 	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
 	@echo "make faults   triggers every fail point under load; wrong clocks and slow disks (40 minutes)"
+	@echo "make bugs     shows that the workloads find four deliberate bugs; needs root, /dev/fuse (2 minutes after the build)"
 	@echo "make mutants  finds changes to the lines since BASE (main~1) that no test notices; needs cargo-mutants"
 	@echo "make bench    the benchmarks, each next to the limit of the machine without gfs"
 	@echo "make fuzz     every decoder under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)"
@@ -98,7 +99,8 @@ fix: setup
 # Runs each workload under each of these mixes: no fault, chunkservers lost, masters lost, restarts, cuts around chunkservers,
 # cuts around masters, bad links, power and disks, changing members, too much load or too few servers,
 # changes of access, and a bit of everything. Faults of the network and of power need root, iproute2 and xfsprogs, and are left out
-# without them. With GFS_CLOSED=1, all clusters are closed.
+# without them; so is the workload `doors` without root and /dev/fuse. With GFS_CLOSED=1, all clusters are closed.
+# WORKLOADS=files,doors runs only these.
 MIXES = none,kill+pause,leader+leader-pause+master,restart+rolling+storm+startup
 MIXES := $(MIXES),cut+cut-clients+cut-data+cut-heartbeats+cut-servers+flap
 MIXES := $(MIXES),cut-leader+cut-master+halves+minority+bridge+ring+deaf+mute
@@ -107,19 +109,20 @@ MIXES := $(MIXES),power+power-one+disk-dead+disk-full+bit-rot,disk-lost+disk-swa
 MIXES := $(MIXES),overload+last-lost,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
 jepsen: build
-	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES)
+	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
 
 PROOF = $(RUN) gfs-jepsen --
 PROOF_RUN = $(PROOF) run --workload append --clients 16 --operations 10000
-# Each record is on every replica once, at its offset. No client waits longer than promised after the loss of any server. The
-# GiB that a lost chunkserver held is replicated elsewhere within a minute. Damaged replicas are repaired and never served. Any
-# commands keep the invariants of the masters' state; `make test` tries a hundred sequences. What earlier releases stored is whole.
+# Each record is on every replica once, at its offset. No client waits longer than promised after the loss of any server, and
+# reads and writes don't wait for a new leader (P10). The GiB that a lost chunkserver held is replicated elsewhere within a minute.
+# Damaged replicas are repaired and never served. Any commands keep the invariants of the masters' state; `make test` tries a
+# hundred sequences. What earlier releases stored is whole.
 proof: build
 	$(PROOF_RUN) --nemesis kill,pause,cut
 	$(PROOF_RUN) --nemesis leader,cut-leader,leader-pause
-	$(PROOF) measure leader --rounds 50 --within 500ms
-	$(PROOF) measure leader --by vanish --rounds 20 --within 1s
-	$(PROOF) measure leader --by cut --rounds 20 --within 2s
+	$(PROOF) measure leader --rounds 100 --p99 300ms --within 500ms --data-p99 100ms
+	$(PROOF) measure leader --by vanish --rounds 20 --within 1s --data-p99 200ms
+	$(PROOF) measure leader --by cut --rounds 20 --within 2s --data-p99 200ms
 	$(PROOF) measure primary --rounds 50 --within 500ms
 	$(PROOF) measure primary --by cut --rounds 20 --within 5s
 	$(PROOF) measure chunkserver --rounds 3 --within 60s
@@ -129,11 +132,17 @@ proof: build
 
 # Builds programs with fail points (docs/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
-faults: setup
+.PHONY: faulty-programs
+faulty-programs: setup
 	$(BUILD) --workspace --features faults --bin gfs --bin gfs-jepsen
 	@mkdir -p $(TARGET)/faults && cp $(TARGET)/release/gfs $(TARGET)/release/gfs-jepsen $(TARGET)/faults/
+faults: faulty-programs
 	$(FAULTY) faults
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+kill+pause+leader+cut-heartbeats+cut-servers
+
+# Tests the workloads: each must pass without a bug, and have a finding with each deliberate bug (`gfs_proto::fault::has_bug`).
+bugs: faulty-programs
+	GFS_BIN=$(TARGET)/faults/gfs jepsen/bugs $(TARGET)/faults/gfs-jepsen
 
 # Tests the tests: changes each line that differs between BASE and HEAD in small ways, and lists the changes that no test
 # notices. Works in a checkout and a target folder of its own: cargo takes the crates of two checkouts in one folder for the same.
