@@ -125,3 +125,28 @@ async fn expired_files_are_deleted_for_good() {
     assert_eq!(printed(&run(&["cat", "/stays"])), "content");
     assert!(printed(&run(&["chunks", "--verify", "/stays"])).contains("alike"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emptied_trash_frees_many_small_files_and_no_others() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let [source, copy] = ["source", "copy"].map(|name| cluster.directory().join(name));
+    std::fs::create_dir(&source).unwrap();
+    // More files than one page of the trash has, and than one order deletes.
+    (0..1200)
+        .for_each(|number| std::fs::write(source.join(format!("f{number}")), format!("{number}")).unwrap());
+    let run = |arguments: &[&str]| cluster.run_gfs(arguments).unwrap();
+    printed(&run(&["put", "-rq", source.to_str().unwrap(), "/in"]));
+    let mut arguments = vec!["rm".to_owned()];
+    for number in (0..1200).filter(|number| number % 10 != 0) {
+        std::fs::remove_file(source.join(format!("f{number}"))).unwrap();
+        arguments.push(format!("/in/f{number}"));
+    }
+    printed(&run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()));
+    assert_eq!(printed(&run(&["trash", "empty"])), "1080 deleted for good\n");
+    let freed = cluster.wait_for_status("the replicas are deleted", Duration::from_secs(60), |status| {
+        status.chunks == 120 && status.servers.iter().map(|server| server.chunks).sum::<u64>() == 3 * 120
+    });
+    freed.await.unwrap();
+    printed(&run(&["get", "-rq", "/in", copy.to_str().unwrap()]));
+    assert_eq!(Tree::read(&source).unwrap().differences(&Tree::read(&copy).unwrap()), Vec::<String>::new());
+}
