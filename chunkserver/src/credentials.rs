@@ -1,11 +1,13 @@
 //! Renews this server's certificates, and stores the access policy that the leader sends (docs/security.md).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gfs_proto::access::{
     self, Applicant, Authenticator, Fingerprint, Gate, InvitationSource, PassCheck, Role,
 };
+use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,6 +22,8 @@ const RENEW_PAUSE: Duration = Duration::from_secs(600);
 /// Pause after the masters have refused this server's key or invitation, so that retries don't flood their audit
 /// log.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+/// A refusal counts only if the leader has not answered for this long: a single master may lack the newest authority.
+const ACCEPTED_FOR: Duration = Duration::from_secs(2);
 /// How often a failure is logged.
 const REMINDER: Duration = Duration::from_secs(30);
 
@@ -36,11 +40,24 @@ pub(crate) struct PolicyInbox {
     /// The newest policy, and the masters' addresses from the same heartbeat answer.
     latest: Mutex<Option<(pb::AccessPolicy, Vec<String>)>>,
     arrived: Notify,
+    /// When the leader last answered a heartbeat.
+    accepted_at: Mutex<Option<Moment>>,
+    /// Whether the masters have refused this server's certificate since the keeper last looked.
+    is_refused: AtomicBool,
 }
 
 impl Chunkserver {
+    /// Tells the keeper that a master has refused this server's certificate in a heartbeat.
+    pub(crate) fn note_refused_certificate(&self) {
+        let inbox = &self.policy_inbox;
+        if inbox.accepted_at.lock().is_none_or(|at| self.now().since(at) >= ACCEPTED_FOR) {
+            inbox.is_refused.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Applies the access settings in the leader's heartbeat answer: the key for checking passes, and any new policy.
     pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
+        *self.policy_inbox.accepted_at.lock() = Some(self.now());
         match update.pass_key[..].try_into() {
             Ok(key) => self.gate.set_pass_check(PassCheck { key, oldest_epoch: update.oldest_pass_epoch }),
             // The leader sent no pass key because it has not seen this server's certificate: reconnect with TLS.
@@ -91,11 +108,13 @@ impl CredentialKeeper {
                 offered = Some(policy);
             }
             let now = self.server.now();
+            // After a refused heartbeat, try a renewal. If that is refused too, the invitation is read.
+            let is_refused = inbox.is_refused.swap(false, Ordering::Relaxed);
             let is_due = renewed_at.is_none_or(|at| {
-                now.since(at) >= RENEW_PAUSE
-                    && self.server.gate.needs_new_certificates(self.environment.clock.wall())
+                let expires = || self.server.gate.needs_new_certificates(self.environment.clock.wall());
+                (is_refused && now.since(at) >= REFUSED_PAUSE) || (now.since(at) >= RENEW_PAUSE && expires())
             });
-            match self.update_credentials(offered, is_due).await {
+            match self.update_credentials(offered, is_due, renewed_at).await {
                 Ok(()) if is_due => renewed_at = Some(now),
                 Ok(()) => {}
                 // Stop the server if the masters refuse an invitation that was given as a value. Retrying helps
@@ -124,6 +143,7 @@ impl CredentialKeeper {
         &self,
         offered: Option<pb::AccessPolicy>,
         is_renewal_due: bool,
+        renewed_at: Option<Moment>,
     ) -> Result<()> {
         let gate = &self.server.gate;
         let applicant = Applicant {
@@ -149,6 +169,9 @@ impl CredentialKeeper {
         let is_refused = matches!(outcome, Err(Error::NotLoggedIn { .. }));
         if (is_refused || !gate.has_certificate())
             && let Some(invitation) = self.invitation.load()?
+            // A master refills its `--invite-file` right after a revocation. That must not undo the revocation of a
+            // server that was running.
+            && !(invitation.is_automatic() && renewed_at.is_some() && is_certified_by(&invitation.authorities))
         {
             return access::enroll(
                 gate,

@@ -232,6 +232,9 @@ impl MasterConnection {
     fn log_heartbeat_outcome(&self, outcome: Result<()>) {
         if let Err(error) = &outcome {
             tracing::debug!(master = self.address, %error, "heartbeat failed");
+            if matches!(error, Error::NotLoggedIn { .. }) {
+                self.server.note_refused_certificate();
+            }
         }
         let outcome = outcome.map_err(|error| error.to_string());
         match self.silence_monitor.lock().record_heartbeat(outcome, self.server.now()) {

@@ -271,7 +271,9 @@ pub(crate) fn master_settings(
     let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
     let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
     let directories = [data.clone()];
-    let invited = flags.invited.or(file.invited).filter(|_| !bootstrap);
+    // The first master is never asked for an invitation. It reads a file if it has missed a renewal.
+    let invited =
+        flags.invited.or(file.invited).filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
     let invitation = invitation::source(invited.as_deref(), &directories)?;
     let join = match identity::has_started(&data) {
         _ if bootstrap || !join.is_empty() => join,

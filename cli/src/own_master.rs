@@ -41,24 +41,36 @@ pub(crate) fn addresses(data: &Path, given: &[String]) -> Result<Vec<String>> {
 
 /// An environment whose connections present the master's certificate; `None` if the master has no certificate.
 pub(crate) fn environment(data: &Path) -> Result<Option<Environment>> {
-    let real = Environment::real();
-    let gate = Gate::open(&[data.to_owned()], &real)?;
-    Ok(gate
-        .has_certificate()
-        .then(|| Environment { net: Arc::new(OnlyTls(gate.net(real.net.clone()))), ..real }))
+    let gate = open_gate(data)?;
+    Ok(gate.has_certificate().then(|| environment_of(&gate)))
 }
 
-/// Like [`environment`], but waits up to `patience` for the master to get its certificate.
+fn open_gate(data: &Path) -> Result<Arc<Gate>> {
+    Ok(Gate::open(&[data.to_owned()], &Environment::real())?)
+}
+
+fn environment_of(gate: &Arc<Gate>) -> Environment {
+    let real = Environment::real();
+    Environment { net: Arc::new(OnlyTls(gate.net(real.net.clone()))), ..real }
+}
+
+/// Like [`environment`], but waits up to `patience` for the master to get a certificate that is not temporary.
 pub(crate) async fn wait_for_certificate(data: &Path, patience: Duration) -> Result<Environment> {
     let deadline = tokio::time::Instant::now().checked_add(patience);
     loop {
-        if let Some(environment) = environment(data)? {
-            return Ok(environment);
+        let gate = open_gate(data)?;
+        let is_temporary = gate.policy().is_temporary;
+        if gate.has_certificate() && !is_temporary {
+            return Ok(environment_of(&gate));
         }
         if deadline.is_some_and(|deadline| tokio::time::Instant::now() >= deadline) {
             let what = format!("the master in {} has no certificate", data.display());
-            let step = "an open cluster needs no login, and `gfs access prepare` begins to close it; in any other, \
-                        start this master";
+            let step = if is_temporary {
+                "it gets one when all masters and shadows answer: start those that are off, or remove them"
+            } else {
+                "an open cluster needs no login, and `gfs access prepare` begins to close it; in any other, \
+                 start this master"
+            };
             return Err(ErrorWithAdvice { what, step: step.to_owned(), code: exit::OTHER }.into());
         }
         tokio::time::sleep(POLL).await;

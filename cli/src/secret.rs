@@ -48,6 +48,11 @@ pub(crate) fn first_line(input: impl BufRead) -> std::io::Result<String> {
     read_secret(input, |_| false)
 }
 
+/// Reads a secret from a standard input that is no terminal. Blocks.
+pub(crate) fn read_piped() -> std::io::Result<String> {
+    read_secret(std::io::stdin().lock(), |_| true)
+}
+
 /// On a terminal, an empty line ends an incomplete secret. Says so if the user may be waiting.
 fn wants_rest_from_terminal(line: &str) -> bool {
     let input = std::io::stdin();

@@ -162,7 +162,8 @@ pub struct AccessStatus {
     pub servers: Vec<ServerAccess>,
     /// Machines from which clients came without a token, the latest first.
     pub strangers: Vec<Stranger>,
-    /// While the certificate authority is replaced: users who logged in with a token that lacks the new authority.
+    /// While the certificate authority is replaced: users who have not saved the new one with their token, or who
+    /// run a program that has not.
     pub outdated_users: Vec<String>,
 }
 
@@ -205,6 +206,11 @@ pub enum AccessChange {
         /// Close even if that locks out servers or clients that the [`AccessStatus`] names.
         anyway: bool,
     },
+    /// Like `Close`: locks out the clients that the [`AccessStatus`] names, but no server.
+    CloseDespiteClients {
+        /// Whether `/metrics` still needs no token.
+        open_metrics: bool,
+    },
     /// Serves everybody again. Certificates and tokens stay.
     Open,
     /// Whether clients exchange data with chunkservers without TLS.
@@ -213,11 +219,15 @@ pub enum AccessChange {
     RenewPasses,
     /// Adds a new certificate authority beside the current one.
     RenewAuthority,
-    /// Stops trusting the old authority.
+    /// Stops trusting the old authority, and ends all invitations. Waits until running programs know the new one.
     FinishRenewal {
         /// Finish even if that locks out servers or users that the [`AccessStatus`] names.
         anyway: bool,
     },
+    /// Like `FinishRenewal`: locks out the users that the [`AccessStatus`] names, but no server.
+    FinishRenewalDespiteClients,
+    /// Ends all invitations, and revokes the keys of chunkservers that are no members.
+    EndInvitations,
 }
 
 /// Sends a request of the service `Access`.
@@ -292,17 +302,27 @@ impl Core {
     }
 
     pub(crate) async fn change_access(&self, change: AccessChange) -> Result<()> {
+        let lock_out_clients = matches!(
+            change,
+            AccessChange::CloseDespiteClients { .. } | AccessChange::FinishRenewalDespiteClients
+        );
         let (change, anyway) = match change {
             AccessChange::Close { open_metrics, anyway } => {
                 (Change::Close(pb::CloseAccess { open_metrics }), anyway)
             }
+            AccessChange::CloseDespiteClients { open_metrics } => {
+                (Change::Close(pb::CloseAccess { open_metrics }), false)
+            }
+            AccessChange::FinishRenewalDespiteClients => (Change::FinishRenewal(true), false),
+            AccessChange::EndInvitations => (Change::EndInvitations(true), false),
             AccessChange::Open => (Change::Open(true), false),
             AccessChange::PlainData(is_plain) => (Change::PlainData(is_plain), false),
             AccessChange::RenewPasses => (Change::RenewPasses(true), false),
             AccessChange::RenewAuthority => (Change::RenewAuthority(true), false),
             AccessChange::FinishRenewal { anyway } => (Change::FinishRenewal(true), anyway),
         };
-        let reply = ask!(self.change(pb::ChangeAccessRequest { change: Some(change), anyway }))?;
+        let reply =
+            ask!(self.change(pb::ChangeAccessRequest { change: Some(change), anyway, lock_out_clients }))?;
         self.observe_rev(reply.rev);
         Ok(())
     }

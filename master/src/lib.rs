@@ -22,7 +22,6 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -129,7 +128,7 @@ pub async fn run_node(
     started: impl FnOnce(&Node),
 ) -> Result<()> {
     let connections_max = config.connections_max;
-    let invite_file = config.access.invite_file.clone();
+    let invitations = Invitations { config: config.access.clone(), plain: environment.clone() };
     let (node, access, environment) = tokio::select! {
         node = start_node(config, start_mode, &environment) => node?,
         () = stop.cancelled() => return Ok(()),
@@ -138,7 +137,7 @@ pub async fn run_node(
     tracing::info!(id = %node.id(), cluster = %node.cluster(), "master started");
     access.warn_if_open();
     let ended =
-        serve_boxed(&node, &access, &environment, listener, connections_max, invite_file, &stop).await;
+        serve_boxed(&node, &access, &environment, listener, connections_max, invitations, &stop).await;
     node.shutdown().await;
     if let Some(audit) = access.audit.get() {
         audit.flush().await;
@@ -167,9 +166,13 @@ fn start_node<'a>(
         let dir = config.dir.clone();
         let audit = config.audit.clone();
         let gate = access::open_gate(&config, start_mode, environment).await?;
-        let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
-        let node = Node::start(config, start_mode, &environment).await?;
-        let environment = Environment { clock: node.clock(), ..environment };
+        let net = gate.net_for_the_log(environment.net.clone());
+        let node = Node::start(config, start_mode, &Environment { net, ..environment.clone() }).await?;
+        let environment = Environment {
+            net: gate.net(environment.net.clone()),
+            clock: node.clock(),
+            ..environment.clone()
+        };
         let access = Access::new(node.clone(), environment.clone(), gate, dir);
         if let Some(audit) = audit {
             access.audit.get_or_init(|| AuditLog::new(audit, environment.clock.clone()));
@@ -179,6 +182,13 @@ fn start_node<'a>(
     })
 }
 
+/// What a master needs to write invitations, and to use its own.
+struct Invitations {
+    config: AccessConfig,
+    /// Its network shows no certificate.
+    plain: Environment,
+}
+
 /// Serves requests and runs background work until `stop`, or until the node fails.
 fn serve_boxed<'a>(
     node: &'a Node,
@@ -186,12 +196,12 @@ fn serve_boxed<'a>(
     environment: &'a Environment,
     listener: Box<dyn Listener>,
     connections_max: usize,
-    invite_file: Option<PathBuf>,
+    invitations: Invitations,
     stop: &'a CancellationToken,
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
         let inviting = async {
-            match &invite_file {
+            match &invitations.config.invite_file {
                 Some(path) => access.keep_invitations(path).await,
                 None => std::future::pending().await,
             }
@@ -199,6 +209,7 @@ fn serve_boxed<'a>(
         tokio::select! {
             served = serve_until(node, access, environment, listener, connections_max, stop) => served,
             () = inviting => Ok(()),
+            () = access.keep_accepted(&invitations.config.invitation, &invitations.plain) => Ok(()),
         }
     })
 }

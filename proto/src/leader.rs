@@ -232,7 +232,11 @@ impl MasterChannel {
                     if 2 * refused_login.len() > self.shared.lock().masters.len()
                         || now.since(*refused_since.get_or_insert(now)) >= LOGIN_PATIENCE.min(patience / 2)
                     {
-                        return Err(error);
+                        if !self.environment.net.log_in_again().await {
+                            return Err(error);
+                        }
+                        refused_login.clear();
+                        refused_since = None;
                     }
                 }
                 Retry::Never | Retry::Refresh | Retry::OtherReplica | Retry::PushAgain | Retry::NextChunk => {

@@ -60,6 +60,11 @@ pub trait Net: Send + Sync {
     fn connect_plain<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
         self.connect(address)
     }
+    /// Looks for newer credentials, after the masters have refused the present ones. Returns whether the refused
+    /// call is worth repeating.
+    fn log_in_again(&self) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
     /// Listens on `host:port` (port 0: any).
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 }
@@ -211,7 +216,7 @@ impl Connection {
     }
 
     /// Makes reads fail when `group` is cancelled.
-    pub(crate) fn ending_with(self, group: &CancellationToken) -> Self {
+    pub fn ending_with(self, group: &CancellationToken) -> Self {
         // Use a child token: otherwise all connections of a group would take the same lock at each read.
         Self { end: EndSignal(Some(Box::pin(group.child_token().cancelled_owned()))), ..self }
     }

@@ -32,7 +32,7 @@ pub(crate) struct Login {
     /// Become an administrator through the directory of a master on this machine
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
-    /// With --data: the administrator's name [default: USER@MACHINE]
+    /// With --data: the administrator's name, which no other kind of user may have [default: USER@MACHINE]
     #[arg(long, requires = "data")]
     pub(crate) name: Option<String>,
     #[command(flatten)]
@@ -66,6 +66,9 @@ pub(crate) enum User {
 const USER_ADD_HELP: &str = "\
 The token is printed once: the cluster keeps only its hash. A plain user has the ids of the account with this name on this \
 machine, unless flags give them.
+
+With --replace, a user keeps what no flag changes. A flag for another kind makes the user anew, and so does --uid \
+without such a flag: it makes a plain user.
 
 Examples:
   gfs user add alice                         alice then runs `gfs login`
@@ -102,7 +105,10 @@ pub(crate) struct UserAdd {
     /// Further groups, as names or numbers
     #[arg(long, value_name = "GROUP,..", value_delimiter = ',', value_parser = find_group)]
     pub(crate) groups: Option<Vec<u32>>,
-    /// Replace a user of this name, and end its token
+    /// No further groups
+    #[arg(long, conflicts_with = "groups")]
+    pub(crate) no_groups: bool,
+    /// If the user exists, give it a new token, and end the old one
     #[arg(long)]
     pub(crate) replace: bool,
     #[command(flatten)]
@@ -126,7 +132,8 @@ pub(crate) enum InvitedRole {
 }
 
 const INVITE_HELP: &str = "\
-An invitation lets servers join for 24 hours. Each needs it only for its first start.
+An invitation lets servers join for 24 hours. Each needs it only for its first start. `gfs access end-invitations` \
+ends all invitations early.
 
 Examples:
   gfs invite chunkserver
@@ -155,6 +162,8 @@ pub(crate) enum Access {
     Data(AccessData),
     /// End all passes for chunks at once
     RenewPasses(Plain),
+    /// End all invitations, and the certificates of chunkservers that have not joined
+    EndInvitations(Plain),
     /// Replace the cluster's certificate authority
     RenewCa(AccessRenewCa),
     /// Print the cluster's certificate authority as PEM, for Prometheus and S3 clients
@@ -162,7 +171,7 @@ pub(crate) enum Access {
 }
 
 const PREPARE_HELP: &str = "\
-Run it on the machine of a master. It lists all servers and asks whether they are yours: each of them then gets a \
+Run it on the machine of a master, while all masters and shadows run. It lists all servers and asks whether they are yours: each of them then gets a \
 certificate. You are logged in as an administrator. Clients without a token go on working, except for `gfs backup`.
 
 Example:
@@ -191,6 +200,9 @@ pub(crate) struct AccessClose {
     /// Lock out the servers and clients that `gfs access status` names
     #[arg(long)]
     pub(crate) anyway: bool,
+    /// Lock out the clients that `gfs access status` names, but no server
+    #[arg(long, conflicts_with = "anyway")]
+    pub(crate) lock_out_clients: bool,
     /// Serve /metrics without a token
     #[arg(long)]
     pub(crate) open_metrics: bool,
@@ -216,7 +228,8 @@ pub(crate) struct AccessData {
 
 const RENEW_CA_HELP: &str = "\
 Adds a new authority. Servers fetch certificates of it, and clients add it to their token files. The old one counts until \
---finish, or for 30 days. A token that was not used meanwhile has to be replaced.
+--finish, or for 30 days. --finish waits for running programs, and ends all invitations. It is refused while a user has \
+not used its token since the renewal began: any command with that token is enough.
 
 Examples:
   gfs access renew-ca
@@ -229,9 +242,12 @@ pub(crate) struct AccessRenewCa {
     /// Stop trusting the old authority
     #[arg(long)]
     pub(crate) finish: bool,
-    /// With --finish: lock out those that `gfs access status` names
+    /// With --finish: lock out at once all that `gfs access status` names, also servers and running programs
     #[arg(long, requires = "finish")]
     pub(crate) anyway: bool,
+    /// With --finish: lock out the users that `gfs access status` names, but no server and no running program
+    #[arg(long, requires = "finish", conflicts_with = "anyway")]
+    pub(crate) lock_out_clients: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

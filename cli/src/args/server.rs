@@ -88,7 +88,7 @@ pub(crate) struct Master {
     #[arg(long)]
     pub(crate) closed: bool,
     /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
-    /// first start
+    /// first start, and after the masters have refused the server's certificate
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) invited: Option<PathBuf>,
     /// Keep a fresh invitation for chunkservers in this file, and one for masters in FILE.master
@@ -154,7 +154,7 @@ pub(crate) struct Chunkserver {
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,
     /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
-    /// first start
+    /// first start, and after the masters have refused the server's certificate
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub(crate) invited: Option<PathBuf>,
     /// Rack of this server; the replicas of a chunk are spread over racks

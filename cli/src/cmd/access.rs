@@ -26,12 +26,19 @@ pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
         Access::Prepare(args) => return prepare(top, &args).await,
         Access::Status(args) => return run_connected(top, &args.settings, print_status, &args).await,
         Access::Ca(args) => return run_connected(top, &args.settings, print_authorities, &args).await,
+        Access::Close(args) if args.lock_out_clients => {
+            (args.settings, AccessChange::CloseDespiteClients { open_metrics: args.open_metrics })
+        }
         Access::Close(args) => {
             (args.settings, AccessChange::Close { open_metrics: args.open_metrics, anyway: args.anyway })
         }
         Access::Open(args) => (args.settings, AccessChange::Open),
         Access::Data(args) => (args.settings, AccessChange::PlainData(args.transport == Transport::Plain)),
         Access::RenewPasses(args) => (args.settings, AccessChange::RenewPasses),
+        Access::EndInvitations(args) => (args.settings, AccessChange::EndInvitations),
+        Access::RenewCa(args) if args.lock_out_clients => {
+            (args.settings, AccessChange::FinishRenewalDespiteClients)
+        }
         Access::RenewCa(args) if args.finish => {
             (args.settings, AccessChange::FinishRenewal { anyway: args.anyway })
         }
@@ -42,10 +49,10 @@ pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "later releases of the SDK may have more changes")]
 async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
-    if matches!(change, AccessChange::Close { .. }) {
+    if matches!(change, AccessChange::Close { .. } | AccessChange::CloseDespiteClients { .. }) {
         refuse_to_lock_out_the_caller(session).await?;
     }
-    if matches!(change, AccessChange::FinishRenewal { .. })
+    if matches!(change, AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients)
         && session.fs.identity().await?.authorities.len() == 1
     {
         let text = "the cluster has only one authority, which stays; `gfs access renew-ca` begins a renewal";
@@ -53,9 +60,10 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
     }
     session.fs.admin().change_access(*change).await?;
     let (value, text) = match *change {
-        AccessChange::Close { open_metrics, .. } => (
+        AccessChange::Close { open_metrics, .. } | AccessChange::CloseDespiteClients { open_metrics } => (
             json!({"access": "closed", "open_metrics": open_metrics}),
             "the cluster is closed; `gfs access open` opens it again\n\
+             replace all S3 keys (`gfs key list`): until now everybody could read their secrets\n\
              make a new backup now (`gfs backup FILE`): an older one brings back an open cluster",
         ),
         AccessChange::Open => (
@@ -68,12 +76,16 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
         ),
         AccessChange::PlainData(false) => (json!({"plain_data": false}), "file data travels through TLS"),
         AccessChange::RenewPasses => (json!({"renewed": "passes"}), "all passes end; clients fetch new ones"),
+        AccessChange::EndInvitations => (
+            json!({"ended": "invitations"}),
+            "all invitations have ended; servers that have joined stay: `gfs server list` and `gfs master list` show them",
+        ),
         AccessChange::RenewAuthority => (
             json!({"renewing": true}),
             "the cluster has a new authority beside the old one; give others the output of `gfs access ca` again\n\
-             when `gfs access status` names nobody who lacks it: `gfs access renew-ca --finish`",
+             `gfs access status` names who lacks it, and `gfs access renew-ca --finish` ends the old one",
         ),
-        AccessChange::FinishRenewal { .. } => (
+        AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients => (
             json!({"renewing": false}),
             "the old authority has ended\nmake a new backup now (`gfs backup FILE`): an older one brings it back",
         ),
@@ -252,6 +264,10 @@ fn status_as_text(status: &AccessStatus) -> String {
     if !status.outdated_users.is_empty() {
         lines
             .push(format!("users whose tokens lack the new authority: {}", status.outdated_users.join(", ")));
+        lines.push(
+            "  running programs add it by themselves; for other tokens: `gfs whoami --token-file FILE`"
+                .to_owned(),
+        );
     }
     lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
 }

@@ -30,6 +30,10 @@ brings back an open cluster, unless you add --closed";
 const RESTORED_CLOSED: &str = "\
 the cluster is closed; users and servers that were removed or revoked since the backup are valid again
 if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
+const RESTORED_AUTHORITY: &str = "\
+if the authority was renewed since the backup, the old one is back, and chunkservers and tokens refuse it: `gfs login --data`, \
+`gfs access renew-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
+(`gfs user add NAME --replace`)";
 
 pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
     let keys = choose_public_keys(session, args).await?;
@@ -173,7 +177,8 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
         }));
     }
     print_line(&format!(
-        "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}\n{}",
+        "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}\n{}\n\
+         {RESTORED_AUTHORITY}",
         founded.cluster,
         show_date_from_ms(founded.date.raw()),
         shell_quote(&data.display().to_string()),

@@ -22,7 +22,7 @@ impl Nemesis<'_> {
         ];
         for change in changes {
             self.recorder.nemesis(&format!("change access: {change:?}"))?;
-            let request = ChangeAccessRequest { change: Some(change), anyway: true };
+            let request = ChangeAccessRequest { change: Some(change), anyway: true, ..Default::default() };
             let call = |master: Master| async move { Ok(master.access().change(request).await?) };
             masters.call(WHOLE_PATIENCE, call).await?;
             self.struck();

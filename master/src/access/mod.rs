@@ -2,9 +2,10 @@
 //! replicated state, signs its own certificates, and finds the users of tokens (docs/security.md).
 
 mod invitations;
+mod programs;
 mod start;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +23,12 @@ use crate::raft::Node;
 use crate::state::access::{self, AccessChange, AccessSettings, SecretBytes};
 use crate::state::{View, read};
 
+pub(crate) use programs::{LISTED_USERS_MAX, Programs};
 pub(crate) use start::open_gate;
 
 /// How often this master checks the validity dates of its certificates.
 const DATES_PERIOD: Duration = Duration::from_secs(2);
-/// The cache of users is emptied when it has this many. `outdated_users` has the same limit.
+/// The cache of users is emptied when it has this many.
 const USERS_MAX: usize = 4096;
 
 /// The access control options with which a master is started.
@@ -55,8 +57,7 @@ pub(crate) struct Access {
     pub(crate) reports: Mutex<BTreeMap<ServerId, (pb::AccessReport, Moment)>>,
     /// The current epoch of chunk passes (raising it revokes older passes), and when this master first saw it.
     pass_epoch: Mutex<(u64, Moment)>,
-    /// Users who have logged in with a token that doesn't name the cluster's newest certificate authority.
-    outdated_users: Mutex<BTreeSet<String>>,
+    pub(crate) programs: Mutex<Programs>,
 }
 
 /// Settings and users cached from the replicated state. Cleared when an applied log entry has changed the settings.
@@ -78,6 +79,12 @@ pub(crate) fn prepare_with_new_keys(is_closed: bool, servers: Vec<Uuid>) -> Resu
     })
 }
 
+/// The change that gives a cluster a temporary authority, which may travel to the other masters without TLS.
+pub(crate) fn prepare_with_temporary_authority(servers: Vec<Uuid>) -> Result<AccessChange> {
+    let pass_root = SecretBytes(Vec::new());
+    Ok(AccessChange::Prepare { authority: Authority::generate()?, pass_root, is_closed: false, servers })
+}
+
 pub(crate) fn new_pass_root() -> Result<SecretBytes> {
     Ok(SecretBytes(random_secret()?.to_vec()))
 }
@@ -94,6 +101,7 @@ pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb
         revoked: access::revoked_keys(view)?.iter().map(Fingerprint::to_bytes).collect(),
         open_metrics: settings.open_metrics,
         plain_data: settings.plain_data,
+        is_temporary: settings.is_temporary(),
         monitors: access::monitor_tokens(view)?.iter().map(Fingerprint::to_bytes).collect(),
     })
 }
@@ -110,7 +118,7 @@ impl Access {
             following: tokio::sync::Mutex::default(),
             reports: Mutex::default(),
             pass_epoch: Mutex::default(),
-            outdated_users: Mutex::default(),
+            programs: Mutex::default(),
         })
     }
 
@@ -236,29 +244,19 @@ impl Access {
         Ok(Some(Caller::User(cache.users.entry(key).or_insert(Arc::new(user)).clone())))
     }
 
-    /// Records whether a user's saved token lacks the newest certificate authority, and so will stop working when
-    /// the old one is dropped.
-    pub(crate) fn note_saved_authorities(&self, user: &str, saved: &[Fingerprint]) {
-        let mut outdated = self.outdated_users.lock();
-        if self
-            .gate
-            .policy()
-            .authorities
-            .last()
-            .is_none_or(|newest| saved.is_empty() || saved.contains(newest))
-        {
-            outdated.remove(user);
-        } else if outdated.len() < USERS_MAX {
-            outdated.insert(user.to_owned());
+    pub(crate) fn report(&self) -> Result<pb::AccessReport> {
+        let mut report = self.gate.report();
+        let Some(newest) = self.settings()?.and_then(|settings| settings.coming_authority()) else {
+            return Ok(report);
+        };
+        let outdated = self.programs.lock().tokens_without(newest, self.environment.clock.moment());
+        let view = self.node.view();
+        for (token, is_uninformed) in outdated {
+            let name = access::user_with_token(&view, token)?.map(|user| user.name);
+            report.uninformed_users.extend(name.clone().filter(|_| is_uninformed));
+            report.outdated_users.extend(name);
         }
-    }
-
-    pub(crate) fn report(&self) -> pb::AccessReport {
-        let mut outdated = self.outdated_users.lock();
-        if self.gate.policy().authorities.len() < 2 {
-            outdated.clear();
-        }
-        pb::AccessReport { outdated_users: outdated.iter().cloned().collect(), ..self.gate.report() }
+        Ok(report)
     }
 
     pub(crate) fn contact(&self, settings: Option<&AccessSettings>) -> pb::ClusterContact {

@@ -1,5 +1,7 @@
-//! Sets up a master's `Gate` (its access control), and fetches its first certificate if it has an invitation.
+//! Sets up a master's `Gate` (its access control), and fetches a certificate with an invitation: its first one, or
+//! one of an authority that it has missed.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use gfs_proto::leader::MasterChannel;
 use gfs_proto::retry::Backoff;
 use gfs_proto::{Environment, Error, Result};
 
+use super::Access;
 use crate::identity;
 use crate::raft::{NodeConfig, StartMode};
 
@@ -18,6 +21,67 @@ const ASK_PATIENCE: Duration = Duration::from_secs(2);
 /// How many times the masters may refuse an invitation from a file, and the pause before the file is read again.
 const REFUSALS_MAX: u32 = 3;
 const REREAD_PAUSE: Duration = Duration::from_secs(1);
+/// How often a master checks whether the others accept it, and how often it warns if they don't.
+const CHECK_PERIOD: Duration = Duration::from_secs(2);
+const REMINDER: Duration = Duration::from_secs(30);
+
+impl Access {
+    /// Notices if this master has missed a renewal of the authority, and then fetches a certificate with the invitation
+    /// from `source`. Never returns. The network of `plain` shows no certificate.
+    pub(crate) async fn keep_accepted(&self, source: &InvitationSource, plain: &Environment) {
+        let mut warned_at = None;
+        loop {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            if !self.gate.has_certificate() || self.node.read_index().await.is_ok() {
+                continue;
+            }
+            let Some(master) = self.find_master_of_another_authority(plain).await else { continue };
+            let now = self.environment.clock.moment();
+            if let Err(error) = self.enroll_again(source, plain).await
+                && warned_at.is_none_or(|at| now.since(at) >= REMINDER)
+            {
+                warned_at = Some(now);
+                tracing::warn!(
+                    master,
+                    %error,
+                    "another master has another authority: if this one has missed a renewal, save a new invitation \
+                     (`gfs invite master`) in the file of its flag --invited FILE"
+                );
+            }
+        }
+    }
+
+    async fn find_master_of_another_authority(&self, plain: &Environment) -> Option<String> {
+        let net = self.gate.net_for_the_log(plain.net.clone());
+        for member in self.node.membership().into_iter().filter(|member| member.id != self.node.id()) {
+            if net
+                .connect(&member.address)
+                .await
+                .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+            {
+                return Some(member.address);
+            }
+        }
+        None
+    }
+
+    async fn enroll_again(&self, source: &InvitationSource, plain: &Environment) -> Result<()> {
+        let invitation = source.load()?.filter(|invitation| is_of_another_authority(invitation, &self.gate));
+        let invitation =
+            invitation.ok_or_else(|| Error::bad_argument("this master has no new invitation"))?;
+        let applicant = Applicant {
+            role: Role::Master,
+            uuid: Uuid::from_bytes([0; 16]),
+            cluster: self.node.cluster().to_string(),
+            masters: Vec::new(),
+        };
+        access::enroll(&self.gate, plain, &applicant, Some(&invitation), &invitation.authorities).await
+    }
+}
+
+fn is_of_another_authority(invitation: &Invitation, gate: &Gate) -> bool {
+    !invitation.authorities.iter().any(|authority| gate.certified_by().contains(authority))
+}
 
 pub(crate) async fn open_gate(
     config: &NodeConfig,
@@ -46,7 +110,7 @@ pub(crate) async fn open_gate(
         masters: masters.clone(),
     };
     let enroll = async |invitation: Invitation| {
-        if invitation.authorities.iter().any(|authority| gate.certified_by().contains(authority)) {
+        if !is_of_another_authority(&invitation, &gate) {
             return Ok(());
         }
         access::enroll(&gate, environment, &applicant, Some(&invitation), &invitation.authorities).await

@@ -50,8 +50,9 @@ impl pb::access_server::Access for Service {
         let mut user = None;
         let mut monitors = Vec::new();
         if let Caller::User(caller) = current_call().caller {
-            let saved: Vec<_> = Fingerprint::from_wire(&request.get_ref().saved_authorities);
-            self.access.note_saved_authorities(&caller.name, &saved);
+            if let (Some(origin), Some(settings)) = (request.extensions().get::<Origin>(), &settings) {
+                self.note_saved_authorities(origin, request.get_ref(), settings).await?;
+            }
             if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
                 monitors = policy.monitors.iter().map(Fingerprint::to_bytes).collect();
             }
@@ -87,18 +88,20 @@ impl pb::access_server::Access for Service {
     }
 
     async fn change(&self, request: Request<pb::ChangeAccessRequest>) -> Answer<pb::RevReply> {
-        self.require_keys(Method::AccessChange).await?;
-        let change = self.check_access_change(request.into_inner()).await?;
+        let settings = self.require_keys(Method::AccessChange).await?;
+        let change = self.check_access_change(request.into_inner(), &settings).await?;
         Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
     }
 
     async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Answer<pb::PutUserReply> {
-        let settings = self.require_keys(Method::AccessPutUser).await?;
+        self.require_keys(Method::AccessPutUser).await?;
         let pb::PutUserRequest { user, token_hash, replace } = request.into_inner();
         let change =
             AccessChange::PutUser { user: parse_user(user)?, token: parse_hash(&token_hash)?, replace };
         let rev = self.change_access(change).await?;
-        Ok(Response::new(pb::PutUserReply { contact: Some(self.access.contact(Some(&settings))), rev }))
+        // Read the authorities after the change, which counts as a confirmation of them.
+        let contact = Some(self.access.contact(self.access.settings()?.as_deref()));
+        Ok(Response::new(pb::PutUserReply { contact, rev }))
     }
 
     async fn remove_user(&self, request: Request<pb::RemoveUserRequest>) -> Answer<pb::RevReply> {
@@ -185,7 +188,7 @@ impl pb::access_server::Access for Service {
     }
 
     async fn report(&self, _: Request<pb::AccessReportRequest>) -> Answer<pb::AccessReport> {
-        Ok(Response::new(self.access.report()))
+        Ok(Response::new(self.access.report()?))
     }
 
     async fn find_proof(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::FindProofReply> {
@@ -203,6 +206,11 @@ impl Service {
         self.catch_up_with_leader().await?;
         let settings = self.access.settings()?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
         method.check(&current_call().caller, settings.mode())?;
+        if settings.is_temporary() {
+            return Err(Error::unavailable(
+                "the cluster gets its keys when all masters and shadows answer: start those that are off, or remove them",
+            ));
+        }
         Ok(settings)
     }
 
@@ -235,9 +243,12 @@ impl Service {
         self.check_cluster(&request.cluster)?;
         let (uuid, key) = parse_applicant(request)?;
         let settings = self.require_keys(Method::AccessEnroll).await?;
+        let known = access::server_keys(&self.node.view(), uuid)?.filter(|_| role == Role::Chunkserver);
+        // A server that has missed a renewal keeps its key. An impostor gains nothing: it lacks the private key.
+        let is_known = |key: &PublicKey| known.iter().flatten().any(|known| *known == key.fingerprint());
+        let key = PublicKey::parse(&request.present_key).ok().filter(is_known).unwrap_or(key);
         note_change(format_args!("sign the key {:?} of the {} {uuid}", key.fingerprint(), role.name()));
         if role == Role::Chunkserver {
-            let known = access::server_keys(&self.node.view(), uuid)?;
             access::check_key(
                 &self.node.view(),
                 known.as_deref(),
@@ -283,7 +294,9 @@ impl Service {
     ) -> Result<Option<pb::AccessUpdate>> {
         let Some(report) = report else { return Ok(None) };
         self.access.reports.lock().insert(server, (report.clone(), self.environment.clock.moment()));
-        let Some(settings) = self.access.settings()? else { return Ok(None) };
+        let Some(settings) = self.access.settings()?.filter(|found| !found.is_temporary()) else {
+            return Ok(None);
+        };
         let mut update = pb::AccessUpdate::default();
         if report.serial != settings.serial.raw() {
             let view = self.node.view();

@@ -1,5 +1,8 @@
 //! The keys of the cluster, its users, and the servers that it trusts (docs/security.md).
 
+mod invitations;
+pub mod renewal;
+
 use gfs_proto::access::certificate::{AUTHORITIES_MAX, Authority, PrivateKey};
 use gfs_proto::access::{Fingerprint, Mode, User, UserKind};
 use gfs_proto::id::{LogIndex, Uuid};
@@ -14,8 +17,6 @@ use crate::state::table::{Table, View};
 
 /// How long an invitation is valid.
 pub const INVITATION_LIFETIME: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
-/// Maximum number of valid invitations. At the limit, a new invitation replaces the oldest.
-const INVITATIONS_MAX: usize = 256;
 /// Maximum numbers of revoked keys and of monitors (users that read metrics). Every server stores both lists, and
 /// gets them after each change.
 const REVOKED_MAX: usize = 4096;
@@ -99,7 +100,7 @@ impl Encodable for User {
 record! {
     /// The cluster's keys and access settings. The row is missing until the cluster gets keys.
     pub struct AccessSettings {
-        /// Log index of the last change of access. Raising the pass epoch and making an invitation don't count.
+        /// Log index of the last change of access. Pass epochs, invitations and confirmations don't count.
         serial: LogIndex,
         is_closed: bool,
         open_metrics: bool,
@@ -107,7 +108,8 @@ record! {
         /// The certificate authorities, the newest last.
         authorities: Vec<Authority>,
         newest_authority_at: UnixMs,
-        /// The root secret from which the chunkservers' keys for checking passes are derived.
+        /// The root secret from which the chunkservers' keys for checking passes are derived. Empty while the
+        /// oldest authority is temporary.
         pass_root: SecretBytes,
         pass_epoch: u64,
     }
@@ -116,6 +118,14 @@ record! {
 impl AccessSettings {
     pub fn mode(&self) -> Mode {
         if self.is_closed { Mode::Closed } else { Mode::Prepared }
+    }
+    /// Whether the oldest authority has travelled without TLS, and is about to be replaced (decision 0034).
+    pub fn is_temporary(&self) -> bool {
+        self.pass_root.0.is_empty()
+    }
+    /// During a renewal: the new authority.
+    pub fn coming_authority(&self) -> Option<Fingerprint> {
+        self.authorities.get(1).map(Authority::fingerprint)
     }
     pub fn oldest_pass_epoch(&self) -> u64 {
         self.pass_epoch.saturating_sub(PASS_EPOCHS - 1)
@@ -186,6 +196,13 @@ tagged! {
         11 Revoke {
             uuid: Uuid,
         }
+        /// Records that a token was saved with the new authority of a renewal.
+        12 ConfirmAuthority {
+            token: Fingerprint,
+            authority: Fingerprint,
+        }
+        /// Ends all invitations, and revokes the keys of chunkservers that are no members.
+        13 EndInvitations {}
     }
 }
 
@@ -235,7 +252,7 @@ impl From<&AccessRefusal> for gfs_proto::Error {
                 "this server needs an invitation: make one with `gfs invite`, and start the server with --invited",
             ),
             AccessRefusal::HasOtherKey {} => not_logged_in(
-                "this chunkserver has another key already: if that is lost, end it with `gfs server revoke`",
+                "this chunkserver has another key already: if that is lost, run `gfs server revoke`, and then make a new invitation",
             ),
             AccessRefusal::Revoked {} => not_logged_in(
                 "this key is revoked: remove the directory `tls` in each data directory of this server",
@@ -280,6 +297,8 @@ impl std::fmt::Display for AccessChange {
             Self::Invite { .. } => f.write_str("invite chunkservers"),
             Self::NoteKey { uuid, key, .. } => write!(f, "note the key {key:?} of the chunkserver {uuid}"),
             Self::Revoke { uuid } => write!(f, "revoke the keys of the chunkserver {uuid}"),
+            Self::ConfirmAuthority { authority, .. } => write!(f, "confirm the authority {authority:?}"),
+            Self::EndInvitations {} => f.write_str("end all invitations"),
         }
     }
 }
@@ -352,51 +371,44 @@ pub(crate) fn change_access(change: &mut Change<'_>, wanted: &AccessChange) -> R
         AccessChange::SetPlainData { is_plain } => settings.plain_data = *is_plain,
         AccessChange::RaisePassEpoch { by } => settings.pass_epoch = settings.pass_epoch.saturating_add(*by),
         AccessChange::AddAuthority { authority } if settings.authorities.len() < AUTHORITIES_MAX => {
-            settings.authorities.push(authority.clone());
-            settings.newest_authority_at = change.now();
-            // Remember how many keys are revoked so far. These keys get no certificate from the new authority, so they
-            // are useless once the old one is dropped, and `DropOldAuthority` can remove them from the list.
-            change.put_system_row(
-                system::REVOKED_EARLIER.to_vec(),
-                &(revoked_keys(change.view())?.len() as u64),
-            );
+            renewal::begin(change, &mut settings, authority)?;
         }
         AccessChange::DropOldAuthority { pass_root } if settings.authorities.len() > 1 => {
-            settings.authorities.remove(0);
-            settings.pass_root = pass_root.clone();
-            let earlier: Option<u64> = read::row(change.view(), Table::System, &system::REVOKED_EARLIER)?;
-            let revoked = (0..).zip(revoked_keys(change.view())?).filter(|(at, _)| Some(*at) >= earlier);
-            change.put_system_row(system::REVOKED.to_vec(), &revoked.map(|(_, key)| key).collect::<Vec<_>>());
-            change.remove_system_row(system::REVOKED_EARLIER.to_vec());
+            renewal::finish(change, &mut settings, pass_root)?;
         }
         AccessChange::AddAuthority { .. } | AccessChange::DropOldAuthority { .. } => {}
-        AccessChange::PutUser { user, token, replace } => put_user(change, user, *token, *replace)?,
+        AccessChange::PutUser { user, token, replace } => {
+            put_user(change, user, *token, *replace)?;
+            // A new token names all present authorities.
+            if let Some(authority) = settings.coming_authority() {
+                renewal::confirm(change, &settings, *token, authority)?;
+            }
+        }
         AccessChange::RemoveUser { name } => {
             let row =
                 user(change.view(), name)?.ok_or_else(|| AccessRefusal::NoSuchUser { name: name.clone() })?;
             remove_user(change, &row)?;
         }
-        &AccessChange::Invite { secret, for_masters } => invite(change, secret, for_masters)?,
+        &AccessChange::Invite { secret, for_masters } => invitations::invite(change, secret, for_masters)?,
         AccessChange::NoteKey { uuid, key, proof } => {
             note_key(change, *uuid, *key, proof, settings.is_closed)?
         }
-        AccessChange::Revoke { uuid } => {
-            let mut revoked = revoked_keys(change.view())?;
-            revoked.extend(server_keys(change.view(), *uuid)?.unwrap_or_default());
-            if revoked.len() > REVOKED_MAX {
-                return Err(AccessRefusal::TooManyRevoked {}.into());
-            }
-            change.put_system_row(system::REVOKED.to_vec(), &revoked);
-            change.remove_system_row(key_of(system::SERVER_KEYS, &uuid.bytes()));
-            // End the invitations too: the revoked server could use one to come back with a new key.
-            for (key, _) in invitations(change.view())?.into_iter().filter(|(_, row)| !row.for_masters) {
-                change.remove_system_row(key);
-            }
+        AccessChange::Revoke { uuid } => revoke(change, *uuid)?,
+        AccessChange::ConfirmAuthority { token, authority } => {
+            renewal::confirm(change, &settings, *token, *authority)?;
+        }
+        AccessChange::EndInvitations {} => {
+            invitations::end(change, |_| true)?;
+            invitations::revoke_keys_of_outsiders(change)?;
         }
     }
-    // Servers write their access policy to disk whenever `serial` changes. The policy contains neither the pass
-    // epoch nor invitations, so these two changes leave `serial` as it is.
-    if !matches!(wanted, AccessChange::RaisePassEpoch { .. } | AccessChange::Invite { .. }) {
+    // Servers write their access policy to disk whenever `serial` changes. These changes don't concern the policy.
+    if !matches!(
+        wanted,
+        AccessChange::RaisePassEpoch { .. }
+            | AccessChange::Invite { .. }
+            | AccessChange::ConfirmAuthority { .. }
+    ) {
         settings.serial = change.index();
     }
     change.put_system_row(system::ACCESS.to_vec(), &settings);
@@ -434,27 +446,22 @@ fn remove_user(change: &mut Change<'_>, row: &UserRow) -> Result<(), Rejected> {
         monitors.retain(|token| *token != row.token);
         change.put_system_row(system::MONITORS.to_vec(), &monitors);
     }
+    renewal::forget_confirmation(change, &row.user.name);
     change.remove_system_row(key_of(system::TOKENS, &row.token.0));
     change.remove_system_row(key_of(system::USERS, row.user.name.as_bytes()));
     Ok(())
 }
 
-fn invitations(view: &dyn View) -> Result<Vec<(Vec<u8>, InvitationRow)>, Rejected> {
-    let rows = view.scan(Table::System, &[system::INVITATIONS], &[system::INVITATIONS + 1], usize::MAX);
-    rows.into_iter().map(|(key, row)| Ok((key, decode(&row).map_err(|_| Rejected::Damaged {})?))).collect()
-}
-
-fn invite(change: &mut Change<'_>, secret: Fingerprint, for_masters: bool) -> Result<(), Rejected> {
-    let mut known = invitations(change.view())?;
-    known.sort_by_key(|(_, row)| row.expires_at);
-    for (age, (key, row)) in known.into_iter().rev().enumerate() {
-        if row.expires_at <= change.now() || age + 1 >= INVITATIONS_MAX {
-            change.remove_system_row(key);
-        }
+fn revoke(change: &mut Change<'_>, uuid: Uuid) -> Result<(), Rejected> {
+    let mut revoked = revoked_keys(change.view())?;
+    revoked.extend(server_keys(change.view(), uuid)?.unwrap_or_default());
+    if revoked.len() > REVOKED_MAX {
+        return Err(AccessRefusal::TooManyRevoked {}.into());
     }
-    let expires_at = change.now().plus(INVITATION_LIFETIME);
-    change.put_system_row(key_of(system::INVITATIONS, &secret.0), &InvitationRow { for_masters, expires_at });
-    Ok(())
+    change.put_system_row(system::REVOKED.to_vec(), &revoked);
+    change.remove_system_row(key_of(system::SERVER_KEYS, &uuid.bytes()));
+    // End the invitations too: the revoked server could use one to come back with a new key.
+    invitations::end(change, |invitation| !invitation.for_masters)
 }
 
 fn note_key(

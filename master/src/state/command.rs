@@ -39,6 +39,9 @@ pub const USER_TRASH_LEVEL: u32 = 9;
 pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a write removes what S3 gateways have stored about the content of the file.
 pub const OBJECT_RECORDS_LEVEL: u32 = 9;
+/// From this level on, users confirm a new authority, invitations can be ended, and a cluster with several masters is
+/// prepared through a temporary authority.
+pub const KEY_CHANGES_LEVEL: u32 = 9;
 /// From this level on, a cluster can have keys and users.
 pub const ACCESS_LEVEL: u32 = 7;
 /// From this level on, a move can have a condition on its source.
@@ -720,6 +723,7 @@ impl Command {
             72..=79 => CLAIMS_LEVEL,
             80 => COPIES_LEVEL,
             81 => MOVE_IF_LEVEL,
+            82 if matches!(self, Self::ChangeAccess { change } if change.tag() >= 12) => KEY_CHANGES_LEVEL,
             82..=85 => ACCESS_LEVEL,
             _ => GROUPS_LEVEL,
         }

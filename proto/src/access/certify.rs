@@ -2,10 +2,10 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::certificate::{PrivateKey, verify_chain};
+use super::certificate::{PrivateKey, PublicKey, verify_chain};
 use super::{Fingerprint, Gate, Invitation, Role, TokenNet, decode_saved_text, split_saved_text};
 use crate::id::Uuid;
 use crate::leader::MasterChannel;
@@ -22,6 +22,8 @@ pub enum InvitationSource {
     Given(Invitation),
     /// A file that is read whenever an invitation is needed. It may appear later, or never.
     File(PathBuf),
+    /// The standard input of a server that has a certificate, and so does not wait for it.
+    Piped(Arc<OnceLock<Invitation>>),
 }
 
 impl InvitationSource {
@@ -29,6 +31,7 @@ impl InvitationSource {
         let path = match self {
             Self::None => return Ok(None),
             Self::Given(invitation) => return Ok(Some(invitation.clone())),
+            Self::Piped(invitation) => return Ok(invitation.get().cloned()),
             Self::File(path) => path,
         };
         let unusable =
@@ -67,12 +70,14 @@ impl Applicant {
             master: self.role == Role::Master,
             uuid: self.uuid.bytes().to_vec().into(),
             public_key: key.public_key()?.to_bytes(),
+            ..Default::default()
         })
     }
 }
 
-/// Fetches certificates for a new key, from masters that one of the `trusted` authorities has certified. Without
-/// an invitation, this works only for a server that the cluster knew when `gfs access prepare` ran.
+/// Fetches certificates from masters that one of the `trusted` authorities has certified: for the present key if they
+/// know it, else for a new one. Without an invitation, this works only in a cluster that is not closed, for a server
+/// that it knew when `gfs access prepare` ran.
 pub async fn enroll(
     gate: &Gate,
     environment: &Environment,
@@ -86,12 +91,19 @@ pub async fn enroll(
     let net = Arc::new(TokenNet::for_enrolment(environment.net.clone(), secret, trusted.to_vec())?);
     let addresses = [&applicant.masters, invited_by].concat();
     let masters = MasterChannel::new(&Environment { net, ..environment.clone() }, &addresses)?;
-    let request = applicant.request(&key)?;
+    let present = gate.key();
+    let present_key = present.as_ref().map(PrivateKey::public_key).transpose()?;
+    let request = pb::CertifyRequest {
+        present_key: present_key.as_ref().map(PublicKey::to_bytes).unwrap_or_default(),
+        ..applicant.request(&key)?
+    };
     let ask = |master: crate::leader::Master| {
         let request = request.clone();
         async move { Ok(master.access().enroll(request).await?.into_inner()) }
     };
-    install(gate, &key, masters.call(PATIENCE, ask).await?).await?;
+    let reply = masters.call(PATIENCE, ask).await?;
+    let is_present_signed = Some(signed_key(&reply)?) == present_key.as_ref().map(PublicKey::fingerprint);
+    install(gate, &present.filter(|_| is_present_signed).unwrap_or(key), reply).await?;
     tracing::info!("fetched a certificate");
     Ok(())
 }
@@ -108,9 +120,18 @@ pub async fn renew(gate: &Gate, environment: &Environment, applicant: &Applicant
     install(gate, &key, masters.call(PATIENCE, ask).await?).await
 }
 
+/// The key for which the masters have sent certificates.
+fn signed_key(reply: &pb::CertifyReply) -> Result<Fingerprint> {
+    let trusted: Vec<_> =
+        reply.policy.as_ref().map(|policy| Fingerprint::from_wire(&policy.authorities)).unwrap_or_default();
+    verify_chain(&reply.chain, &trusted, None)
+        .map(|server| server.key)
+        .map_err(|_| Error::internal("the masters have sent a certificate that their policy refuses"))
+}
+
 async fn install(gate: &Gate, key: &PrivateKey, reply: pb::CertifyReply) -> Result<()> {
-    let policy = reply.policy.unwrap_or_default();
-    verify_chain(&reply.chain, &Fingerprint::from_wire::<Vec<_>>(&policy.authorities), None)
-        .map_err(|_| Error::internal("the masters have sent a certificate that their policy refuses"))?;
-    gate.set_certificates(key, reply.chain, policy).await
+    if signed_key(&reply)? != key.public_key()?.fingerprint() {
+        return Err(Error::internal("the masters have sent a certificate for another key"));
+    }
+    gate.set_certificates(key, reply.chain, reply.policy.unwrap_or_default()).await
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -35,6 +36,7 @@ pub struct Policy {
     pub open_metrics: bool,
     pub plain_data: bool,
     pub monitors: BTreeSet<Fingerprint>,
+    pub is_temporary: bool,
 }
 
 impl From<&pb::AccessPolicy> for Policy {
@@ -47,6 +49,7 @@ impl From<&pb::AccessPolicy> for Policy {
             open_metrics: policy.open_metrics,
             plain_data: policy.plain_data,
             monitors: Fingerprint::from_wire(&policy.monitors),
+            is_temporary: policy.is_temporary,
         }
     }
 }
@@ -74,6 +77,8 @@ pub struct Gate {
     changing: tokio::sync::Mutex<()>,
     pass_check: RwLock<Option<PassCheck>>,
     strangers: Mutex<Strangers>,
+    /// Set on the leader, when all masters have a certificate of the temporary authority.
+    are_masters_certified: AtomicBool,
 }
 
 #[derive(Clone, Default)]
@@ -109,6 +114,7 @@ impl Gate {
             changing: tokio::sync::Mutex::default(),
             pass_check: RwLock::default(),
             strangers: Mutex::default(),
+            are_masters_certified: AtomicBool::new(false),
         })
     }
 
@@ -161,9 +167,8 @@ impl Gate {
         policy: pb::AccessPolicy,
     ) -> Result<()> {
         self.change(|saved| {
-            if saved.next_key == key.0 {
-                saved.next_key = Bytes::new();
-            }
+            // Keep no spare key: after a theft of this disk, the server needs one that the thief lacks.
+            saved.next_key = Bytes::new();
             saved.key = key.0.clone().into();
             saved.chain = chain;
             saved.policy = Some(policy);
@@ -273,6 +278,20 @@ impl Gate {
         std::mem::take(&mut Arc::make_mut(&mut current).plain_opened).cancel();
     }
 
+    /// Ends the time in which this master reaches the others without TLS. Returns whether it had ended before.
+    pub fn note_masters_certified(&self) -> bool {
+        let was_noted = self.are_masters_certified.swap(true, Ordering::SeqCst);
+        self.end_plain_connections();
+        was_noted
+    }
+
+    /// Whether other masters may still wait for the temporary authority, which must reach them without TLS.
+    fn may_masters_lack_certificates(&self, policy: &Policy) -> bool {
+        policy.is_temporary
+            && policy.authorities.len() == 1
+            && !self.are_masters_certified.load(Ordering::SeqCst)
+    }
+
     /// Reads the first bytes of an accepted connection, after the TLS handshake if it begins with one. The caller limits
     /// the time.
     pub async fn accept(&self, mut connection: Connection) -> io::Result<(Connection, [u8; 4])> {
@@ -291,7 +310,8 @@ impl Gate {
     pub fn identify(&self, credential: &Credential) -> Result<Caller> {
         match credential {
             Credential::Server(server) if self.current.read().policy.revoked.contains(&server.key) => {
-                let what = "the key of this server is revoked: start it with a new invitation (`gfs invite`)";
+                let what = "the key of this server is revoked: save a new invitation (`gfs invite chunkserver`) in \
+                            the file of its flag --invited FILE";
                 Err(Error::NotLoggedIn { what: what.to_owned() })
             }
             Credential::Server(server) => Ok(Caller::Server(*server)),
@@ -312,13 +332,18 @@ impl Gate {
             certified_by: self.certified_by().iter().map(Fingerprint::to_bytes).collect(),
             strangers: self.strangers.lock().list(self.clock.moment()),
             readable_by_others: self.is_readable_by_others,
-            outdated_users: Vec::new(),
+            ..Default::default()
         }
     }
 
     /// Wraps `inner` so that the connections that this server opens present its certificate.
     pub fn net(self: &Arc<Self>, inner: Arc<dyn Net>) -> Arc<dyn Net> {
-        Arc::new(ServerNet { gate: self.clone(), inner })
+        Arc::new(ServerNet { gate: self.clone(), inner, carries_keys: false })
+    }
+
+    /// Like [`Self::net`], for the masters' log. It contains keys, so it needs TLS even if the cluster is not closed.
+    pub fn net_for_the_log(self: &Arc<Self>, inner: Arc<dyn Net>) -> Arc<dyn Net> {
+        Arc::new(ServerNet { gate: self.clone(), inner, carries_keys: true })
     }
 }
 
@@ -331,6 +356,7 @@ impl std::fmt::Debug for Gate {
 struct ServerNet {
     gate: Arc<Gate>,
     inner: Arc<dyn Net>,
+    carries_keys: bool,
 }
 
 impl ServerNet {
@@ -344,6 +370,12 @@ impl ServerNet {
                     Ok(connection) => return Ok(connection.ending_with(&current.encrypted)),
                     // Guard plain_when_closed: fall back to plain TCP only if the cluster is not closed.
                     Err(error) if is_closed => return Err(error),
+                    // Guard keys_in_plain: only the temporary authority travels without TLS.
+                    Err(error)
+                        if self.carries_keys && !self.gate.may_masters_lack_certificates(&current.policy) =>
+                    {
+                        return Err(error);
+                    }
                     Err(error) => tracing::debug!(address, %error, "connecting without TLS"),
                 }
             }
@@ -361,13 +393,13 @@ async fn encrypt(
     address: &str,
 ) -> io::Result<Connection> {
     let handshake = tls.connector.shake_hands(plain).await.map_err(|error| {
-        let why =
-            format!("{address} does not answer with TLS ({error}), and this server's cluster is closed");
+        let why = format!("{address} does not answer with TLS ({error}), and this server's cluster has keys");
         io::Error::new(error.kind(), why)
     })?;
     let server = handshake.verify(&policy.authorities, None).map_err(|_| {
         login_error(format!(
-            "{address} has a certificate of another authority: is it a server of another cluster?"
+            "{address} has a certificate of another authority: is it of another cluster, or has one of the two \
+             servers missed a renewal? Then that one needs a new invitation (--invited FILE)"
         ))
     })?;
     if policy.revoked.contains(&server.key) {

@@ -35,12 +35,13 @@ macro_rules! secret_text {
             pub masters: Vec<String>,
             /// The secret is sent only to a master with a certificate from one of these authorities.
             pub authorities: Vec<Fingerprint>,
+            pub(super) is_automatic: bool,
         }
 
         impl $name {
             /// A new secret, without the addresses and authorities of a cluster yet.
             pub fn generate() -> Result<Self> {
-                Ok(Self { secret: random_secret()?, masters: Vec::new(), authorities: Vec::new() })
+                Ok(Self { secret: random_secret()?, masters: Vec::new(), authorities: Vec::new(), is_automatic: false })
             }
             /// The same secret, with the masters and authorities of `contact`.
             pub fn with_contact(self, contact: &pb::ClusterContact) -> Self {
@@ -54,14 +55,16 @@ macro_rules! secret_text {
             /// Reads the text of [`Self::to_text`], also with the spaces, line breaks and quotes that copying adds.
             pub fn parse(text: &str) -> Result<Self> {
                 let (secret, found) = decode(text, $prefix, $word)?;
-                Ok(Self { secret, authorities: Fingerprint::from_wire(&found.authorities), masters: found.masters })
+                let authorities = Fingerprint::from_wire(&found.authorities);
+                Ok(Self { secret, authorities, masters: found.masters, is_automatic: found.is_automatic })
             }
             /// The text form, which contains the secret. `Display` is not implemented, so that it isn't logged by
             /// mistake.
             pub fn to_text(&self) -> String {
                 let authorities = self.authorities.iter().map(Fingerprint::to_bytes).collect();
                 let secret = self.secret.to_vec().into();
-                encode($prefix, &pb::Secret { secret, masters: self.masters.clone(), authorities })
+                let masters = self.masters.clone();
+                encode($prefix, &pb::Secret { secret, masters, authorities, is_automatic: self.is_automatic })
             }
         }
         impl fmt::Debug for $name {
@@ -80,6 +83,17 @@ secret_text!(
     /// Lets servers fetch a certificate, for a day.
     Invitation, INVITATION_PREFIX, "invitation"
 );
+
+impl Invitation {
+    /// Like [`Self::generate`], for an invitation that a master makes by itself.
+    pub fn generate_automatic() -> Result<Self> {
+        Ok(Self { is_automatic: true, ..Self::generate()? })
+    }
+    /// Whether a master has made this invitation by itself, and not at an operator's request.
+    pub fn is_automatic(&self) -> bool {
+        self.is_automatic
+    }
+}
 
 fn encode(prefix: &str, secret: &pb::Secret) -> String {
     let mut bytes = secret.encode_to_vec();
@@ -130,7 +144,12 @@ mod tests {
     use super::*;
 
     fn token() -> Token {
-        Token { secret: [7; 32], masters: vec!["a:1".to_owned()], authorities: vec![Fingerprint([9; 32])] }
+        Token {
+            secret: [7; 32],
+            masters: vec!["a:1".to_owned()],
+            authorities: vec![Fingerprint([9; 32])],
+            is_automatic: false,
+        }
     }
 
     #[test]

@@ -289,7 +289,12 @@ impl TokenNet {
         secret: Option<[u8; 32]>,
         trusted: Vec<Fingerprint>,
     ) -> Result<Self> {
-        let token = secret.map(|secret| Token { secret, masters: Vec::new(), authorities: Vec::new() });
+        let token = secret.map(|secret| Token {
+            secret,
+            masters: Vec::new(),
+            authorities: Vec::new(),
+            is_automatic: false,
+        });
         let logins = Mutex::new(vec![Login { token, trusted }]);
         Ok(Self { inner, connector: Connector::new(None)?, acting_for: String::new(), clock: None, logins })
     }

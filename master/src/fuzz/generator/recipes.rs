@@ -363,7 +363,7 @@ fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::access::AccessChange 
     let authority = Authority { certificate: vec![few], key: PrivateKey(vec![few]) };
     let pass_root = SecretBytes(vec![few]);
     let name = format!("user-{}", pick.number(3));
-    match pick.number(14) {
+    match pick.number(16) {
         0..=2 => {
             AccessChange::Prepare { authority, pass_root, is_closed: pick.coin(), servers: vec![pick.uuid()] }
         }
@@ -380,6 +380,8 @@ fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::access::AccessChange 
         10 => AccessChange::RemoveUser { name },
         11 => AccessChange::Invite { secret: hash, for_masters: pick.coin() },
         12 => AccessChange::NoteKey { uuid: pick.uuid(), key: hash, proof: KeyProof::Invitation {} },
+        13 => AccessChange::ConfirmAuthority { token: hash, authority: authority.fingerprint() },
+        14 => AccessChange::EndInvitations {},
         _ => AccessChange::Revoke { uuid: pick.uuid() },
     }
 }

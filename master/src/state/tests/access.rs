@@ -8,7 +8,7 @@ use gfs_proto::time::UnixMs;
 
 use super::golden::golden_enum;
 use super::script::World;
-use crate::state::access::{self, AccessChange, AccessRefusal, KeyProof, SecretBytes};
+use crate::state::access::{self, AccessChange, AccessRefusal, KeyProof, SecretBytes, renewal};
 use crate::state::{Command, Proposal, Rejected, Table, View};
 
 const LISTED: Uuid = Uuid::from_bytes([1; 16]);
@@ -116,6 +116,75 @@ fn renewal_forgets_only_keys_that_were_revoked_before() {
     assert_eq!(access::revoked_keys(&world.memory), Ok(vec![hash(2)]));
 }
 
+fn invite_both(world: &mut World) {
+    for (number, for_masters) in [(1, true), (2, false)] {
+        apply(world, AccessChange::Invite { secret: hash(number), for_masters }).unwrap();
+    }
+}
+/// Whether the invitations for masters and for chunkservers are valid.
+fn invited(world: &World) -> [bool; 2] {
+    [1, 2].map(|number| access::invitation(&world.memory, hash(number)).unwrap().is_some())
+}
+
+#[test]
+fn renewal_ends_invitations_from_its_level_on() {
+    for (level, are_kept) in [("level 8", true), ("level 9", false)] {
+        let mut world = prepared();
+        world.line(level);
+        invite_both(&mut world);
+        apply(&mut world, AccessChange::AddAuthority { authority: authority(2) }).unwrap();
+        assert_eq!(invited(&world), [are_kept, true]);
+        invite_both(&mut world);
+        apply(&mut world, AccessChange::DropOldAuthority { pass_root: SecretBytes(vec![4]) }).unwrap();
+        assert_eq!(invited(&world), [are_kept; 2]);
+    }
+}
+
+#[test]
+fn ended_invitation_leaves_no_certificate_behind() {
+    let mut world = prepared();
+    invite_both(&mut world);
+    // Of these two, only the first has registered.
+    apply(&mut world, note_key(OTHER, 4, KeyProof::Invitation {})).unwrap();
+    apply(&mut world, note_key(Uuid::from_bytes([0x55; 16]), 5, KeyProof::Invitation {})).unwrap();
+    assert_eq!(apply(&mut world, AccessChange::EndInvitations {}), Err(Rejected::TooEarly {}));
+    world.line("level 9");
+    apply(&mut world, AccessChange::EndInvitations {}).unwrap();
+    assert_eq!((invited(&world), access::revoked_keys(&world.memory)), ([false; 2], Ok(vec![hash(5)])));
+}
+
+#[test]
+fn user_lacks_a_new_authority_until_it_confirms() {
+    let mut world = prepared();
+    let lacking = |world: &World, number| {
+        renewal::unconfirmed_users(&world.memory, authority(number).fingerprint(), 1).unwrap()
+    };
+    let confirm = |token, number| AccessChange::ConfirmAuthority {
+        token: hash(token),
+        authority: authority(number).fingerprint(),
+    };
+    apply(&mut world, put_user(1, false)).unwrap();
+    apply(&mut world, AccessChange::AddAuthority { authority: authority(2) }).unwrap();
+    assert_eq!(apply(&mut world, confirm(1, 2)), Err(Rejected::TooEarly {}));
+    world.line("level 9");
+    for useless in [confirm(9, 2), confirm(1, 1)] {
+        apply(&mut world, useless).unwrap();
+        assert_eq!(lacking(&world, 2), ["al"]);
+    }
+    apply(&mut world, confirm(1, 2)).unwrap();
+    assert!(lacking(&world, 2).is_empty());
+
+    apply(&mut world, AccessChange::DropOldAuthority { pass_root: SecretBytes(vec![4]) }).unwrap();
+    apply(&mut world, AccessChange::AddAuthority { authority: authority(3) }).unwrap();
+    assert_eq!(lacking(&world, 3), ["al"]);
+    apply(&mut world, put_user(2, true)).unwrap();
+    let rows = |world: &World| world.memory.scan(Table::System, &[0x0d, 4], &[0x0d, 5], usize::MAX);
+    let row = [&[1][..], &authority(3).fingerprint().0].concat();
+    assert_eq!(rows(&world), [(b"\x0d\x04al".to_vec(), row)], "a new token has the new authority");
+    apply(&mut world, AccessChange::RemoveUser { name: "al".to_owned() }).unwrap();
+    assert!(rows(&world).is_empty());
+}
+
 #[test]
 fn invitations_end_after_a_day_and_are_limited() {
     let mut world = prepared();
@@ -146,6 +215,8 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         AccessChange::Invite { secret: hash(2), for_masters: true },
         note_key(LISTED, 3, KeyProof::Certificate {}),
         AccessChange::Revoke { uuid: OTHER },
+        AccessChange::ConfirmAuthority { token: hash(1), authority: hash(2) },
+        AccessChange::EndInvitations {},
     ];
     let mut text = golden_enum(AccessChange::TAGS, &changes, AccessChange::tag);
     let mut world = prepared();
@@ -174,6 +245,8 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         Invite               0109020202020202020202020202020202020202020202020202020202020202020201
         NoteKey              010a01010101010101010101010101010101030303030303030303030303030303030303030303030303030303030303030303
         Revoke               010b02020202020202020202020202020202
+        ConfirmAuthority     010c01010101010101010101010101010101010101010101010101010101010101010202020202020202020202020202020202020202020202020202020202020202
+        EndInvitations       010d
         0d 0117010001010102017700017806
         0d01 0100
         0d02 01010101010101010101010101010101010101010101010101010101010101010101
