@@ -83,9 +83,23 @@ pub(crate) async fn make_administrator(
 ) -> Result<Token> {
     let environment = own_master::wait_for_certificate(data, patience).await?;
     let fs = Gfs::connect(masters).patience(patience).environment(&environment).await?;
-    let token = fs.admin().replace_user(&User::new(name, UserKind::Admin, 0, 0)).await;
+    let token = replace_administrator(&fs, name).await;
     fs.close().await;
-    Ok(token?)
+    token
+}
+
+async fn replace_administrator(fs: &Gfs, name: &str) -> Result<Token> {
+    let administrator = match user::find(fs, name).await? {
+        Some(other) if other.kind != UserKind::Admin => {
+            let what = format!("{name} exists, and is no administrator: {}", user::describe_rights(&other));
+            let step =
+                format!("choose another --name; `gfs user add {name} --replace` gives this user a new token");
+            return Err(ErrorWithAdvice { what, step, code: exit::EXISTS }.into());
+        }
+        Some(administrator) => administrator,
+        None => User::new(name, UserKind::Admin, 0, 0),
+    };
+    Ok(fs.admin().replace_user(&administrator).await?)
 }
 
 pub(crate) fn logout(top: &TopSettings, args: &Logout) -> Result<()> {

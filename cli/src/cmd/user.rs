@@ -3,7 +3,7 @@
 use std::ffi::CString;
 
 use anyhow::Result;
-use gfs_client::fs::{User, UserKind};
+use gfs_client::fs::{Gfs, User, UserKind};
 use serde_json::{Value, json};
 
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove};
@@ -20,7 +20,8 @@ pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
 
 /// Prints only the token on stdout, so that it can go to a file.
 async fn add(session: &Session, args: &UserAdd) -> Result<()> {
-    let user = describe_new_user(args)?;
+    let old = if args.replace { find(&session.fs, &args.name).await? } else { None };
+    let user = describe_user(args, old)?;
     let admin = session.fs.admin();
     let added = if args.replace { admin.replace_user(&user).await } else { admin.add_user(&user).await };
     let token = added.map_err(|error| match failed_with!(error, AlreadyExists) {
@@ -38,16 +39,42 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
     session.print(&value, || token.to_text())
 }
 
-/// Builds the user to add. For a plain user, ids that no flag gives come from the local account of the same name. For
-/// other kinds of users, the default is root.
-fn describe_new_user(args: &UserAdd) -> Result<User> {
+pub(crate) async fn find(fs: &Gfs, name: &str) -> Result<Option<User>> {
+    Ok(fs.admin().list_users().await?.into_iter().find(|user| user.name == name))
+}
+
+/// The kind that the flags ask for, if any.
+fn wanted_kind(args: &UserAdd) -> Option<UserKind> {
     let kinds = [
         (args.admin, UserKind::Admin),
         (args.host, UserKind::Host),
         (args.gateway, UserKind::Gateway),
         (args.monitor, UserKind::Monitor),
+        (args.uid.is_some(), UserKind::User),
     ];
-    let kind = kinds.into_iter().find_map(|(is_given, kind)| is_given.then_some(kind)).unwrap_or_default();
+    kinds.into_iter().find_map(|(is_given, kind)| is_given.then_some(kind))
+}
+
+/// Builds the user to store. If it replaces an `old` one of the same kind, it keeps what no flag changes.
+fn describe_user(args: &UserAdd, old: Option<User>) -> Result<User> {
+    let Some(mut user) = old.filter(|old| wanted_kind(args).is_none_or(|kind| kind == old.kind)) else {
+        return describe_new_user(args);
+    };
+    user.uid = args.uid.unwrap_or(user.uid);
+    user.gid = args.gid.unwrap_or(user.gid);
+    if args.groups.is_some() || args.no_groups {
+        user.groups = args.groups.clone().unwrap_or_default();
+    }
+    if args.host {
+        user.root = args.root;
+    }
+    Ok(user)
+}
+
+/// For a plain user, ids that no flag gives come from the local account of the same name. For other kinds of users,
+/// the default is root.
+fn describe_new_user(args: &UserAdd) -> Result<User> {
+    let kind = wanted_kind(args).unwrap_or_default();
     let account = nix::unistd::User::from_name(&args.name).ok().flatten();
     let account = account
         .filter(|account| kind == UserKind::User && args.uid.is_none_or(|uid| uid == account.uid.as_raw()));
@@ -66,6 +93,7 @@ fn describe_new_user(args: &UserAdd) -> Result<User> {
     let mut user = User::new(&args.name, kind, uid, gid);
     user.root = args.root;
     user.groups = match (&args.groups, account) {
+        _ if args.no_groups => Vec::new(),
         (Some(groups), _) => groups.clone(),
         (None, Some(account)) => {
             let groups = nix::unistd::getgrouplist(&CString::new(account.name)?, account.gid)?;
@@ -88,9 +116,8 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
 
 async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
     // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do that before removing
-    // the user, who may be the caller. Callers that are not administrators fail at `list_users`, before any
-    // change.
-    if session.fs.admin().list_users().await?.iter().any(|user| user.name == args.name) {
+    // the user, who may be the caller. Callers that are not administrators fail at `find`, before any change.
+    if find(&session.fs, &args.name).await?.is_some() {
         gfs_gateway::keys::remove_of_user(&session.fs, &args.name).await?;
     }
     session.fs.admin().remove_user(&args.name).await.map_err(|error| {
@@ -152,10 +179,35 @@ mod tests {
     use super::*;
     use crate::args::{Cli, Command};
 
-    fn new_user(line: &str) -> Result<User> {
+    fn user_after(line: &str, old: Option<User>) -> Result<User> {
         let cli = Cli::try_parse_from(["gfs", "user", "add"].into_iter().chain(line.split(' ')))?;
         let Command::User(args::User::Add(args)) = cli.command else { panic!("{line}") };
-        describe_new_user(&args)
+        describe_user(&args, old)
+    }
+
+    fn new_user(line: &str) -> Result<User> {
+        user_after(line, None)
+    }
+
+    #[test]
+    fn replaced_user_keeps_what_no_flag_changes() {
+        let after = |first: &str, flags: &str| {
+            user_after(&format!("root --replace{flags}"), new_user(&format!("root {first}")).ok()).unwrap()
+        };
+        let plain = "--uid 1001 --gid 100 --groups 2000,3000";
+        for first in [plain, "--admin", "--gateway", "--monitor", "--host --root --groups 4"] {
+            assert_eq!(after(first, ""), new_user(&format!("root {first}")).unwrap());
+        }
+        for (first, flags, same_as) in [
+            (plain, " --uid 1001", plain),
+            (plain, " --gid 7", "--uid 1001 --gid 7 --groups 2000,3000"),
+            (plain, " --no-groups", "--uid 1001 --gid 100"),
+            (plain, " --host", "--host"),
+            ("--admin", " --uid 5", "--uid 5"),
+            ("--host --root --groups 4", " --host", "--host --groups 4"),
+        ] {
+            assert_eq!(after(first, flags), new_user(&format!("root {same_as}")).unwrap(), "{flags}");
+        }
     }
 
     #[test]
