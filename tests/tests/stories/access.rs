@@ -204,6 +204,10 @@ async fn removed_user_is_refused_and_lost_tokens_are_replaced() {
     let operator = Person::new(&cluster, "operator");
     printed(&operator.run(&["login", "--data", cluster.data_of("master-1").to_str().unwrap()]));
     assert!(printed(&operator.run(&["user", "list"])).contains("tester"));
+    let taken =
+        operator.run(&["login", "--name", "s3", "--data", cluster.data_of("master-1").to_str().unwrap()]);
+    assert!(taken.status.code() == Some(4) && complaint(&taken).contains("no administrator"), "{taken:?}");
+    assert!(printed(&gateway.run(&["whoami"])).contains("s3: gateway"));
     let as_argument = operator.run(&["login", &operator.token()]);
     assert!(as_argument.status.code() == Some(2) && !complaint(&as_argument).contains(&operator.token()));
 }
@@ -229,6 +233,46 @@ async fn revoked_chunkserver_is_out_and_its_data_is_replaced() {
     .unwrap();
     assert_eq!(fs.read("/file").await.unwrap(), vec![7; 3 << 20]);
     assert!(cluster.log_of(&name).contains("revoked"), "{}", cluster.log_of(&name));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoked_chunkserver_takes_a_piped_invitation() {
+    let cluster = Cluster::start(Shape { chunkservers: 0, ..closed() }).await.unwrap();
+    let operator = Person::new(&cluster, "operator");
+    let (data, address) = (cluster.directory().join("own"), Loopback.address("own").unwrap());
+    let arguments = ["chunkserver", "--data", data.to_str().unwrap(), "--listen", &address, "--invited"];
+    for _ in 0..2 {
+        let mut command = operator.command(&gfs_binary().unwrap(), &arguments);
+        let invitation = operate(&cluster, &["invite", "chunkserver"]);
+        let mut server = start_with_input(command.stderr(Stdio::inherit()), &invitation);
+        let joined = eventually("the server has a key and takes part", PATIENCE, async || {
+            let status = json_of(&cluster, &["access", "status"]);
+            ensure!(
+                status["servers"][1].is_object() && status["servers"][1]["problem"].is_null(),
+                "{status}"
+            );
+            Ok(())
+        });
+        let joined = joined.await;
+        server.kill().unwrap();
+        server.wait().unwrap();
+        joined.unwrap();
+        operate(&cluster, &["server", "revoke", "s1"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_takes_no_token_of_another_user() {
+    let cluster = Cluster::start(Shape { chunkservers: 0, ..closed() }).await.unwrap();
+    let bob = Person::with_token(&cluster, "bob", &["--uid", "1500"]);
+    let fs = Gfs::connect(cluster.masters()).token_file(bob.token_file()).await.unwrap();
+    fs.attributes("/").await.unwrap();
+    let replaced = operate(&cluster, &["user", "add", "bob", "--replace"]);
+    printed(&bob.run_with_input(&["login"], &operate(&cluster, &["user", "add", "ann", "--admin"])));
+    let refused = fs.attributes("/").await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::PermissionDenied, "guard token_of_another_user");
+    printed(&bob.run_with_input(&["login"], &replaced));
+    assert_eq!(fs.identity().await.unwrap().user.unwrap().uid, 1500);
 }
 
 #[tokio::test(flavor = "multi_thread")]

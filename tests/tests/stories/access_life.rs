@@ -1,11 +1,14 @@
 //! Access control over the years: a running cluster is closed, renews its authority, is off for long, and is restored.
 
 use std::process::Command;
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Gfs, Token};
 use gfs_tests::{Cluster, Role, Shape, eventually, gfs_binary};
-use serde_json::Value;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -152,12 +155,17 @@ async fn tokens_in_use_outlive_the_renewal_of_the_authority() {
     assert_eq!(printed(&ann.run(&["cat", "/kept"])), "kept");
     assert_eq!(authorities(&ann).len(), 2);
     let mut load = Load::start(cluster.connect().await.unwrap());
-    wait_for_access(&cluster, "nobody lacks the new authority", |status| {
-        status["renewing"] == true && are_servers_ready(status) && status["outdated_users"][0].is_null()
+    // The next leader knows who has confirmed the new authority.
+    let leader = cluster.leader().await.unwrap();
+    cluster.restart_cleanly(&leader).await.unwrap();
+    wait_for_access(&cluster, "only the idle token lacks the new authority", |status| {
+        status["renewing"] == true && are_servers_ready(status) && status["outdated_users"] == json!(["away"])
     })
     .await;
     load.goes_on().await;
-    operate(&cluster, &["access", "renew-ca", "--finish"]);
+    let refused = cluster.run_gfs(&["access", "renew-ca", "--finish"]).unwrap();
+    assert!(complaint(&refused).contains("lock out the user away:"), "{refused:?}");
+    operate(&cluster, &["access", "renew-ca", "--finish", "--lock-out-clients"]);
     load.stop().await;
 
     cluster.kill_all().unwrap();
@@ -166,6 +174,85 @@ async fn tokens_in_use_outlive_the_renewal_of_the_authority() {
     assert_eq!(printed(&ann.run(&["cat", "/kept"])), "kept");
     assert!(authorities(&ann).len() == 1 && authorities(&ann) != old);
     assert_refused(&away.run(&["ls", "/"]), "ask the administrator for a new one");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_that_missed_a_renewal_need_one_invitation() {
+    let mut cluster = Cluster::start(Shape { masters: 3, chunkservers: 1, ..closed() }).await.unwrap();
+    let late = [("master-3", "master"), ("chunkserver-1", "chunkserver")];
+    let file = |cluster: &Cluster, role: &str| cluster.directory().join(format!("new-{role}"));
+    for (name, role) in late {
+        cluster.kill(name).unwrap();
+        cluster.set_flag(name, "--invited", file(&cluster, role).to_str()).unwrap();
+    }
+    operate(&cluster, &["access", "renew-ca"]);
+    let refused = cluster.run_gfs(&["access", "renew-ca", "--finish", "--lock-out-clients"]).unwrap();
+    assert!(
+        complaint(&refused).contains("and 1 more") && complaint(&refused).contains("--anyway"),
+        "{refused:?}"
+    );
+    operate(&cluster, &["access", "renew-ca", "--finish", "--anyway"]);
+
+    cluster.restart_all().unwrap();
+    wait_for_access(&cluster, "the status names the cause", |status| {
+        status["servers"].to_string().contains("gfs invite master")
+    })
+    .await;
+    let has_warned = async || cluster.logged("gfs invite master").pop().context("no warning");
+    eventually("the master says what it needs", PATIENCE, has_warned).await.unwrap();
+    for (_, role) in late {
+        std::fs::write(file(&cluster, role), operate(&cluster, &["invite", role])).unwrap();
+    }
+    wait_for_access(&cluster, "both are back", are_servers_ready).await;
+    cluster.wait_until_up().await.unwrap();
+}
+
+/// Passes connections on to `target`. Returns its address, and all bytes that it has passed in that direction.
+async fn start_relay(target: String) -> (String, Arc<Mutex<Vec<u8>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, seen) = (listener.local_addr().unwrap().to_string(), Arc::<Mutex<Vec<u8>>>::default());
+    let kept = seen.clone();
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let Ok(far) = TcpStream::connect(&target).await else { continue };
+            let ((mut asked, mut answers), (mut answered, mut questions)) =
+                (near.into_split(), far.into_split());
+            tokio::spawn(async move { tokio::io::copy(&mut answered, &mut answers).await });
+            let kept = kept.clone();
+            tokio::spawn(async move {
+                let mut bytes = vec![0; 1 << 16];
+                while let Ok(count @ 1..) = asked.read(&mut bytes).await {
+                    kept.lock().unwrap().extend(&bytes[..count]);
+                    questions.write_all(&bytes[..count]).await.ok();
+                }
+            });
+        }
+    });
+    (address, seen)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_of_a_closed_cluster_never_travels_in_clear() {
+    let mut cluster =
+        Cluster::start(Shape { chunkservers: 0, closed: false, ..Shape::default() }).await.unwrap();
+    let shadow = cluster.prepare_server(Role::Shadow).unwrap();
+    let (relay, seen) = start_relay(cluster.address_of(&shadow).unwrap()).await;
+    cluster.set_flag(&shadow, "--advertise", Some(&relay)).unwrap();
+    cluster.restart(&shadow).unwrap();
+    let has_joined = async || {
+        ensure!(cluster.status().await?.masters.len() == 2);
+        Ok(())
+    };
+    eventually("the shadow has joined", PATIENCE, has_joined).await.unwrap();
+    prepare(&cluster, "master-1").await;
+    operate(&cluster, &["access", "close", "--lock-out-clients"]);
+
+    // In the log, an authority's certificate stands next to its key.
+    let authorities = cluster.connect().await.unwrap().identity().await.unwrap().authorities;
+    let seen = seen.lock().unwrap();
+    let has_passed = |part: &[u8]| seen.windows(part.len()).any(|window| window == part);
+    assert!(has_passed(b"gfs authority"), "the relay has not seen the temporary authority");
+    assert!(authorities.len() == 1 && !has_passed(&authorities[0]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -234,17 +321,29 @@ async fn backups_from_before_and_after_the_closing_are_restored() {
     assert_eq!(printed(&ann.run(&["cat", "/kept", "--timeout", "90s"])), "kept");
     assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is closed");
 
+    // After a renewal, the same backup needs what `gfs restore` says.
+    let invitation = cluster.invitation_file(Role::Chunkserver);
+    for name in cluster.names(Role::Chunkserver) {
+        cluster.set_flag(&name, "--invited", invitation.to_str()).unwrap();
+        cluster.restart_cleanly(&name).await.unwrap();
+    }
+    printed(&ann.run(&["access", "renew-ca"]));
+    operate(&cluster, &["access", "renew-ca", "--finish"]);
+    assert_eq!(printed(&ann.run(&["cat", "/kept"])), "kept");
+    assert!(restore(&mut cluster, &after, &[]).contains("if the authority was renewed since the backup"));
+    assert_refused(&ann.run(&["ls", "/"]), "not for the cluster");
+    let data = cluster.data_of("master-1");
+    printed(&ann.run(&["login", "--data", data.to_str().unwrap()]));
+    printed(&ann.run(&["access", "renew-ca"]));
+    printed(&ann.run(&["access", "renew-ca", "--finish", "--anyway"]));
+    std::fs::write(&invitation, printed(&ann.run(&["invite", "chunkserver"]))).unwrap();
+    assert_eq!(printed(&ann.run(&["cat", "/kept", "--timeout", "90s"])), "kept");
+
     // The older backup has none: the cluster gets new ones.
     restore(&mut cluster, &before, &["--closed"]);
     assert_refused(&stranger.run(&["ls", "/", "--masters", &masters]), "this cluster is closed");
     assert_refused(&ann.run(&["ls", "/"]), "not for the cluster");
-    printed(&ann.run(&["login", "--data", cluster.data_of("master-1").to_str().unwrap()]));
-    let invitation = cluster.invitation_file(Role::Chunkserver);
+    printed(&ann.run(&["login", "--data", data.to_str().unwrap()]));
     std::fs::write(&invitation, printed(&ann.run(&["invite", "chunkserver"]))).unwrap();
-    for name in cluster.names(Role::Chunkserver) {
-        cluster.kill(&name).unwrap();
-        cluster.set_flag(&name, "--invited", invitation.to_str()).unwrap();
-        cluster.restart(&name).unwrap();
-    }
     assert_eq!(printed(&ann.run(&["cat", "/kept", "--timeout", "90s"])), "kept");
 }

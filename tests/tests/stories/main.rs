@@ -5,6 +5,7 @@
 
 mod access;
 mod access_life;
+mod access_recipes;
 mod access_table;
 mod all_year;
 mod attributes;
