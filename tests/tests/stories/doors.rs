@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use gfs_tests::gfs_binary;
+use gfs_client::fs::Changes;
+use gfs_tests::{Cluster, Shape, gfs_binary};
 
 #[test]
 fn python_uses_the_cluster_through_s3() {
@@ -13,6 +14,27 @@ fn python_uses_the_cluster_through_s3() {
 #[test]
 fn keys_of_two_users_work_over_https() {
     run_door("users", "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_of_objects_end_although_the_time_is_kept() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    for is_in_place in [true, false] {
+        let names = ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.tags"];
+        let records = names.into_iter().fold(Changes::new(), |changes, name| changes.extended(name, "{}"));
+        let same_time =
+            Changes::new().modified(fs.write("/f", "old").changes(records).await.unwrap().modified);
+        if is_in_place {
+            let file = fs.open("/f").await.unwrap();
+            file.write_at(0, "new").await.unwrap();
+            file.report_length().await.unwrap();
+            fs.change("/f", same_time).await.unwrap();
+        } else {
+            fs.write("/f", "new").changes(same_time).await.unwrap();
+        }
+        assert_eq!(fs.extended("/f").await.unwrap().into_keys().collect::<Vec<_>>(), ["trusted.gfs.s3.tags"]);
+    }
 }
 
 fn run_door(name: &str, open: &str) {

@@ -233,3 +233,32 @@ fn truncation_replaces_the_last_chunk_by_a_copy() {
         "#]],
     );
 }
+
+#[test]
+fn write_ends_what_gateways_know_about_the_content() {
+    for (level, write, is_removed) in [
+        (9, "note c1 v1/2 100", true),
+        (9, "add e2 1 1 1", true),
+        (9, "truncate e2 0", true),
+        (9, "note c1 v1/1 100", false),
+        (9, "change /f mode=600", false),
+        (8, "note c1 v1/2 100", false),
+    ] {
+        let mut world = super::World::with_attributes();
+        world.line(&format!("level {level}"));
+        for line in ["make file /f", "add e2 0 1 1", "confirm c1 v1 0", "note c1 v1/1 100"] {
+            world.line(line);
+        }
+        for name in ["", ".headers", ".parts", ".tags"] {
+            world.line(&format!("xattr /f trusted.gfs.s3{name} x"));
+        }
+        world.line(write);
+        let left = world.line("xattrs /f");
+        assert!(left.contains("trusted.gfs.s3.tags"), "{left}");
+        assert_eq!(
+            left.matches("trusted.").count(),
+            if is_removed { 1 } else { 4 },
+            "{level} {write}: {left}"
+        );
+    }
+}
