@@ -176,7 +176,7 @@ impl Gateway {
     ) -> S3Result<CopyObjectResult> {
         let fs = &self.store.fs;
         self.store.check_condition_early(write).await?;
-        let staging = self.store.plan_staging(write.address).await?;
+        let staging = self.store.staging_for(write.address).await?;
         // The copy has the mode of its source, but not the directories that hide it: make it in a private one.
         let name = format!("copy-{}", random_id());
         let private = New::directory().changes(Changes::new().mode(0o700));

@@ -9,6 +9,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{At, Attributes, Cause, Changes, EntryId, Error, Gfs, New, Usage};
+use gfs_proto::path::PATH_DEPTH_MAX;
 use s3s::{S3Result, s3_error};
 
 use crate::error::{failed_with, quota_exceeded, to_s3_error};
@@ -41,6 +42,10 @@ impl Staging {
     }
 }
 
+fn has_own_quota(usage: &Usage) -> bool {
+    usage.bytes_max.or(usage.entries_max).is_some()
+}
+
 /// The place that an entry of a bucket's `.gfs-uploads` points to; `None` if it is no pointer.
 pub(crate) fn place_of_pointer(name: &str) -> Option<EntryId> {
     let (_, id) = name.strip_prefix(POINTER_PREFIX)?.split_once('-')?;
@@ -63,17 +68,6 @@ impl ObjectStore {
         format!("{POINTER_PREFIX}{who}-")
     }
 
-    /// Checks that the user may store this object, before any content is sent, and chooses its place. The masters
-    /// check the right again when the object gets its name.
-    pub(crate) async fn plan_staging(&self, address: &ObjectAddress) -> S3Result<Staging> {
-        if let Some(user) = self.user()
-            && !may(Some(user), &self.nearest_directory_above(address).await?, Right::AddNames)
-        {
-            return Err(s3_error!(AccessDenied, "{} may not write in the directory of this key", user.name));
-        }
-        self.staging_for(address).await
-    }
-
     pub(crate) async fn staging_for(&self, address: &ObjectAddress) -> S3Result<Staging> {
         let fs = self.own_fs();
         let ask = |path: String| async move {
@@ -87,15 +81,15 @@ impl ObjectStore {
         let found: Vec<Option<(String, Usage)>> =
             stream::iter(paths).map(ask).buffered(LOOKUPS).try_collect().await?;
         let mut above: Vec<(String, Usage)> = found.into_iter().flatten().collect();
-        let has_own_quota = |usage: &Usage| usage.bytes_max.or(usage.entries_max).is_some();
         let mut link = None;
-        if above.iter().skip(1).any(|(_, usage)| has_own_quota(usage) || usage.bytes_left.is_some()) {
+        let is_limited = |(_, usage): &(String, Usage)| has_own_quota(usage) || usage.bytes_left.is_some();
+        if self.user().is_some() || above.iter().any(is_limited) {
             // Behind a link, the quotas above its target count instead of those above the link.
             let links =
                 select_symlinks(fs, above.iter().skip(1).map(|(path, _)| path.clone()).collect()).await?;
             if let Some(last) = above.iter().rposition(|(path, _)| links.contains(path)) {
                 above.drain(..last);
-                link = above.first().filter(|(_, usage)| usage.bytes_left.is_some());
+                link = above.first();
             }
         }
         let place = above.iter().rfind(|(_, usage)| has_own_quota(usage)).or(link);
@@ -116,7 +110,10 @@ impl ObjectStore {
         length: u64,
     ) -> S3Result<()> {
         for directory in &staging.limited {
-            let usage = self.own_fs().usage(directory).await.map_err(to_s3_error)?;
+            let usage = match self.own_fs().usage(directory).await {
+                Err(error) if failed_with!(error, NotFound) => continue,
+                usage => usage.map_err(to_s3_error)?,
+            };
             // `bytes_left` also covers the quotas above, but does not show by how much one is exceeded already.
             let over_own =
                 usage.bytes_max.map_or(0, |limit| usage.bytes.saturating_add(length).saturating_sub(limit));
@@ -139,7 +136,8 @@ impl ObjectStore {
     }
 
     /// Makes an entry in the directory for uploads, and returns its path. If the entry is left behind, it is removed
-    /// later, like an abandoned upload.
+    /// later, like an abandoned upload. Refuses a user who may not store the object; the masters check that again when
+    /// it gets its name.
     pub(crate) async fn create_staged(
         &self,
         staging: &Staging,
@@ -151,8 +149,9 @@ impl ObjectStore {
         for _ in 0..ATTEMPTS {
             let mut prepared = Ok(());
             if needs_preparing {
-                let bucket = self.check_bucket(&staging.address.bucket).await?;
-                prepared = self.prepare_place(staging, bucket.id).await;
+                let bucket = self.check_bucket(&staging.address.bucket).await?.id;
+                let place = self.verified_place(staging, bucket).await?;
+                prepared = self.prepare_place(staging, bucket, place).await;
             }
             let made = match prepared {
                 Ok(()) => self.fs.make(&path, new.clone()).await,
@@ -167,12 +166,38 @@ impl ObjectStore {
         Err(too_many_conflicts())
     }
 
+    /// The id of the place. A user can change links after the place was chosen by its path. So this checks, by ids,
+    /// that the user may write in a directory below it that has the same quotas.
+    async fn verified_place(&self, staging: &Staging, bucket: EntryId) -> S3Result<EntryId> {
+        let changed =
+            || s3_error!(ServiceUnavailable, "the directories of this key have changed meanwhile: try again");
+        let convert =
+            |error: Error| if failed_with!(error, NotFound) { changed() } else { to_s3_error(error) };
+        let place = match staging.is_in_bucket() {
+            true => bucket,
+            false => self.fs.attributes(&staging.place).await.map_err(convert)?.id,
+        };
+        let Some(user) = self.user() else { return Ok(place) };
+        let mut directory = self.nearest_directory_above(&staging.address).await?;
+        if !may(Some(user), &directory, Right::AddNames) {
+            return Err(s3_error!(AccessDenied, "{} may not write in the directory of this key", user.name));
+        }
+        for _ in 0..PATH_DEPTH_MAX {
+            if directory.id == place {
+                return Ok(place);
+            }
+            let usage = self.own_fs().usage(directory.id).await.map_err(convert)?;
+            let parent = directory.parent.filter(|_| !has_own_quota(&usage)).ok_or_else(changed)?;
+            directory = self.own_fs().attributes(parent).await.map_err(convert)?;
+        }
+        Err(changed())
+    }
+
     /// Makes the directory for uploads, and the pointer to it.
-    async fn prepare_place(&self, staging: &Staging, bucket: EntryId) -> Result<(), Error> {
+    async fn prepare_place(&self, staging: &Staging, bucket: EntryId, place: EntryId) -> Result<(), Error> {
         let fs = self.own_fs();
         let mut shared = find_or_make(fs, bucket, UPLOADS, Changes::new()).await?;
-        if !staging.is_in_bucket() {
-            let place = self.fs.attributes(&staging.place).await?.id;
+        if place != bucket {
             let name = format!("{}{}", self.pointer_prefix(), place.raw());
             let pointer = At::from((shared.id, name.as_str())).itself();
             // Touch an old pointer, so that it is not removed as unused.

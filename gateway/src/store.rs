@@ -138,11 +138,11 @@ impl ObjectStore {
             return Ok(ContentRecord::stored_with(&stored).unwrap_or(content));
         }
         self.check_condition_early(write).await?;
-        let staging = self.plan_staging(write.address).await?;
-        self.check_quotas(&staging, None, body.length).await?;
+        let staging = self.staging_for(write.address).await?;
         let private = New::file().changes(Changes::new().mode(0o600));
         let (hidden, made) = self.create_staged(&staging, &format!("put-{}", random_id()), private).await?;
         let stored = async {
+            self.check_quotas(&staging, None, body.length).await?;
             let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
             let hashed = write_body_to_file(&file, 0, body, &self.memory).await?;
             let length = hashed.length;
@@ -340,9 +340,12 @@ impl ObjectStore {
         let group = parent.group.unwrap_or(0);
         let is_group_like_others = (parent.mode >> 3) & 0o7 == parent.mode & 0o7;
         let is_member = |user: &User| user.gid == group || user.groups.contains(&group);
-        let is_inherited = parent.mode & SET_GID != 0
-            || self.user().is_some_and(|user| is_group_like_others || is_member(user));
-        if is_inherited { Changes::new().mode(parent.mode | 0o700).group(group) } else { Changes::new() }
+        let inherited = Changes::new().mode(parent.mode | 0o700).group(group);
+        match self.user() {
+            None if parent.mode & SET_GID != 0 => parent.owner.into_iter().fold(inherited, Changes::owner),
+            Some(user) if parent.mode & SET_GID != 0 || is_group_like_others || is_member(user) => inherited,
+            Some(_) | None => Changes::new(),
+        }
     }
 
     pub(crate) async fn check_bucket(&self, path: &str) -> S3Result<Attributes> {

@@ -58,7 +58,7 @@ impl Gateway {
         let write = ObjectWrite { address: &address, condition, request_id: &context.request_id };
         self.store.check_condition_early(write).await?;
         let bucket = self.store.check_bucket(&address.bucket).await?;
-        let staging = self.store.plan_staging(&address).await?;
+        let staging = self.store.staging_for(&address).await?;
         let header = |name: &str| context.header(name).map(str::to_owned);
         let record = UploadRecord {
             key: input.key.clone(),

@@ -17,6 +17,10 @@ s3 = boto3.client("s3", endpoint_url="http://%s:%d" % ADDRESS)
 began = time.time()
 
 
+def gfs(*arguments):
+    return subprocess.check_output([os.environ["GFS_BIN"], *arguments], text=True)
+
+
 def connections():
     text = urllib.request.urlopen(MONITOR).read().decode()
     return int(re.search(r"^gfs_s3_connections (\d+)", text, re.M)[1])
@@ -56,7 +60,10 @@ s3.put_object(Bucket="bucket", Key="large", Body=bytes(64 << 20))
 upload = s3.create_multipart_upload(Bucket="bucket", Key="abandoned")["UploadId"]
 s3.upload_part(Bucket="bucket", Key="abandoned", UploadId=upload, PartNumber=1, Body=b"x")
 uploads = lambda: [one["UploadId"] for one in s3.list_multipart_uploads(Bucket="bucket").get("Uploads", [])]
-assert uploads() == [upload]
+gfs("mkdir", "/bucket/limited")
+gfs("set", "/bucket/limited", "max-bytes=1MiB")
+limited = s3.create_multipart_upload(Bucket="bucket", Key="limited/abandoned")["UploadId"]
+assert uploads() == [upload, limited] and limited in gfs("ls", "/bucket/limited/.gfs-uploads")
 
 silent = socket.create_connection(ADDRESS)
 short = send("put_object", "short", "content-length: 1000\r\n", b"x")
@@ -68,7 +75,8 @@ assert answer(short).startswith("HTTP/1.1 4") and answer(long).startswith("HTTP/
 until("silent clients were ended", 100, lambda: True)
 until("the abandoned upload was removed", 100, lambda: uploads() == [])
 assert [one["Key"] for one in s3.list_objects_v2(Bucket="bucket")["Contents"]] == ["large"]
-assert subprocess.check_output([os.environ["GFS_BIN"], "ls", "/bucket/.gfs-uploads"]) == b""
+until("the directory for uploads was removed", 100, lambda: gfs("ls", "/bucket/limited") == "")
+assert re.fullmatch(r"place-gateway-\d+\n", gfs("ls", "/bucket/.gfs-uploads")), "the next sweep removes the pointer"
 s3.close()
 until("the client that reads nothing was ended", 300, lambda: connections() == 0)
 gateway.terminate()
