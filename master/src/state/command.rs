@@ -30,18 +30,18 @@ use crate::state::walk::Address;
 /// - 6: tag 81
 /// - 7: tags 82 to 85
 /// - 8: tag 86
-/// - 9: tags from 87 on
+/// - 9: the changes of access from tag 12 on, and new results of older commands (see the constants below)
 pub const LEVEL: u32 = 9;
 /// From this level on, deleted entries remember the directories that were above them, whose modes and quotas then
 /// apply to users.
 pub const USER_TRASH_LEVEL: u32 = 9;
-/// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
-pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a write removes what S3 gateways have stored about the content of the file.
 pub const OBJECT_RECORDS_LEVEL: u32 = 9;
 /// From this level on, users confirm a new authority, invitations can be ended, and a cluster with several masters is
 /// prepared through a temporary authority.
 pub const KEY_CHANGES_LEVEL: u32 = 9;
+/// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
+pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a cluster can have keys and users.
 pub const ACCESS_LEVEL: u32 = 7;
 /// From this level on, a move can have a condition on its source.
@@ -725,7 +725,8 @@ impl Command {
             81 => MOVE_IF_LEVEL,
             82 if matches!(self, Self::ChangeAccess { change } if change.tag() >= 12) => KEY_CHANGES_LEVEL,
             82..=85 => ACCESS_LEVEL,
-            _ => GROUPS_LEVEL,
+            86 => GROUPS_LEVEL,
+            _ => LEVEL,
         }
     }
 }
