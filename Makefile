@@ -169,12 +169,12 @@ model:
 	$(RUN) gfs-model -- fence
 	$(RUN) gfs-model -- claims
 
-# Runs the targets under libFuzzer, then those of the commands and the gateway, without coverage. `make test` runs each of
-# them on a few inputs.
+# Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
+# each of them on a few inputs.
 GFS_FUZZ_SECONDS ?= 20
 fuzz: build
 	@$(RUN) gfs-fuzz -- run --seconds $(GFS_FUZZ_SECONDS)
-	@GFS_FUZZ_SECONDS=$(GFS_FUZZ_SECONDS) $(CARGO) test --locked --release --quiet --package gfs-cli --package gfs-gateway fuzz_targets_pass_a_long_run -- --ignored --nocapture
+	@GFS_FUZZ_SECONDS=$(GFS_FUZZ_SECONDS) $(CARGO) test --locked --release --quiet --package gfs-cli --package gfs-gateway --package gfs-mount fuzz_targets_pass_a_long_run -- --ignored --nocapture
 
 # Reduces each corpus to the smallest set of inputs that covers the same code.
 fuzz-corpus: build
