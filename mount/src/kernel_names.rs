@@ -4,6 +4,9 @@
 //! looks up all names again and repeats the call, but only once. So the second attempt must not be refused for the same
 //! reason. The mount recognises it by the calling thread.
 //!
+//! `mkdir`, `mknod`, `symlink` and `link` are not repeated if the lookup of their new name fails. So a lookup is only refused if
+//! the name exists.
+//!
 //! Before the kernel uses an expired name, it *revalidates* it: it sends a lookup that looks like any other. If the answer
 //! is an error or another inode, the kernel ignores the answer, drops the name, and sends the lookup again.
 
@@ -82,6 +85,19 @@ struct Refusal {
     is_ignored: bool,
     /// Whether the thread has looked up a whole path since.
     is_repeated: bool,
+    /// The last name in the target of the last symbolic link that the thread has looked up since.
+    link_target: Option<String>,
+}
+
+impl Refusal {
+    /// Whether a lookup is most likely a step through a symbolic link in the second attempt of the refused call.
+    fn is_following_link(&self, lookup: &Lookup<'_>, entry: &Attributes) -> bool {
+        let is_step = match &self.link_target {
+            Some(target) => target == lookup.at.1,
+            None => entry.is_symlink(),
+        };
+        is_step && !self.is_ignored && !self.is_repeated && self.until > lookup.began
+    }
 }
 
 /// What has happened to a name since it was first found outdated.
@@ -163,6 +179,9 @@ impl KernelNames {
         } else if let Some(refusal) = names.refusals.find_mut(&lookup.caller) {
             refusal.names.retain(|name| *name != hash);
             refusal.is_repeated |= entry.is_file();
+            if entry.is_symlink() {
+                refusal.link_target = entry.target.rsplit('/').next().map(str::to_owned);
+            }
         }
         valid
     }
@@ -236,7 +255,9 @@ impl KernelNames {
             .find(&hash)
             .is_some_and(|name| is_recent(name.replaced) && is_recent(name.shared));
         let is_only_read = is_unclear && !is_recent(names.renamed_to.find(&hash).copied());
-        !is_only_read && names.other_name(hash, entry, lookup.began).is_some()
+        let is_following =
+            names.refusals.find(&lookup.caller).is_some_and(|last| last.is_following_link(lookup, entry));
+        !is_only_read && !is_following && names.other_name(hash, entry, lookup.began).is_some()
     }
     /// The part of an entry's path that the kernel may have followed without asking at this time, and the directory where
     /// that part begins.
@@ -257,14 +278,25 @@ impl KernelNames {
         std::iter::once(directory).chain(names.upwards(directory).map(|given| given.directory)).collect()
     }
 
+    /// Notes that the last name of an entry is outdated.
+    pub(crate) fn mark_outdated(&self, id: EntryId) {
+        let mut names = self.0.lock();
+        if let Some(name) = names.by_id.find(&id).map(GivenName::hash) {
+            names.mark_outdated(name);
+        }
+    }
+    /// Whether the last name of an entry was outdated a moment ago.
+    pub(crate) fn is_contended(&self, id: EntryId) -> bool {
+        let names = self.0.lock();
+        names.by_id.find(&id).is_some_and(|given| names.is_contended(given.hash()))
+    }
     /// Notes that a call is to be refused because the name `at` is outdated. Returns false if the call is the repetition
     /// of such a call, and must not be refused again.
     pub(crate) fn try_refuse(&self, caller: Caller, at: (EntryId, &str), is_revalidation: bool) -> bool {
         let mut names = self.0.lock();
         let (hash, now) = (NameHash::of(at), Instant::now());
         let until = now + REPEATED_WITHIN;
-        let before = names.contended.find(&hash).copied().unwrap_or_default();
-        names.contended.insert(hash, Contention { outdated: Some(now), ..before });
+        names.mark_outdated(hash);
         let earlier =
             names.refusals.find(&caller).filter(|last| last.until > now && last.names.contains(&hash));
         if earlier.is_some_and(|earlier| !earlier.is_ignored) {
@@ -272,7 +304,10 @@ impl KernelNames {
         }
         let is_ignored = is_revalidation && earlier.is_none();
         let path = std::iter::once(hash).chain(names.upwards(at.0).map(GivenName::hash)).collect();
-        names.refusals.insert(caller, Refusal { names: path, until, is_ignored, is_repeated: false });
+        names.refusals.insert(
+            caller,
+            Refusal { names: path, until, is_ignored, is_repeated: false, link_target: None },
+        );
         true
     }
 }
@@ -285,6 +320,10 @@ impl Names {
     /// Whether a name was outdated a moment ago.
     fn is_contended(&self, name: NameHash) -> bool {
         self.contended.find(&name).is_some_and(|name| is_recent(name.outdated))
+    }
+    fn mark_outdated(&mut self, name: NameHash) {
+        let before = self.contended.find(&name).copied().unwrap_or_default();
+        self.contended.insert(name, Contention { outdated: Some(Instant::now()), ..before });
     }
     fn record_answer(&mut self, name: NameHash, id: EntryId, began: Instant) {
         let Some(name) = self.contended.find_mut(&name) else { return };

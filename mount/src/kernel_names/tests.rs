@@ -60,6 +60,18 @@ async fn each_rename_to_one_target_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn moved_link_to_a_moved_file_costs_one_refusal() {
+    let names = KernelNames::default();
+    let (mut link, file) = (entry(8, EntryKind::File), entry(9, EntryKind::File));
+    (link.kind, link.target) = (gfs_client::Kind::Symlink, "./new".to_owned());
+    let (old_link, new_link) = ((EntryId::ROOT, "old link"), (EntryId::ROOT, "new link"));
+    look_up(&names, old_link, &link);
+    look_up(&names, OLD, &file);
+    assert_eq!(look_up(&names, new_link, &link), None);
+    assert!(look_up(&names, new_link, &link).is_some() && look_up(&names, NEW, &file).is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn hard_links_and_forgotten_names_are_no_moves() {
     let (names, mut file) = (KernelNames::default(), entry(9, EntryKind::File));
     file.links = 2;

@@ -39,7 +39,11 @@ impl Tree {
             (found, is_replaced)
         };
         let is_refused = match &found {
-            Err(Errno::ENOENT) if is_replaced => self.try_refuse_entry(caller, at.0, is_revalidation),
+            Err(Errno::ENOENT) if is_replaced => {
+                self.kernel_names.mark_outdated(at.0);
+                self.is_in_replacement(at, began).await
+                    && self.try_refuse_entry(caller, at.0, is_revalidation)
+            }
             Err(Errno::ENOENT) => {
                 self.kernel_names.end_call(caller);
                 false
@@ -108,6 +112,11 @@ impl Tree {
         call: impl Future<Output = KernelResult<T>>,
     ) -> KernelResult<T> {
         let began = Instant::now();
+        for directory in directories {
+            if self.kernel_names.is_contended(*directory) {
+                self.refuse_if_replaced(caller, *directory, began).await?;
+            }
+        }
         let result = call.await;
         if matches!(result, Err(Errno::ENOENT)) {
             for directory in directories {
@@ -135,6 +144,12 @@ impl Tree {
                 matches!(cause_of_refusal(&error), Some(Cause::NotFound { .. } | Cause::NotADirectory { .. }))
             }
         }
+    }
+    /// Whether a name exists in the directory that has replaced `directory`.
+    async fn is_in_replacement(&self, (directory, name): (EntryId, &str), began: Instant) -> bool {
+        let Some((start, path)) = self.kernel_names.cached_path(directory, began) else { return false };
+        let path = format!("{path}/{name}");
+        self.fs.attributes((start, path.as_str())).await.is_ok()
     }
     /// Whether the masters say that an entry is deleted.
     pub(super) async fn is_gone(&self, id: EntryId) -> bool {

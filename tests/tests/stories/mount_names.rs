@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::mem::MaybeUninit;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
@@ -75,13 +75,15 @@ async fn listing_has_each_lasting_name_once_despite_deletions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_renames_of_one_entry_one_succeeds() {
     let Some(hosts) = Hosts::start(false).await else { return };
-    for case in ["plain", "target seen", "target listed", "target replaced", "linked", "directory"] {
+    for case in ["plain", "target seen", "target listed", "target replaced", "linked", "directory", "symlink"]
+    {
         for target in ["taken", "cur/job"] {
             let name = format!("{case} {}", target.len());
             let (here, there) = (hosts.one.point().join(&name), hosts.two.point().join(&name));
             fs::create_dir_all(here.join("cur")).unwrap();
             match case {
                 "directory" => fs::create_dir(here.join("job")).unwrap(),
+                "symlink" => symlink("/", here.join("job")).unwrap(),
                 _ => fs::write(here.join("job"), "work").unwrap(),
             }
             if case == "linked" {
@@ -132,10 +134,46 @@ async fn calls_reach_the_file_that_has_replaced_another() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_reach_the_directory_that_has_replaced_another() {
+    let calls: [Call; 6] = [
+        |path| fs::read(path.join("result")).map(drop),
+        |path| fs::write(path.join("more"), "text"),
+        |path| fs::create_dir(path.join("more")),
+        |path| fs::remove_file(path.join("result")),
+        |path| fs::rename(path.join("result"), path.join("renamed")),
+        |path| names_in(path).map(|names| assert_eq!(names, ["result"])),
+    ];
+    for closed in [false, true] {
+        let Some(hosts) = Hosts::start(closed).await else { return };
+        for is_moved in [false, true] {
+            for (number, call) in calls.iter().enumerate() {
+                let top = format!("/{number}-{is_moved}");
+                let inner = format!("{top}/inner");
+                let there = hosts.two.point().join(&inner[1..]);
+                hosts.fs.create_dir(&inner).parents().mode(0o777).await.unwrap();
+                fs::metadata(&there).unwrap();
+                if is_moved {
+                    hosts.fs.rename(&top, format!("{top}.old")).await.unwrap();
+                } else {
+                    hosts.fs.remove(&top).recursive().await.unwrap();
+                }
+                hosts.fs.create_dir(&inner).parents().mode(0o777).await.unwrap();
+                hosts.fs.write(format!("{inner}/result"), "text").await.unwrap();
+                let before = hosts.fs.attributes(&inner).await.unwrap();
+                call(&there).unwrap_or_else(|error| panic!("{top}, closed {closed}: {error}"));
+                let is_changed = hosts.fs.attributes(&inner).await.unwrap().change > before.change;
+                assert_eq!(is_changed, (1..5).contains(&number), "{top}, closed {closed}");
+            }
+        }
+    }
+}
+
 /// `rm -r` and `find` work like this, and expect no other error than "not found".
 #[tokio::test(flavor = "multi_thread")]
 async fn open_directory_stays_the_same_when_it_is_replaced() {
     let Some(hosts) = Hosts::start(false).await else { return };
+    let make = |directory: &File| rustix::fs::mkdirat(directory, "inner", Mode::RWXU);
     let create =
         |directory: &File| rustix::fs::openat(directory, "new", OFlags::CREATE, Mode::RUSR).map(drop);
     for (name, expected) in [("moved", Ok(())), ("removed", Err(rustix::io::Errno::NOENT))] {
@@ -145,7 +183,7 @@ async fn open_directory_stays_the_same_when_it_is_replaced() {
         if name == "moved" { fs::rename(&here, here.with_extension("old")) } else { fs::remove_dir(&here) }
             .unwrap();
         fs::create_dir(&here).unwrap();
-        assert_eq!(create(&open), expected, "{name}");
+        assert_eq!([make(&open), create(&open)], [expected; 2], "{name}");
         assert!(names_in(&here).unwrap().is_empty(), "{name}");
     }
 }
@@ -182,6 +220,25 @@ async fn name_that_is_replaced_all_the_time_can_be_read() {
             published.unwrap();
         });
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hosts_overwrite_and_read_one_file() {
+    let Some(hosts) = Hosts::start(false).await else { return };
+    hosts.fs.write("/number", "0").await.unwrap();
+    std::thread::scope(|scope| {
+        for mount in [&hosts.one, &hosts.two] {
+            let path = mount.point().join("number");
+            scope.spawn(move || {
+                for round in 0..60 {
+                    fs::read(&path).unwrap();
+                    let mut file = File::create(&path).unwrap();
+                    write!(file, "{round}").unwrap();
+                    file.sync_all().unwrap();
+                }
+            });
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
