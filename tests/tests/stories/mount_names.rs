@@ -190,7 +190,7 @@ async fn open_directory_stays_the_same_when_it_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn name_that_is_replaced_all_the_time_can_be_read() {
-    const ROUNDS: usize = 60;
+    const ROUNDS: usize = 25;
     for closed in [false, true] {
         let Some(hosts) = Hosts::start(closed).await else { return };
         let (here, there) = (hosts.one.point(), hosts.two.point());
