@@ -400,7 +400,8 @@ impl OpenFiles {
     /// Holds the files that stay open for reading, so that they outlive their deletion by another host. Called every second.
     pub(crate) fn hold_long_open_files(&self) {
         let inodes = self.inodes.lock();
-        for file in inodes.values().filter(|file| file.take_turn_to_hold()).take(HOLDS_MAX).cloned() {
+        for file in inodes.values().filter(|file| file.take_turn_to_hold()).take(HOLDS_MAX) {
+            let file = file.clone();
             tokio::spawn(async move { file.hold_for_readers().await });
         }
     }
