@@ -85,6 +85,11 @@ pub async fn enroll(
     invitation: Option<&Invitation>,
     trusted: &[Fingerprint],
 ) -> Result<()> {
+    if invitation.is_some_and(|invitation| gate.is_outdated(invitation)) {
+        let what = "the masters refuse this server, and its invitation is from before a renewal of the authority: \
+                    save a new one (`gfs invite`) in the file of its flag --invited FILE";
+        return Err(Error::NotLoggedIn { what: what.to_owned() });
+    }
     let invited_by = invitation.map_or(&[][..], |invitation| &invitation.masters);
     let key = gate.key_for_enrolment(invited_by).await?;
     let secret = invitation.map(|invitation| invitation.secret);
@@ -104,6 +109,9 @@ pub async fn enroll(
     let reply = masters.call(PATIENCE, ask).await?;
     let is_present_signed = Some(signed_key(&reply)?) == present_key.as_ref().map(PublicKey::fingerprint);
     install(gate, &present.filter(|_| is_present_signed).unwrap_or(key), reply).await?;
+    if let Some(invitation) = invitation {
+        gate.note_used_invitation(invitation).await?;
+    }
     tracing::info!("fetched a certificate");
     Ok(())
 }

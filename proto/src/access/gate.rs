@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::certificate::{self, PrivateKey, RENEW_BEFORE};
 use super::strangers::Strangers;
 use super::tls::{HANDSHAKE, ServerTls, login_error};
-use super::{Caller, Credential, Fingerprint, Mode, saved};
+use super::{Caller, Credential, Fingerprint, Invitation, Mode, saved};
 use crate::net::{Connection, Listener, Net};
 use crate::time::{Clock, UnixMs};
 use crate::{Environment, Error, Result, pb};
@@ -188,6 +188,18 @@ impl Gate {
         })
         .await?;
         Ok(key)
+    }
+
+    pub(super) async fn note_used_invitation(&self, invitation: &Invitation) -> Result<()> {
+        self.change(|saved| saved.used_invitation = invitation.hash().to_bytes()).await
+    }
+
+    /// Whether this server has used the invitation, and an authority that it names has ended since. Its file may have
+    /// been left over, and must not make the server trust a thief of that authority's key.
+    pub(super) fn is_outdated(&self, invitation: &Invitation) -> bool {
+        let Current { saved, policy, .. } = &*self.current();
+        saved.used_invitation == invitation.hash().to_bytes()
+            && !invitation.authorities.iter().all(|authority| policy.authorities.contains(authority))
     }
 
     /// Changes and saves the credentials. The change applies even if saving fails: a full disk must not keep a server

@@ -107,3 +107,21 @@ async fn revocation_reaches_connections_that_are_open() {
     assert!(master.identify(accepted.credential()).is_err());
     assert!(connect(&*master.net(Arc::new(TcpNet)), &server).await.is_err());
 }
+
+#[tokio::test]
+async fn used_invitation_does_not_bring_an_ended_authority_back() {
+    let environment = Environment::real();
+    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+    let gate = gate(&old, Role::Chunkserver, Mode::Closed).await;
+    let contact =
+        pb::ClusterContact { masters: Vec::new(), authorities: vec![old.certificate.clone().into()] };
+    let [used, fresh] = [(); 2].map(|()| Invitation::generate().unwrap().with_contact(&contact));
+    gate.note_used_invitation(&used).await.unwrap();
+    assert!(!gate.is_outdated(&used));
+    gate.set_policy(policy(&new, Mode::Closed)).await.unwrap();
+    let (role, uuid) = (Role::Chunkserver, Uuid::from_bytes([1; 16]));
+    let applicant = Applicant { role, uuid, cluster: String::new(), masters: Vec::new() };
+    let refused = enroll(&gate, &environment, &applicant, Some(&used), &used.authorities).await.unwrap_err();
+    assert!(refused.to_string().contains("from before a renewal"), "{refused}");
+    assert!(!gate.is_outdated(&fresh), "a restored cluster invites with its old authority");
+}
