@@ -25,7 +25,7 @@ help:
 	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
 	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
 	@echo "make faults   triggers every fail point under load; wrong clocks and slow disks (40 minutes)"
-	@echo "make bugs     shows that the workloads find four deliberate bugs; needs root, /dev/fuse (2 minutes after the build)"
+	@echo "make bugs     shows that the workloads find four deliberate bugs; needs root, /dev/fuse (5 minutes after the build)"
 	@echo "make mutants  finds changes to the lines since BASE (main~1) that no test notices; needs cargo-mutants"
 	@echo "make bench    the benchmarks, each next to the limit of the machine without gfs"
 	@echo "make fuzz     every decoder under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)"

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -71,13 +71,12 @@ async fn prepare(scene: Arc<Scene>) -> Result<()> {
     for directory in [SHELF, JOBS, TAKEN] {
         fs.create_dir(format!("{ROOT}/{directory}")).await?;
     }
-    let mut process = scene.recorder.process();
-    for place in 0..PLACES {
+    // All at once, because the time of these calls counts in the check of the load. The checker judges their outcomes.
+    let put = async |place: u64| {
         let put = Action::Put { path: lasting(place), tag: place + 1, is_empty: false };
-        // The checker judges the outcome.
-        perform(&scene, &mut process, Door::S3, put).await?;
-    }
-    Ok(())
+        perform(&scene, &mut scene.recorder.process(), Door::S3, put).await
+    };
+    try_join_all((0..PLACES).map(&put)).await.map(drop)
 }
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
