@@ -56,6 +56,7 @@ flags! { bug:
     bump_keeps_readers = 50, "the grant that raises the old chunk's version after a copy on write keeps the readers of earlier versions";
     cut_with_readers_kept = 51, "a file is truncated under a grant whose members have kept the readers of earlier versions";
     former_member_keeps_readers = 52, "a former member that returns with an older replica keeps the readers of earlier versions";
+    moved_while_used = 53, "a server takes over the copy of a disk that its first server still uses";
 }
 flags! { variant:
     shortest = 40, "reconcile picks the shortest base member instead of the longest (durability `synced` only)";
@@ -94,6 +95,8 @@ pub(crate) struct Config {
     pub(crate) draft: bool,
     /// How many replicas may be lost with a disk while the server keeps running.
     pub(crate) losses: u8,
+    /// The disk of a lost replica may go into a server that has none of the chunk.
+    pub(crate) moves: bool,
     pub(crate) flags: u64,
 }
 
@@ -121,6 +124,7 @@ pub(crate) const fn config(name: &'static str, members: u8, max_version: u8, req
         quiet: false,
         draft: false,
         losses: 0,
+        moves: false,
         flags: 0,
     }
 }
@@ -136,6 +140,10 @@ pub(crate) const SNAPSHOT_OLDER: Config =
 /// A small file is published, and then written and repaired.
 pub(crate) const DRAFT: Config =
     Config { draft: true, prompt: true, cuts: 1, losses: 1, ..config("draft", 0b011, 3, 1) };
+
+/// A disk goes into another server.
+pub(crate) const MOVED_DISK: Config =
+    Config { unasked: true, prompt: true, losses: 1, moves: true, ..config("moved-disk", 0b011, 3, 1) };
 
 pub(crate) const SCENARIOS: &[Config] = &[
     Config { deaths: 1, ..config("joiner", 0b011, 3, 1) },
@@ -155,6 +163,8 @@ pub(crate) const SCENARIOS: &[Config] = &[
     OLDER_TWO,
     SNAPSHOT_OLDER,
     Config { name: "older-power", cuts: 1, max_version: 3, ..OLDER_TWO },
+    MOVED_DISK,
+    Config { name: "moved-only-disk", members: 0b001, cuts: 1, losses: 2, ..MOVED_DISK },
     DRAFT,
     Config { name: "draft-three", members: 0b111, ..DRAFT },
     Config { name: "draft-older", unasked: true, ..DRAFT },

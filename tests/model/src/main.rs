@@ -52,7 +52,7 @@ mod step;
 use std::ops::BitAnd;
 use std::time::Instant;
 
-use config::{Config, DRAFT, OLDER_TWO, SCENARIOS, SNAPSHOT_OLDER, bug, config, variant};
+use config::{Config, DRAFT, MOVED_DISK, OLDER_TWO, SCENARIOS, SNAPSHOT_OLDER, bug, config, variant};
 use search::{Outcome, explore, print_steps, walk};
 
 fn check(c: &Config, limit: usize) -> bool {
@@ -95,6 +95,7 @@ fn hunt(&(name, flags, text): &(&str, u64, &str), limit: usize, show: bool) -> b
         older,
         DRAFT,
         SNAPSHOT_OLDER,
+        MOVED_DISK,
     ];
     for limit in [30_000, 1_000_000, 6_000_000, limit] {
         for ground in grounds {

@@ -45,6 +45,7 @@ pub(crate) struct Server {
     // The replica was lost with its disk, and there is no new one yet. `version` keeps its value, so the
     // server still ignores late orders for older versions.
     pub(crate) lost: bool,
+    pub(crate) is_heir: bool, // has taken over the disk of another server
     // in memory, lost in a restart
     pub(crate) role: Role,
     pub(crate) plan: Log, // the content with which the primary started, then all records that it has ordered
@@ -164,7 +165,8 @@ impl State {
         // Content that was adopted after the last confirm comes from a current replica. Nothing can be
         // written until the next confirm.
         let newer = self.unasked && x.adopted > self.confirmed;
-        whole && (has(self.members, j) || newer || least > 0 && enough)
+        let was_a_members = x.is_heir && x.adopted == self.confirmed;
+        whole && (has(self.members, j) || newer || was_a_members || least > 0 && enough)
     }
 
     /// Clears values that have no effect any more, and sorts the servers, so that equivalent states become
@@ -280,7 +282,7 @@ impl State {
         mix((self.forwards >> 64) as u64);
         for x in &self.servers {
             mix(u64::from(x.log) << 32 | u64::from(x.plan));
-            let flags = [x.partial, x.dead, x.lost, x.valid, x.answer]
+            let flags = [x.partial, x.dead, x.lost, x.is_heir, x.valid, x.answer]
                 .iter()
                 .fold(0, |acc, &f| acc << 1 | u8::from(f));
             mix(pack(&[
@@ -328,8 +330,10 @@ impl State {
         let twice = |log: Log, r: u32| (0..length(log)).filter(|&k| record(log, k) == r).count() > 1;
         let able = |i: usize| {
             let members = self.grants[server(i).version as usize].members;
-            let all_there =
-                all().all(|j| !has(members, j) || !server(j).dead && server(j).version == server(i).version);
+            let all_there = all().all(|j| {
+                !has(members, j)
+                    || !server(j).dead && !server(j).lost && server(j).version == server(i).version
+            });
             server(i).role == Role::Active && all_there && self.grants[server(i).version as usize].asked
         };
         let is_current = |i: usize| !server(i).dead && self.is_current(i, c.flags);

@@ -23,7 +23,7 @@ pub(crate) enum Action {
     // reads, snapshots, faults
     Read { server: usize }, ReadAsking { server: usize, primary: usize }, TakeSnapshot, MapToCopy, AcknowledgeInCopy, Truncate,
     Restart { server: usize }, PowerCut { server: usize, kept: u8 }, Die { server: usize }, LeaderChange,
-    Clone { server: usize }, ListClone { server: usize }, LoseReplica { server: usize },
+    Clone { server: usize }, ListClone { server: usize }, LoseReplica { server: usize }, MoveDisk { from: usize, to: usize },
     // small files: a member keeps the content; a commit creates the file; the leader gives the draft up; a
     // member deletes the draft
     KeepDraft { server: usize }, Publish, GiveUpDraft, DeleteDraft { server: usize },
@@ -381,7 +381,8 @@ impl Steps<'_> {
         let next = length(x.log);
         let oldest = if self.is(bug::old_version_applied) { 1 } else { x.version };
         let last = if self.is(bug::gap_applied) { 3 } else { next };
-        for version in (oldest..=x.version).filter(|_| x.version > 0 && x.adopted == x.version && next < 5) {
+        let can_apply = x.version > 0 && x.adopted == x.version && !x.lost && next < 5;
+        for version in (oldest..=x.version).filter(|_| can_apply) {
             for index in next..=last {
                 for r in forward_at(s.forwards, version, index) {
                     self.go(Action::Apply { server: i, index, record: r }, |t| {
@@ -494,6 +495,20 @@ impl Steps<'_> {
                 t.losses -= 1;
                 let Server { version, adopted, .. } = x;
                 t.servers[i] = Server { version, adopted, lost: true, partial: true, ..Server::default() };
+            });
+        }
+        let can_move = self.c.moves && s.losses > 0 && x.version > 0 && !x.lost;
+        for to in (0..SERVERS).filter(|&j| can_move && !s.servers[j].dead && s.servers[j].version == 0) {
+            let (flags, is_copy) = (self.c.flags, self.is(bug::moved_while_used));
+            self.go(Action::MoveDisk { from: i, to }, |t| {
+                t.losses -= 1;
+                t.servers[to] = Server { is_heir: true, ..x };
+                t.servers[to].restart(flags);
+                if !is_copy {
+                    let Server { version, adopted, .. } = x;
+                    t.servers[i] =
+                        Server { version, adopted, lost: true, partial: true, ..Server::default() };
+                }
             });
         }
         if self.is(bug::clone_without_grant) && !has(s.members, i) {
