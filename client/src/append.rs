@@ -11,12 +11,10 @@ use gfs_proto::{Error, Result};
 
 use crate::cache::Lease;
 use crate::file::OpenFile;
+use crate::lease::CUTS_MAX;
 use crate::mutate::{PendingMutation, UnsyncedMutations};
 use crate::options::Durability;
 use crate::session::acquire_within;
-
-/// How many times one append may start again because another client has truncated the file.
-const CUTS_MAX: u32 = 16;
 
 /// Whether a record was written before its chunk was sealed.
 pub(crate) enum AppendOutcome {

@@ -14,11 +14,12 @@ use crate::cache::{Lease, Location};
 use crate::core::Core;
 use crate::entry::{Chunk, ChunkPasses, Entry, Server};
 use crate::opened::FileState;
-use crate::read::CUTS_MAX;
 use crate::session::acquire_within;
 
 /// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
 const LOCATE_COUNT: u32 = 16;
+/// How many times one call may start again because another client has truncated the file.
+pub(crate) const CUTS_MAX: u32 = 16;
 
 /// The master's answer about the chunks of a file.
 #[derive(Debug)]

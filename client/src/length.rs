@@ -10,9 +10,8 @@ use crate::attributes::Attributes;
 use crate::core::Core;
 use crate::fetch::{AcknowledgedBytes, Piece, PieceReply, read_piece};
 use crate::file::OpenFile;
-use crate::lease::LocatedChunks;
+use crate::lease::{CUTS_MAX, LocatedChunks};
 use crate::opened::{FileEnd, FileState, WrittenChunk};
-use crate::read::CUTS_MAX;
 
 /// How long a writer waits for the masters to store the file's length. If they don't answer, they learn the
 /// length later from the chunkservers' heartbeats.

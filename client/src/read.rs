@@ -17,13 +17,12 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::core::Core;
 use crate::fetch::{AcknowledgedBytes, Piece, read_piece};
 use crate::file::OpenFile;
+use crate::lease::CUTS_MAX;
 use crate::opened::FileState;
 
 /// Number of bytes requested from a replica at once: one unit. A chunkserver can send a whole, aligned unit
 /// straight from its file, without copying it into memory.
 pub(crate) const UNIT_BYTES: u32 = 1 << 20;
-/// How many times one call may start again because another client has truncated the file.
-pub(crate) const CUTS_MAX: u32 = 16;
 
 /// Maximum length of one `read_at`; a reader streams more.
 const READ_BYTES_MAX: u64 = 256 << 20;

@@ -17,11 +17,9 @@ use crate::attributes::Attributes;
 use crate::core::Core;
 use crate::file::OpenFile;
 use crate::hold::HoldGuard;
+use crate::lease::CUTS_MAX;
 use crate::read::read_range;
 use crate::unpadded::Appending;
-
-/// How many times a file is read again because another client truncates it meanwhile.
-const CUTS_MAX: u32 = 16;
 
 /// An open file. Clones refer to the same file, and calls may run at the same time. It is the same file after it was
 /// renamed.
