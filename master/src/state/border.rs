@@ -6,15 +6,12 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::UNFINISHED_PREFIX;
 
 use crate::state::attributes::Changes;
-use crate::state::command::Command;
+use crate::state::command::{BORDER_LOCKS_LEVEL, Command};
 use crate::state::format::EntryKind;
 use crate::state::read;
 use crate::state::rights::{self, DataUse};
 use crate::state::table::View;
 use crate::state::walk::Address;
-
-/// The cluster version from which users may take the locks of their files.
-pub(crate) const BORDER_LOCKS_LEVEL: u32 = 9;
 
 /// The file whose lock would have this name in the root.
 pub(crate) fn locked_file(name: &str) -> Option<EntryId> {

@@ -40,6 +40,8 @@ pub const OBJECT_RECORDS_LEVEL: u32 = 9;
 /// From this level on, users confirm a new authority, invitations can be ended, and a cluster with several masters is
 /// prepared through a temporary authority.
 pub const KEY_CHANGES_LEVEL: u32 = 9;
+/// From this level on, users may take the lock for an append across the border of a chunk.
+pub const BORDER_LOCKS_LEVEL: u32 = 9;
 /// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
 pub const GROUPS_LEVEL: u32 = 8;
 /// From this level on, a cluster can have keys and users.

@@ -1,7 +1,7 @@
 //! The locks for appends across the border of a chunk.
 
 use super::users::{Users, at, denial, make, user, with_mode};
-use crate::state::border::BORDER_LOCKS_LEVEL;
+use crate::state::command::BORDER_LOCKS_LEVEL;
 use crate::state::{Changes, Command, Condition, EntryKind, KindFilter};
 
 #[test]
