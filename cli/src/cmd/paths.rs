@@ -1,7 +1,7 @@
 //! The paths that arguments mean: a pattern such as `/logs/2026-*` is replaced by the paths that match.
 //!
-//! An existing path is taken as typed, even if it looks like a pattern. As in a shell, `*` stays within a
-//! name, and a name that begins with a dot matches only if the pattern does too.
+//! An existing path is taken as typed, even if it looks like a pattern, and so is an existing directory at the beginning
+//! of one. As in a shell, `*` stays within a name, and a name that begins with a dot matches only if the pattern does too.
 
 use anyhow::Result;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
@@ -102,8 +102,9 @@ async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<
     // `/dir*/.` means the contents of directories.
     let (path, end) = path.strip_suffix("/.").map_or((path, ""), |path| (path, "/."));
     let only_directories = only_directories || !end.is_empty();
-    let pattern = PathPattern::parse(path).map_err(usage_error)?;
-    let mut found = vec!["/".to_owned()];
+    let (start, rest) = split_after_literal_directory(fs, path).await?;
+    let pattern = PathPattern::parse(rest).map_err(usage_error)?;
+    let mut found = vec![start.to_owned()];
     let mut names = pattern.names().iter().peekable();
     let mut is_certain = true;
     let mut failed = Vec::new();
@@ -120,6 +121,17 @@ async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<
         found = collect_matches(stream::iter(found).map(check), &mut failed).await?;
     }
     Ok(found.into_iter().map(|path| Ok(path + end)).chain(failed.into_iter().map(Err)).collect())
+}
+
+/// The longest beginning of a pattern that looks like a pattern but is a directory, or else the root; and the rest.
+async fn split_after_literal_directory<'a>(fs: &Gfs, path: &'a str) -> Result<(&'a str, &'a str)> {
+    for (at, _) in path.rmatch_indices('/') {
+        let (directory, rest) = path.split_at(at);
+        if directory.contains(['*', '?', '[']) && is_directory(fs, directory).await? {
+            return Ok((directory, rest));
+        }
+    }
+    Ok(("/", path))
 }
 
 /// Runs searches and joins their matches. A refused search does not stop the others: its error is added to `failed`.

@@ -67,6 +67,17 @@ async fn concurrent_appends_do_not_overlap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn directory_with_brackets_is_no_pattern_for_its_neighbour() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    for path in ["/d[1]/f", "/d1/g"] {
+        fs.write(path, "").parents().await.unwrap();
+    }
+    assert!(cluster.run_gfs(&["rm", "/d[1]/*"]).unwrap().status.success());
+    assert_eq!((fs.exists("/d[1]/f").await.unwrap(), fs.exists("/d1/g").await.unwrap()), (false, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn interrupted_transfer_leaves_no_files() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let client = cluster.client().await.unwrap();
