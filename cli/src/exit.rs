@@ -225,8 +225,10 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
             "`gfs ls PATH` lists the directory; `gfs get -r` fetches it with its contents"
         }
         Error::OverQuota { .. } => {
-            "`gfs set DIRECTORY` shows its limits and what counts for them; `gfs trash empty DIRECTORY` frees what was \
-             deleted there; an administrator can raise max-bytes or max-entries"
+            "`gfs set DIRECTORY` shows its limits and what counts for them; `gfs trash list` shows your deleted \
+             files under their former paths, and `gfs trash empty PATH` frees them; `gfs find DIRECTORY --name \
+             '.gfs-put-*'` shows unfinished uploads; an administrator can free what others own, or raise max-bytes or \
+             max-entries"
         }
         _ if error.is_damage() => "`gfs fsck` lists damaged chunks and their replicas",
         _ => return None,

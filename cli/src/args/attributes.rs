@@ -11,7 +11,7 @@ use crate::units::parse_bytes;
 use crate::users::Ownership;
 
 const CHMOD_HELP: &str = "\
-The mode is stored and shown, and `get -p` restores it. Only `gfs mount` enforces it, not the other commands or S3.
+The mode is stored and shown, and `get -p` restores it. A closed cluster enforces it for users; in an open one only `gfs mount` does.
 
 Examples:
   gfs chmod 640 /docs/report.pdf
