@@ -459,7 +459,8 @@ def other_writers():
     """Headers end with the content that they describe. A file that is written in place keeps its tags."""
     at = {"Bucket": "bucket", "Key": "page.html"}
     Path("text").write_text("new")
-    for write in [("append", "/bucket/page.html", "text"), ("put", "-f", "text", "/bucket/page.html"), ("truncate", "--size", "1", "/bucket/page.html")]:
+    for write in [("append", "/bucket/page.html", "text"), ("put", "-f", "text", "/bucket/page.html"),
+                  ("truncate", "--size", "1", "/bucket/page.html")]:
         put("page.html", b"old", ContentEncoding="gzip", ContentType="x/y", Metadata={"md5": "old"}, Tagging="a=b")
         gfs("chmod", "640", "/bucket/page.html")
         assert s3.head_object(**at)["Metadata"] == {"md5": "old"}
