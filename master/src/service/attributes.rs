@@ -15,6 +15,8 @@ const EXTENDED_NAMES_MAX: usize = 4;
 /// Longest extended attribute that a directory listing returns. It is short, because one message holds
 /// thousands of entries.
 pub(super) const PAGED_VALUE_BYTES_MAX: usize = 1024;
+/// The length of a file with more empty chunks at its end counts as inexact, so that a lookup reads few rows.
+const EMPTY_CHUNKS_MAX: u32 = 16;
 
 pub(super) fn parse_address(at: Option<&pb::Address>) -> Result<Address> {
     let at = at.ok_or_else(|| Error::bad_argument("the request lacks the address of an entry"))?;
@@ -169,11 +171,24 @@ pub(super) fn describe_with_extended(
     Ok(file)
 }
 
-/// Whether a client may have written to the last chunk of a file since the masters stored the file's length.
+/// Whether a client may have made a file longer since the masters stored its length. That length may end before the last
+/// chunk: a writer adds the chunks up to its own, and may fail before it writes.
 fn may_have_unrecorded_writes(view: &ReadView, entry: &Entry) -> Result<bool, Rejected> {
     let Some(last) = entry.chunk_count.checked_sub(1).filter(|_| entry.is_file()) else { return Ok(false) };
-    let handle = read::file_chunk(view, entry.id, ChunkIndex::from_raw(last))?;
-    writes::expects_writes(view, handle, entry.id)
+    let mut first = 0;
+    if last > 0 {
+        let full = entry.length().unwrap_or(0) / u64::from(read::settings(view)?.chunk_bytes.raw());
+        first = u32::try_from(full).map_or(last, |full| full.min(last));
+    }
+    if last - first > EMPTY_CHUNKS_MAX {
+        return Ok(true);
+    }
+    for index in (first..=last).map(ChunkIndex::from_raw) {
+        if writes::expects_writes(view, read::file_chunk(view, entry.id, index)?, entry.id)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether an entry meets the conditions of a search, apart from those on its name.

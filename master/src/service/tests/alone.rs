@@ -347,3 +347,26 @@ async fn repeated_change_succeeds_after_its_file_is_gone() {
     let expected = first.into_iter().map(|file| pb::Attributes { settled: file.name == "kept", ..file });
     assert_eq!(change_all().await, expected.collect::<Vec<_>>());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn length_is_inexact_while_a_chunk_before_empty_ones_is_written() {
+    use crate::state::command::{LEVEL, WriteReport};
+    let alone = Alone::start(tempfile::tempdir().unwrap()).await;
+    alone.lead().await;
+    alone.propose(Command::RaiseLevel { level: LEVEL }).await;
+    for server in 1..=3 {
+        alone.register(server, None).await;
+    }
+    let file = alone.create("/f").await;
+    let (first, last) = (alone.add_chunk(file, 0).await, alone.add_chunk(file, 1).await);
+    let is_settled_after_lease_of = async |handle| {
+        let point = crate::state::Point { version: ChunkVersion::from_raw(1), serial: 0 };
+        let writes = vec![WriteReport { handle, point, length: 0 }];
+        alone.propose(Command::NoteWrites { writes, is_final: true }).await;
+        let at = Some(pb::Address { base: 0, path: "/f".into(), follow: false });
+        let looked = alone.service.look(Request::new(pb::LookRequest { at, ..Default::default() })).await;
+        looked.unwrap().into_inner().file.unwrap().settled
+    };
+    assert!(!is_settled_after_lease_of(last).await, "a writer can still make the file longer");
+    assert!(is_settled_after_lease_of(first).await);
+}
