@@ -34,7 +34,7 @@ pub(crate) fn detach(
                 .into(),
         })
     };
-    // Check before locking, which makes a file.
+    // Check the directory first: taking the lock would leave a lock file in a wrong one.
     load()?;
     let lock = files.lock(&directory.join(LOCK_NAME));
     let lock = lock.map_err(|error| Error::failed(directory, "opening", &error))?;

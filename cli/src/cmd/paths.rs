@@ -26,7 +26,7 @@ pub(crate) enum PathUse {
 }
 
 /// The paths that the arguments name, in order. If an argument matches no path, the result has an error in its place.
-/// So it has for each directory that a pattern can't search.
+/// A directory that a pattern can't search adds an error, too.
 /// Fails at once if no master answers: each further pattern would wait for the whole time limit.
 pub(crate) async fn expand_patterns(
     fs: &Gfs,
@@ -123,7 +123,8 @@ async fn matching_paths(fs: &Gfs, path: &str, only_directories: bool) -> Result<
     Ok(found.into_iter().map(|path| Ok(path + end)).chain(failed.into_iter().map(Err)).collect())
 }
 
-/// The longest beginning of a pattern that looks like a pattern but is a directory, or else the root; and the rest.
+/// Splits a pattern after its longest prefix that has wildcards but names an existing directory, such as `/d[1]`.
+/// Without such a prefix, the first part is the root.
 async fn split_after_literal_directory<'a>(fs: &Gfs, path: &'a str) -> Result<(&'a str, &'a str)> {
     for (at, _) in path.rmatch_indices('/') {
         let (directory, rest) = path.split_at(at);

@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 
 /// Age at which the certificate is renewed. It lasts 30 days, which leaves weeks to notice a failed renewal.
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// Pause after a failure. Handshakes don't wait for the masters meanwhile.
+/// After a call to the masters has failed, TLS handshakes go on without asking them for this long.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) struct ClusterCertificates {

@@ -116,7 +116,7 @@ impl Sweeper {
             let Some(page) = self.find_garbage(server, pass.next)? else { break };
             check_state()?;
             let answered = self.delete_garbage(reign, step, &page.garbage).await?;
-            // The pass goes on behind a page that has failed, so that one bad disk doesn't hold up the others.
+            // If a page's deletions fail, the sweep goes on to the next page: one bad disk must not stop the others.
             let left = answered.and_then(|answered| page.garbage.get(answered));
             let next = left.map(|left| left.handle).or(page.next);
             let total = pass.kept + if left.is_some() { 0 } else { page.kept };

@@ -101,7 +101,7 @@ fn encode(prefix: &str, secret: &pb::Secret) -> String {
     format!("{prefix}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// Spaces, quotes, the marks of a quoted mail, and the invisible letters of editors.
+/// Whether copying may have added this to a secret: white space, quotes, the `>` of a quoted mail, or non-ASCII.
 pub(super) fn is_added_by_copying(letter: char) -> bool {
     !letter.is_ascii_graphic() || matches!(letter, '"' | '\'' | '`' | '>')
 }
