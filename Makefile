@@ -130,7 +130,7 @@ proof: build
 	PROPTEST_CASES=5000 $(CARGO) test --locked --release --package gfs-master --lib state::tests
 	$(TEST) --test stories -- --ignored large_clusters_of_earlier_releases_open_whole
 
-# Builds programs with fail points (docs/decisions/0016) beside the ordinary ones, and runs the tests that need them.
+# Builds programs with fail points (docs/develop/decisions/0016) beside the ordinary ones, and runs the tests that need them.
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
 .PHONY: faulty-programs
 faulty-programs: setup

@@ -1,4 +1,4 @@
-//! Renews this server's certificates, and stores the access policy that the leader sends (docs/security.md).
+//! Renews this server's certificates, and stores the access policy that the leader sends (docs/run/security.md).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Drafts: the content of a small file, stored before the masters have the file (docs/protocol.md, Small files).
+//! Drafts: the content of a small file, stored before the masters have the file (docs/develop/protocol.md, Small files).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! A chunkserver that is being stopped tells the leader that it no longer serves reads. Otherwise writes to its chunks
-//! would wait until its permission to serve reads has expired (docs/protocol.md, Fence).
+//! would wait until its permission to serve reads has expired (docs/develop/protocol.md, Fence).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/protocol.md).
+//! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/develop/protocol.md).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Sends registrations, heartbeats and reports to every master and shadow (GFS §2.6.2). The masters' answers
-//! say which chunks this server may serve (docs/protocol.md, Fence).
+//! say which chunks this server may serve (docs/develop/protocol.md, Fence).
 
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;

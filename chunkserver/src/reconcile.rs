@@ -1,4 +1,4 @@
-//! Reconciliation: all members of a prepared grant adopt the same content (docs/protocol.md, Grant 3 and 4).
+//! Reconciliation: all members of a prepared grant adopt the same content (docs/develop/protocol.md, Grant 3 and 4).
 //! A new replica is filled in the same way.
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! The watcher: a small process beside a chunkserver that tells the leader when the server has ended. Otherwise writes
-//! to the chunks of a killed server would wait for its fence (docs/decisions/0039).
+//! to the chunks of a killed server would wait for its fence (docs/develop/decisions/0039).
 //!
 //! The server writes a line to the watcher's standard input whenever its epoch or the leader changes. The kernel closes
 //! that pipe after the server's last thread has ended. A watcher that ends before its server is replaced.

@@ -1,4 +1,4 @@
-//! Checks the replicas of chunks, and accepts a partial replica after a loss (docs/decisions/0020).
+//! Checks the replicas of chunks, and accepts a partial replica after a loss (docs/develop/decisions/0020).
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::leader::Master;

@@ -1,5 +1,5 @@
 //! Claimed directories: as long as a client has claimed a directory, no other client can add names there. So the
-//! client can make a file before the masters know it (docs/protocol.md, Claimed directories).
+//! client can make a file before the masters know it (docs/develop/protocol.md, Claimed directories).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

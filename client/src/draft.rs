@@ -1,4 +1,4 @@
-//! Small files: chunkservers store the content, then one call makes the file (docs/protocol.md, Small files).
+//! Small files: chunkservers store the content, then one call makes the file (docs/develop/protocol.md, Small files).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Collects concurrent calls into groups that share a message (docs/decisions/0040).
+//! Collects concurrent calls into groups that share a message (docs/develop/decisions/0040).
 //!
 //! A call goes at once and alone while few others are under way, so a single one never waits. Later calls wait until
 //! those have ended, and go together. Groups therefore grow with the load.

@@ -125,7 +125,7 @@ pub use gfs_proto::{Error, Result};
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/sdk.md")]
+#[doc = include_str!("../../docs/use/sdk.md")]
 struct Manual;
 
 /// Compiles the examples of older manuals: programs that were written with them must go on working.

@@ -30,7 +30,7 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long after the end of its lease a mutation's answer is still accepted. The leader reports a file as deleted
-/// no sooner than 5 s after its leases end (docs/decisions/0015). So no write is acknowledged after such a report.
+/// no sooner than 5 s after its leases end (docs/develop/decisions/0015). So no write is acknowledged after such a report.
 const ANSWER_GRACE: Duration = Duration::from_secs(4);
 
 /// How many times one call may resend its mutations because the chunk has a new version. The limit ends the call if

@@ -231,7 +231,7 @@ impl Grant {
         Self { handle: lease.handle, version: lease.version, decisions: lease.decisions }
     }
     /// Whether unsynced data that was acknowledged under `before` may be lost. This is so if an operator has
-    /// accepted a replica since, which may lack the data (docs/decisions/0020).
+    /// accepted a replica since, which may lack the data (docs/develop/decisions/0020).
     pub(crate) fn may_have_lost_writes_since(&self, before: &Self) -> bool {
         self.decisions != before.decisions
     }

@@ -1,5 +1,5 @@
 //! Chunks that the masters don't know, because their state was restored from an older copy
-//! (docs/decisions/0026).
+//! (docs/develop/decisions/0026).
 
 use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::leader::Master;

@@ -1,4 +1,4 @@
-//! The passes that come with the locations of chunks (docs/protocol.md, Passes).
+//! The passes that come with the locations of chunks (docs/develop/protocol.md, Passes).
 
 use gfs_proto::access::pass::Passes;
 use gfs_proto::id::EntryId;

@@ -1,5 +1,5 @@
 # An example for Prometheus. List every master, shadow, chunkserver and gateway: these are those of
-# docs/example-cluster.md.
+# docs/run/example-cluster.md.
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: gfs

@@ -1,4 +1,4 @@
-//! The records that the gateway stores with files and directories, in extended attributes (docs/formats.md).
+//! The records that the gateway stores with files and directories, in extended attributes (docs/develop/formats.md).
 //!
 //! Other programs can change the same files. To notice this, the gateway sets a modification time that no
 //! other program sets by chance. As long as a file has this time, its content is the one that the gateway has

@@ -242,7 +242,7 @@ pub(crate) fn refuse_before_parsing<B>(request: &Request<B>) -> S3Result<()> {
     if *request.method() == Method::OPTIONS {
         return Err(s3_error!(
             NotImplemented,
-            "the gateway does not answer preflight requests of browsers: a proxy in front of it can (docs/s3.md)"
+            "the gateway does not answer preflight requests of browsers: a proxy in front of it can (docs/use/s3.md)"
         ));
     }
     if *request.method() == Method::POST && begins_with(CONTENT_TYPE, "multipart/form-data") {

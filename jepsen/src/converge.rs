@@ -129,7 +129,7 @@ async fn goals(cluster: &Cluster) -> Result<Goals> {
 }
 
 /// Releases the small files that clients were storing when all masters stopped. Masters keep these files
-/// until an operator decides (docs/decisions/0029).
+/// until an operator decides (docs/develop/decisions/0029).
 async fn release_orphans(cluster: &Cluster, verdict: &mut Verdict) -> Result<()> {
     let client = client(cluster).await?;
     let orphans = client.admin().orphans(ChunkHandle::default()).await?;

@@ -1,4 +1,4 @@
-//! The audit log: one line of JSON for each change, login and refusal (docs/audit.md).
+//! The audit log: one line of JSON for each change, login and refusal (docs/run/audit.md).
 
 mod files;
 

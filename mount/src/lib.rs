@@ -11,7 +11,7 @@
 //! - `mount` mounts and unmounts the file system. `mount_point`, `attach` and `table` know what is mounted where.
 //! - `kept` and `restore` keep unsaved changes on the local disk at exit, and store them at the next mount.
 //!
-//! `docs/mount.md` lists the guarantees for programs.
+//! `docs/use/mount.md` lists the guarantees for programs.
 
 mod ahead;
 mod attach;

@@ -1,4 +1,4 @@
-//! What the mount's token may do (docs/permissions.md). The masters decide, but the mount checks first: if the
+//! What the mount's token may do (docs/use/permissions.md). The masters decide, but the mount checks first: if the
 //! masters refused a buffered write at `close`, the data would be lost. The kernel's own checks are not enough: it
 //! knows the local user, who may be root, and not the token.
 

@@ -63,5 +63,5 @@ impl fmt::Display for GfsStore {
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/object-store.md")]
+#[doc = include_str!("../../docs/use/object-store.md")]
 struct Manual;

@@ -11,7 +11,7 @@
 //! GFS_BUG=move               a deliberate bug, which `make bugs` must find
 //! GFS_CLOCK_FILE=path        a file with this process's clock error, polled for changes (`fault/clock.rs`)
 //! ```
-//! Without the feature, the compiler removes all fail points (docs/decisions/0016).
+//! Without the feature, the compiler removes all fail points (docs/develop/decisions/0016).
 
 use std::sync::LazyLock;
 use std::time::Duration;

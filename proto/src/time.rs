@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// How long a replica may serve reads after a heartbeat that the leader has answered, counted from the moment
 /// the chunkserver sent the heartbeat. The leader uses the same time to decide when a silent server has
-/// stopped serving (docs/protocol.md, Fence).
+/// stopped serving (docs/develop/protocol.md, Fence).
 pub const VALIDITY: Duration = Duration::from_secs(3);
 
 /// Wall-clock time in milliseconds since 1970. It can jump: use it only for display, and for dates in the

@@ -1,4 +1,4 @@
-"""The programs of docs/python.md, also while they and the servers are killed; and the types."""
+"""The programs of docs/use/python.md, also while they and the servers are killed; and the types."""
 
 import contextlib
 import json
@@ -44,7 +44,7 @@ def start():
 
 
 def test_manual_shows_the_examples_as_they_are():
-    shown = re.findall(r"```python\n(.*?)```", (PROJECT.parent / "docs/python.md").read_text(), re.DOTALL)
+    shown = re.findall(r"```python\n(.*?)```", (PROJECT.parent / "docs/use/python.md").read_text(), re.DOTALL)
     assert sorted(shown) == sorted(example.read_text() for example in EXAMPLES.glob("*.py"))
 
 

@@ -1,5 +1,5 @@
 //! Random programs on two mounts of one cluster. Each byte, length, time and name that they see is judged by the rules of
-//! `docs/mount.md`. A seed repeats the calls of the programs, though not their exact timing.
+//! `docs/use/mount.md`. A seed repeats the calls of the programs, though not their exact timing.
 
 mod bytes;
 mod history;

@@ -1,5 +1,5 @@
 //! Decides which frames of a connection are served, and ends connections that don't authenticate with a pass or a
-//! certificate (docs/protocol.md, Passes).
+//! certificate (docs/develop/protocol.md, Passes).
 
 use std::collections::BTreeMap;
 use std::io;

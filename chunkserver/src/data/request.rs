@@ -59,7 +59,7 @@ pub struct ApplyRequest {
     pub patience: Duration,
 }
 
-/// The content of a new file (docs/protocol.md, Small files).
+/// The content of a new file (docs/develop/protocol.md, Small files).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DraftRequest {
     /// The new chunk, which is not part of any file yet.

@@ -1,4 +1,4 @@
-//! A grant as its members see it: how each server takes part, and whose content is adopted (docs/protocol.md, Grant).
+//! A grant as its members see it: how each server takes part, and whose content is adopted (docs/develop/protocol.md, Grant).
 
 use gfs_proto::id::{ChunkVersion, ServerId};
 use gfs_proto::link::Peer;
@@ -35,7 +35,7 @@ impl Grant {
     /// partial only if its directory was restored from an older copy, or if an operator accepted it for this grant.
     pub(crate) fn accepts_as_source(&self, server: ServerId, held: &ReplicaSummary) -> bool {
         // Guard partial_forgotten, power_cut_ignored: a partial replica must not be the source until it has
-        // adopted. An operator can override this, for this version and this server only (docs/decisions/0020).
+        // adopted. An operator can override this, for this version and this server only (docs/develop/decisions/0020).
         let decided = self.accepted && self.base == [server] && self.primary == server;
         (!held.partial || held.restored || decided) && !held.corrupt
     }

@@ -1,5 +1,5 @@
 //! Tests of the pure replica: each runs a script and compares the results. Each guard that this module keeps
-//! (docs/protocol.md) has a test that fails without it.
+//! (docs/develop/protocol.md) has a test that fails without it.
 #![allow(clippy::cast_possible_truncation, reason = "the numbers of the scripts are small")]
 
 mod decision;

@@ -1,4 +1,4 @@
-//! The fence: when this server may serve reads of each chunk, by its own monotonic clock (docs/protocol.md, Fence).
+//! The fence: when this server may serve reads of each chunk, by its own monotonic clock (docs/develop/protocol.md, Fence).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //!
 //! A replica keeps its content if it has applied the same mutations after the same adoption as the source.
 //! Otherwise all content is fetched again, into a new file or a pack. Comparing checksums would not be enough: blocks of
-//! records that end with their own CRC-32 can differ and still have the same CRC-32 (docs/decisions/0022). The
+//! records that end with their own CRC-32 can differ and still have the same CRC-32 (docs/develop/decisions/0022). The
 //! switch is one log record. Guard *adopt_in_place*: the replica stays as it was until this record is written.
 
 use std::collections::BTreeSet;

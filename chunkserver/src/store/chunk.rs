@@ -43,7 +43,7 @@ pub(crate) struct Overlay {
 }
 
 /// Blocks of a chunk's file that were lent: they are being sent without the chunk's lock, so their pages must
-/// not change. The receiver could not detect a mixture of old and new pages (docs/decisions/0022).
+/// not change. The receiver could not detect a mixture of old and new pages (docs/develop/decisions/0022).
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) enum LentBlocks {
     /// No block was lent.

@@ -1,4 +1,4 @@
-//! Frees the space of deleted replicas in packs, in the background (docs/decisions/0042). Each round
+//! Frees the space of deleted replicas in packs, in the background (docs/develop/decisions/0042). Each round
 //!
 //! - makes the holes that a crash has missed, or that a copy of the directory has filled, and
 //! - moves the replicas out of packs that are at least half empty. Not every filesystem has holes, and Btrfs frees an

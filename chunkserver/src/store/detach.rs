@@ -1,5 +1,5 @@
 //! Detaches a data directory from its server, so that another server of the cluster can take it over with its replicas
-//! (docs/operations.md, Move a disk).
+//! (docs/run/operations.md, Move a disk).
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Packs: files that hold the content of many small replicas, so that these need no files of their own
-//! (docs/decisions/0042).
+//! (docs/develop/decisions/0042).
 //!
 //! A content that arrives whole enters a pack: a draft, or a copy from another server or disk. Its bytes go to the
 //! pack's page cache and to the log, and the next checkpoint syncs the pack. They never change there: the first mutation

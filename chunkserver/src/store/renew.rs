@@ -1,5 +1,5 @@
 //! Copies a chunk's file before overwriting blocks that may still be being sent from it (*lent* blocks). Readers of the
-//! old file keep the old bytes (guard `sent_and_overwritten`, docs/decisions/0022).
+//! old file keep the old bytes (guard `sent_and_overwritten`, docs/develop/decisions/0022).
 
 use std::io;
 use std::path::Path;

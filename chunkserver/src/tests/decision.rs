@@ -1,4 +1,4 @@
-//! All replicas of a chunk lose power, and an operator decides which one counts (docs/decisions/0020).
+//! All replicas of a chunk lose power, and an operator decides which one counts (docs/develop/decisions/0020).
 
 use gfs_proto::id::ServerId;
 use gfs_proto::random::SeededRandom;

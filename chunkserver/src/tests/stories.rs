@@ -229,7 +229,7 @@ async fn a_flipped_bit_is_found_and_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grant_to_a_single_damaged_member_fails() {
-    // Guard alone_unverified (docs/decisions/0021): nothing reads the damaged block before the grant of
+    // Guard alone_unverified (docs/develop/decisions/0021): nothing reads the damaged block before the grant of
     // version 2 is repeated.
     let mut cluster = Cluster::start(2).await;
     cluster.grant(1, &[1, 2], &[]).await.unwrap();

@@ -10,7 +10,7 @@ use crate::units::{parse_bytes, parse_number, parse_unambiguous_duration};
 
 const GATEWAY_HELP: &str = "\
 Buckets are the directories in --root, and keys are the paths below them. A gateway stores nothing itself: start as many as you want.
-Requests need a key, which `gfs key create` makes. docs/s3.md has the settings for aws, rclone, Python and others.
+Requests need a key, which `gfs key create` makes. docs/use/s3.md has the settings for aws, rclone, Python and others.
 
 Examples:
   gfs gateway --s3 :9000

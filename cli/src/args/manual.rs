@@ -1,6 +1,6 @@
 //! Generates the manual's tables of flags from the help of the commands, and fails if a page is stale.
 //!
-//! `docs/reference.md` is generated whole. Another page gets the table of a command between two comments:
+//! `docs/reference/commands.md` is generated whole. Another page gets the table of a command between two comments:
 //! `<!-- generated from: gfs mount --help -->` and `<!-- end -->`. The reference then links to that page.
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 use super::Cli;
 
 /// The pages that may contain tables, beside the reference.
-const PAGES: [&str; 2] = ["configuration.md", "mount.md"];
+const PAGES: [&str; 2] = ["reference/configuration.md", "use/mount.md"];
 const BEGIN: &str = "<!-- generated from: ";
 const END: &str = "<!-- end -->";
 const RENEW: &str = "UPDATE_EXPECT=1 cargo test --release --package gfs-cli --lib manual";
@@ -18,7 +18,7 @@ const INTRODUCTION: &str = "\
 # Reference
 
 Every command with its flags, as `gfs COMMAND --help` shows it. User commands also take the
-[common flags](configuration.md#user-commands). [commands.md](commands.md) explains what they share: patterns, the trash, exit
+[common flags](configuration.md#user-commands). [commands.md](../use/commands.md) explains what they share: patterns, the trash, exit
 codes, JSON.
 ";
 
@@ -153,12 +153,12 @@ fn assert_current(page: &str, wanted: &str) {
 
 #[test]
 fn manual_lists_the_flags_that_exist() {
-    let configuration = std::fs::read_to_string(path_of("configuration.md")).unwrap();
+    let configuration = std::fs::read_to_string(path_of("reference/configuration.md")).unwrap();
     assert!(configuration.contains(&format!("{BEGIN}gfs --help -->")), "no page has the common flags");
     for page in PAGES {
         assert_current(page, &renew_tables(&std::fs::read_to_string(path_of(page)).unwrap()));
     }
-    assert_current("reference.md", &reference());
+    assert_current("reference/commands.md", &reference());
 }
 
 #[test]

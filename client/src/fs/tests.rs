@@ -296,13 +296,13 @@ async fn dropped_upload_leaves_nothing() {
 
 #[test]
 fn manual_shows_the_programs_as_they_are() {
-    let manual = include_str!("../../../docs/sdk.md");
+    let manual = include_str!("../../../docs/use/sdk.md");
     for program in [
         include_str!("../../examples/quickstart.rs"),
         include_str!("../../examples/count.rs"),
         include_str!("../../examples/jobs.rs"),
     ] {
         let code = &program[program.find("\nuse ").unwrap() + 1..];
-        assert!(manual.contains(code), "docs/sdk.md lacks this program:\n{code}");
+        assert!(manual.contains(code), "docs/use/sdk.md lacks this program:\n{code}");
     }
 }

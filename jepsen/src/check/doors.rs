@@ -5,7 +5,7 @@
 //! - Of the renames of one file exactly one succeeds.
 //! - Without a fault, no call fails.
 //!
-//! A mount may show the changes of other hosts a second late (docs/mount.md).
+//! A mount may show the changes of other hosts a second late (docs/use/mount.md).
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Chunks that wait for an operator's decision after a power cut: the masters must list what each replica
 //! holds, and a decision must restore the chunk with the chosen content on every replica
-//! (docs/decisions/0020).
+//! (docs/develop/decisions/0020).
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
 //! A master's part in access control: it updates its [`Gate`] (its credentials and access policy) from the
-//! replicated state, signs its own certificates, and finds the users of tokens (docs/security.md).
+//! replicated state, signs its own certificates, and finds the users of tokens (docs/run/security.md).
 
 mod invitations;
 mod programs;

@@ -1,4 +1,4 @@
-//! Finds orphans (docs/decisions/0026): replicas whose chunk or version the masters never gave out, because
+//! Finds orphans (docs/develop/decisions/0026): replicas whose chunk or version the masters never gave out, because
 //! their state was restored from an older copy.
 
 use std::collections::BTreeSet;

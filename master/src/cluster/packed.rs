@@ -1,4 +1,4 @@
-//! A sorted map from chunk handles to small values, in two or three bytes for each entry (docs/decisions/0041). The
+//! A sorted map from chunk handles to small values, in two or three bytes for each entry (docs/develop/decisions/0041). The
 //! masters keep such an entry for every replica in the cluster; a `BTreeMap` would take fifty bytes.
 //!
 //! Entries are packed in blocks. A block stores the distance of each handle from the one before, a list of the

@@ -1,5 +1,5 @@
 //! `gfs fsck --accept`: an operator decides which partial replica becomes a chunk's content, if no replica is known to
-//! be whole (docs/decisions/0020). Inspects the replicas, checks that the decision is allowed, and drives its grant.
+//! be whole (docs/develop/decisions/0020). Inspects the replicas, checks that the decision is allowed, and drives its grant.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

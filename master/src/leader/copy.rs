@@ -1,5 +1,5 @@
 //! Copies a chunk under a new handle: before a chunk that a snapshot shares is written (GFS §3.4;
-//! docs/decisions/0013), and when a truncation shortens it. Each server of the chunk copies its own replica.
+//! docs/develop/decisions/0013), and when a truncation shortens it. Each server of the chunk copies its own replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -234,7 +234,7 @@ impl Copies {
                 Err(error) => tracing::debug!(%server, %copy, %error, "chunkserver failed to copy a replica"),
             }
         }
-        // The copy must be on enough disks (docs/decisions/0009). Servers that hold an older replica of the
+        // The copy must be on enough disks (docs/develop/decisions/0009). Servers that hold an older replica of the
         // chunk don't count, because they make no copy.
         let enough = chunk.goal.min(read::min_replicas(&*self.context.log.view())?);
         let copies = u32::try_from(members.len()).unwrap_or(u32::MAX);

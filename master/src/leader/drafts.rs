@@ -1,5 +1,5 @@
 //! Handles for drafts: the content of small files, which clients send to chunkservers before the state has
-//! the file (docs/protocol.md, Small files).
+//! the file (docs/develop/protocol.md, Small files).
 //!
 //! One commit makes many handles available, so that giving out a handle needs no commit. A client may still use a
 //! handle after a change of leader. That is safe, because the state refuses to publish a draft that was given up.

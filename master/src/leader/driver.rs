@@ -1,5 +1,5 @@
-//! The grant driver: takes one chunk through the steps of a grant (GFS §3.1, §4.5; docs/protocol.md, Grant;
-//! docs/decisions/0008). `grants.rs` makes sure that only one grant of a chunk is under way.
+//! The grant driver: takes one chunk through the steps of a grant (GFS §3.1, §4.5; docs/develop/protocol.md, Grant;
+//! docs/develop/decisions/0008). `grants.rs` makes sure that only one grant of a chunk is under way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -369,7 +369,7 @@ impl GrantDriver {
         pending: &PendingGrant,
     ) -> Result<Vec<Point>, Setback> {
         // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
-        // after the confirm the other replicas no longer count (docs/decisions/0021).
+        // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
         let alone = pending.base.len() == 1 && chunk.members.len() > 1;
         let request = pb::ReconcileRequest {
             head: None,

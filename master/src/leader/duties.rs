@@ -227,7 +227,7 @@ impl Duties {
         self.log.propose(Command::ExtendLeases { leases, expires_at }).await?.map(drop).map_err(Error::from)
     }
 
-    /// The leases whose file still exists. Leases in a deleted tree are left to expire (docs/decisions/0015).
+    /// The leases whose file still exists. Leases in a deleted tree are left to expire (docs/develop/decisions/0015).
     fn leases_of_writable_files(
         &self,
         extensions: BTreeMap<ChunkHandle, ChunkVersion>,

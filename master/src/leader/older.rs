@@ -1,4 +1,4 @@
-//! Older replicas that are still current (docs/protocol.md, Older replicas): their servers were left out of a
+//! Older replicas that are still current (docs/develop/protocol.md, Older replicas): their servers were left out of a
 //! grant, and no client has got a lease since. Such replicas can be in the base of the next grant. So can those on a
 //! disk that has moved from a member to another server.
 

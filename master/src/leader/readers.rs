@@ -1,4 +1,4 @@
-//! Decides whether a grant without a writer refuses readers that name an earlier version (docs/protocol.md, Reading).
+//! Decides whether a grant without a writer refuses readers that name an earlier version (docs/develop/protocol.md, Reading).
 //!
 //! The masters name the new version only after the confirm, so such readers wait for the whole grant, with all that it
 //! copies. This is needed only if the chunk loses its place in a file.

@@ -1,7 +1,7 @@
-//! The leader's part of snapshots (GFS §3.4; docs/decisions/0013): it revokes the leases on the files to copy.
+//! The leader's part of snapshots (GFS §3.4; docs/develop/decisions/0013): it revokes the leases on the files to copy.
 //! The replicated state refuses to copy a chunk that may still be written.
 //!
-//! Snapshots of large trees are built in steps (docs/decisions/0014). Their progress is in the replicated state,
+//! Snapshots of large trees are built in steps (docs/develop/decisions/0014). Their progress is in the replicated state,
 //! so a new leader continues where the old one stopped.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Makes files shorter (docs/protocol.md, Truncation). First the leader freezes all chunks that the file
+//! Makes files shorter (docs/develop/protocol.md, Truncation). First the leader freezes all chunks that the file
 //! loses or shortens: it starts a grant that revokes the chunk's lease, but does not confirm this grant yet.
 //! While a chunk is frozen, its servers refuse readers with an old location, and the masters give out no new
 //! location. So all readers see the same length at any time.

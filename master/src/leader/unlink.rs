@@ -1,5 +1,5 @@
 //! Ends the leases of a file before it is deleted or replaced, so that no write to it is acknowledged
-//! afterwards (GFS §3.1, §4.4; docs/decisions/0015; traps T14, T17).
+//! afterwards (GFS §3.1, §4.4; docs/develop/decisions/0015; traps T14, T17).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -79,7 +79,7 @@ pub(crate) fn choose_members(inputs: &GrantInputs<'_>) -> Result<ChosenMembers> 
     let salt = inputs.handle.raw();
     if inputs.fresh {
         let members = placement::pick_servers(inputs.candidates, &[], goal, Urgency::Now, salt);
-        // Fewer members than the goal are enough to begin: repair adds the others (docs/decisions/0009).
+        // Fewer members than the goal are enough to begin: repair adds the others (docs/develop/decisions/0009).
         let Some(primary) = members.first().copied().filter(|_| members.len() >= least) else {
             return Err(not_enough(members.len()));
         };

@@ -27,7 +27,7 @@ pub(crate) enum Health {
     BelowGoal,
     /// No replica is known to be whole, but a server that is silent or has not reported may have one.
     Away,
-    /// No member has a whole replica, but some have partial ones: an operator has to decide (docs/decisions/0020).
+    /// No member has a whole replica, but some have partial ones: an operator has to decide (docs/develop/decisions/0020).
     Waiting,
     /// No replica is left, not even a partial one that an operator could accept.
     Lost,

@@ -31,7 +31,7 @@ pub(crate) enum KeepReason {
     /// The chunk has a pending grant, or too few good replicas elsewhere.
     MayBeNeeded,
     /// The masters' state may have been restored from a copy that is older than this replica. An operator decides what
-    /// happens to the replica (docs/decisions/0026).
+    /// happens to the replica (docs/develop/decisions/0026).
     Orphan,
     /// The masters' state was restored from an older copy, and this replica may be the only one with the later writes.
     NewerThanState,

@@ -6,7 +6,7 @@
 //!               └── network / service ◄──gRPC──► the other masters
 //! ```
 //! Only this module uses openraft, and all bytes on disk and on the wire are in our own encoding: an upgrade
-//! of openraft can't change a format (docs/decisions/0001).
+//! of openraft can't change a format (docs/develop/decisions/0001).
 
 mod addresses;
 mod backup;

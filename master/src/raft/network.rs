@@ -252,7 +252,7 @@ impl Network {
         Ok(!self.ask_leader(address, None, None).await?.stranger)
     }
 
-    /// Whether this master belongs to an old group that an operator has replaced with a new one (docs/decisions/0030).
+    /// Whether this master belongs to an old group that an operator has replaced with a new one (docs/develop/decisions/0030).
     /// True if a master with another id answers at a member's address, and says that this master is not a member.
     pub(super) async fn ask_if_group_superseded(&self) -> bool {
         let Some(address) = self.replaced.lock().take() else { return false };

@@ -233,7 +233,7 @@ impl Node {
     }
 
     /// Refuses to give out new ids until this leader has skipped those that may be in use already
-    /// (docs/decisions/0026).
+    /// (docs/develop/decisions/0026).
     pub(super) fn check_ids_are_safe(&self) -> Result<()> {
         let must_wait = !self.inner.network.restart.ids_are_safe() && restart::is_leader(&self.metrics());
         if must_wait { Err(Error::NotLeader { leader: None }) } else { Ok(()) }

@@ -1,6 +1,6 @@
 //! After a restart of all masters, their state may have been restored from an older copy. With such a state,
 //! the masters would give out the same ids again. So before the first leader serves requests, it skips all
-//! ids that may be in use already (docs/decisions/0026).
+//! ids that may be in use already (docs/develop/decisions/0026).
 //!
 //! A master's ids are *safe* if it need not skip any. That is so if it has created the cluster, has skipped ids as the
 //! leader, or has all committed entries of a leader whose ids are safe. Any other master skips ids when it is elected.

@@ -1,4 +1,4 @@
-//! Replaces a lost leader before Raft's timers would (docs/decisions/0038).
+//! Replaces a lost leader before Raft's timers would (docs/develop/decisions/0038).
 //!
 //! Each voter judges for itself whether the leader is gone. Once a majority says so, the one with the longest log
 //! starts an election. A wrong verdict costs only that election: votes and logs decide as always.

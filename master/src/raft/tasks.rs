@@ -23,7 +23,7 @@ use crate::state::read;
 const SHORTEN_PERIOD: Duration = Duration::from_secs(1);
 
 /// The leader according to openraft's metrics. After a restart of all masters, a new leader may first have to
-/// skip ids (docs/decisions/0026). Until then, it does not count as the leader.
+/// skip ids (docs/develop/decisions/0026). Until then, it does not count as the leader.
 fn leadership_from_metrics(metrics: &Metrics, restart: &IdSkipState) -> Leadership {
     let term = restart.term_for_chunkservers(metrics.current_term);
     if metrics.current_leader == Some(metrics.id) && !restart.ids_are_safe() {

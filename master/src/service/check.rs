@@ -65,7 +65,7 @@ impl Service {
         Ok(pb::InspectChunkReply { chunk: Some(checked), rev, passes })
     }
 
-    /// Makes the replica of one member the content of the chunk (docs/decisions/0020).
+    /// Makes the replica of one member the content of the chunk (docs/develop/decisions/0020).
     pub(super) async fn accept_partial_replica(
         &self,
         request: pb::AcceptReplicaRequest,
@@ -126,7 +126,7 @@ impl Service {
         Ok(pb::AcceptReplicaReply { version: version.raw(), rev })
     }
 
-    /// One page of the orphans: chunks that the masters don't know (docs/decisions/0026).
+    /// One page of the orphans: chunks that the masters don't know (docs/develop/decisions/0026).
     pub(super) async fn list_orphans_page(
         &self,
         request: &pb::ListOrphansRequest,

@@ -1,5 +1,5 @@
 //! The service `Claims` lets one client at a time add files to a directory, and tell the masters of them later
-//! (docs/protocol.md, Claimed directories).
+//! (docs/develop/protocol.md, Claimed directories).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The service `Drafts` creates or fills small files with one commit (docs/protocol.md, Small files).
+//! The service `Drafts` creates or fills small files with one commit (docs/develop/protocol.md, Small files).
 
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};

@@ -20,7 +20,7 @@ const TURNS_MAX: usize = 4;
 
 impl Service {
     /// Executes a command that deletes or replaces the entry at an address. If a file loses its last name, and no
-    /// session keeps it open, its leases end first (docs/decisions/0015). The leases also end first if the command has
+    /// session keeps it open, its leases end first (docs/develop/decisions/0015). The leases also end first if the command has
     /// a condition on the file's content.
     #[expect(
         clippy::wildcard_enum_match_arm,

@@ -1,5 +1,5 @@
 //! Adds passes to the answers that name chunkservers to a client. A pass shows a chunkserver that the client may read
-//! or write a chunk (docs/protocol.md, Passes).
+//! or write a chunk (docs/develop/protocol.md, Passes).
 
 use std::sync::Arc;
 

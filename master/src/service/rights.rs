@@ -1,4 +1,4 @@
-//! Tells the state's permission checks who is calling (docs/permissions.md). Lookups get the caller from their view,
+//! Tells the state's permission checks who is calling (docs/use/permissions.md). Lookups get the caller from their view,
 //! commands from their session.
 
 use std::collections::HashMap;

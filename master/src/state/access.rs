@@ -1,4 +1,4 @@
-//! The keys of the cluster, its users, and the servers that it trusts (docs/security.md).
+//! The keys of the cluster, its users, and the servers that it trusts (docs/run/security.md).
 
 mod invitations;
 pub mod renewal;

@@ -1,5 +1,5 @@
 //! The user for whom a command or a lookup runs, and what the mode of one entry allows this user
-//! (docs/permissions.md). Administrators have no actor: nothing is checked for them.
+//! (docs/use/permissions.md). Administrators have no actor: nothing is checked for them.
 
 use gfs_proto::id::EntryId;
 

@@ -1,5 +1,5 @@
 //! Snapshots of large trees. Many small commands build a hidden copy, and the last one makes it visible
-//! (docs/decisions/0014).
+//! (docs/develop/decisions/0014).
 //!
 //! After [`begin_snapshot`], the names and chunk lists below the source are frozen: commands that would change them
 //! are refused, and retried later.

@@ -437,11 +437,11 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Sets the first id after the last skipped range of ids (docs/decisions/0026).
+    /// Sets the first id after the last skipped range of ids (docs/develop/decisions/0026).
     pub(crate) fn put_first_id_after_skip(&mut self, first: u64) {
         self.overlay.put(Table::System, system::FIRST_ID.to_vec(), encode(&first));
     }
-    /// Records that the handles `from..until` were skipped (docs/decisions/0026). An adjacent range is extended.
+    /// Records that the handles `from..until` were skipped (docs/develop/decisions/0026). An adjacent range is extended.
     pub(crate) fn put_skipped_handles(
         &mut self,
         from: ChunkHandle,

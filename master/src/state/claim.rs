@@ -1,5 +1,5 @@
 //! A session can claim a directory: until the claim ends, only that session can add names there. So its client can make
-//! files in the directory before the masters know them (docs/protocol.md, Claimed directories).
+//! files in the directory before the masters know them (docs/develop/protocol.md, Claimed directories).
 
 use gfs_proto::id::{ClientId, EntryId};
 

@@ -228,7 +228,7 @@ tagged! {
             /// Whether the master joins as a shadow.
             shadow: bool,
         }
-        /// Makes a copy of a file or a small tree that shares all chunks (GFS §3.4; docs/decisions/0013). A
+        /// Makes a copy of a file or a small tree that shares all chunks (GFS §3.4; docs/develop/decisions/0013). A
         /// larger tree is refused: the leader then proposes [`Command::BeginSnapshot`].
         18 Snapshot {
             source: FilePath,
@@ -251,7 +251,7 @@ tagged! {
             /// The servers that have copied the chunk: some of the confirmed members of the old chunk.
             members: Vec<ServerId>,
         }
-        /// Begins to build a snapshot that is too large for one command (docs/decisions/0014). Until the
+        /// Begins to build a snapshot that is too large for one command (docs/develop/decisions/0014). Until the
         /// snapshot is finished, names below the source can't change.
         21 BeginSnapshot {
             source: FilePath,
@@ -274,7 +274,7 @@ tagged! {
             handle: ChunkHandle,
         }
         /// An operator accepts a partial replica as the content of a chunk that has no whole replica
-        /// (docs/decisions/0020). Prepares a grant whose only member is the server of this replica. Data may
+        /// (docs/develop/decisions/0020). Prepares a grant whose only member is the server of this replica. Data may
         /// be missing from the chunk afterwards.
         24 AcceptReplica {
             handle: ChunkHandle,
@@ -325,12 +325,12 @@ tagged! {
             expected_version: ChunkVersion,
             server: ServerId,
         }
-        /// Sets how many replicas are enough to write a chunk (docs/decisions/0009).
+        /// Sets how many replicas are enough to write a chunk (docs/develop/decisions/0009).
         30 SetMinReplicas {
             replicas: u32,
         }
         /// Skips ids, so that new ids are higher than all used ones. This is the first command after a restart of all
-        /// masters, because their state may have been restored from an older copy (docs/decisions/0026).
+        /// masters, because their state may have been restored from an older copy (docs/develop/decisions/0026).
         31 SkipIds {}
         /// An operator declares all orphans (replicas that restored masters don't know) to be garbage.
         32 ReleaseSkipped {}

@@ -1,4 +1,4 @@
-//! Makes or fills a small file with one commit: chunkservers already store its content (docs/protocol.md, Small files).
+//! Makes or fills a small file with one commit: chunkservers already store its content (docs/develop/protocol.md, Small files).
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 use gfs_proto::size::REPLICATION_MAX;

@@ -241,7 +241,7 @@ record! {
 
 record! {
     /// An operator's decision: the only member of the pending grant counts as whole, although it may have
-    /// lost data (docs/decisions/0020). This record is removed when the grant ends.
+    /// lost data (docs/develop/decisions/0020). This record is removed when the grant ends.
     pub struct AcceptedReplica {
         /// Version of the pending grant.
         version: ChunkVersion,
@@ -272,7 +272,7 @@ record! {
 }
 
 record! {
-    /// A snapshot of a large tree that is being built; there is one at most (docs/decisions/0014).
+    /// A snapshot of a large tree that is being built; there is one at most (docs/develop/decisions/0014).
     pub struct SnapshotBuild {
         /// The copy of the source, in the trash until everything is copied.
         root: EntryId,

@@ -1,7 +1,7 @@
 //! Grants and leases: which server may order the mutations of a chunk (GFS §3.1, §4.5).
 //!
 //! Differs from GFS: a grant takes two commits, prepare and confirm, with reconciliation and fencing between
-//! them (docs/protocol.md, Grant; docs/decisions/0008). `Guard NAME` marks a line that enforces a rule of that
+//! them (docs/develop/protocol.md, Grant; docs/develop/decisions/0008). `Guard NAME` marks a line that enforces a rule of that
 //! protocol. Rules that need soft state (no_fence_wait, fence_before_prepare) are enforced by the leader instead.
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
@@ -84,7 +84,7 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
     Ok(Applied::Prepared { version })
 }
 
-/// First commit of a grant in which an operator accepts a replica that may have lost data (docs/decisions/0020).
+/// First commit of a grant in which an operator accepts a replica that may have lost data (docs/develop/decisions/0020).
 /// That server is the only member. Other servers join in a later grant, so that they don't drop their own content
 /// before the accepted replica counts as whole.
 pub(crate) fn accept_replica(

@@ -2,7 +2,7 @@
 //!
 //! Differs from GFS §4.1: there are no path locks, because commands are applied one by one. The leader's locks only
 //! order operations that take several commands. An entry refers to its directory by an id, so moving a directory costs
-//! the same whatever its size (docs/decisions/0007). The depth of a moved tree is therefore not checked: entries deeper
+//! the same whatever its size (docs/develop/decisions/0007). The depth of a moved tree is therefore not checked: entries deeper
 //! than the longest path still exist, but can't be named until the tree is moved up again.
 
 use gfs_proto::id::EntryId;

@@ -1,4 +1,4 @@
-//! Quotas: limits on the entries and bytes below a directory (docs/permissions.md, Quotas).
+//! Quotas: limits on the entries and bytes below a directory (docs/use/permissions.md, Quotas).
 //!
 //! For users, a quota also counts what was deleted below its directory and still takes space. Each deleted entry
 //! remembers the directories that were above it, and how much it has added to the *trash sums* of those with a quota.

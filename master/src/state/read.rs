@@ -87,7 +87,7 @@ pub fn next_chunk_handle(view: &dyn View) -> Result<ChunkHandle, Rejected> {
     Ok(counters(view)?.next_chunk)
 }
 
-/// The id at which numbering resumed after the last restart of all masters (docs/decisions/0026); 0 if none.
+/// The id at which numbering resumed after the last restart of all masters (docs/develop/decisions/0026); 0 if none.
 pub(crate) fn first_id_after_skip(view: &dyn View) -> Result<u64, Rejected> {
     Ok(row(view, Table::System, &system::FIRST_ID)?.unwrap_or_default())
 }
@@ -101,7 +101,7 @@ pub fn is_in_draft_ranges(open: &[DraftRange], handle: ChunkHandle) -> bool {
     open.iter().any(|range| (range.from..range.until).contains(&handle))
 }
 
-/// The ranges of handles that were skipped at restarts of all masters (docs/decisions/0026) and end after
+/// The ranges of handles that were skipped at restarts of all masters (docs/develop/decisions/0026) and end after
 /// `handle`. The value of each row is the first handle of its range.
 pub(crate) fn skipped_ranges_after(view: &dyn View, handle: ChunkHandle) -> Result<Vec<Row>, Rejected> {
     let after = ChunkHandle::from_raw(handle.raw().saturating_add(1));
@@ -109,7 +109,7 @@ pub(crate) fn skipped_ranges_after(view: &dyn View, handle: ChunkHandle) -> Resu
 }
 
 /// Whether the handle lies in a range that was skipped at a restart of all masters. A chunk with such a handle was
-/// made after the backup from which this state was restored (docs/decisions/0026).
+/// made after the backup from which this state was restored (docs/develop/decisions/0026).
 pub fn is_skipped(view: &dyn View, handle: ChunkHandle) -> Result<bool, Rejected> {
     let after = ChunkHandle::from_raw(handle.raw().saturating_add(1));
     let next = view.scan(Table::System, &system::skipped_handles_key(after), &[system::SKIPPED + 1], 1);
@@ -423,7 +423,7 @@ pub fn repair_rate(view: &dyn View) -> Result<u64, Rejected> {
     Ok(row(view, Table::System, &system::REPAIR_RATE)?.unwrap_or(REPAIR_RATE_DEFAULT))
 }
 
-/// How many replicas are enough to write a chunk, unless the file wants fewer (docs/decisions/0009).
+/// How many replicas are enough to write a chunk, unless the file wants fewer (docs/develop/decisions/0009).
 pub fn min_replicas(view: &dyn View) -> Result<u32, Rejected> {
     Ok(row(view, Table::System, &system::MIN_REPLICAS)?.unwrap_or(MIN_REPLICAS_DEFAULT))
 }

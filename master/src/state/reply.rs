@@ -390,7 +390,7 @@ tagged! {
 }
 
 tagged! {
-    /// The rules by which a user is refused (docs/permissions.md). `Display` describes each.
+    /// The rules by which a user is refused (docs/use/permissions.md). `Display` describes each.
     #[derive(Copy)]
     pub enum Denial {
         1 Search {}

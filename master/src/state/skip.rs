@@ -1,4 +1,4 @@
-//! Skips ids after a restart of all masters, so that no id is used twice (docs/decisions/0026).
+//! Skips ids after a restart of all masters, so that no id is used twice (docs/develop/decisions/0026).
 //!
 //! Masters that were restored from a backup would assign some ids a second time, and can't tell that they were
 //! restored. So the first leader after a restart of all masters always skips ids: it computes the next ids from

@@ -1,5 +1,5 @@
 //! Snapshots and copy on write: files share chunks until one of the files is written (GFS §3.4;
-//! docs/decisions/0013). `build.rs` makes snapshots of trees that are too large for one command.
+//! docs/develop/decisions/0013). `build.rs` makes snapshots of trees that are too large for one command.
 //!
 //! To keep the rules of the protocol (protocol.md, Snapshot), the state refuses:
 //! - a snapshot of a chunk that may still be written

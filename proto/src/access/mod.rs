@@ -1,4 +1,4 @@
-//! Who may use a cluster (docs/security.md, decision 0034).
+//! Who may use a cluster (docs/run/security.md, decision 0034).
 //!
 //! A connection presents a [`Credential`] once, during or right after its TLS handshake. At each call the server
 //! resolves the credential to a [`Caller`] again, and asks the [`table`] whether this caller may make the call.

@@ -1,4 +1,4 @@
-//! Passes: the right to use one chunk on one chunkserver (docs/protocol.md, Passes; decision 0035).
+//! Passes: the right to use one chunk on one chunkserver (docs/develop/protocol.md, Passes; decision 0035).
 //!
 //! ```text
 //! terms   0 epoch u64   8 handle u64   16 version u64   24 right u8   25 digest of the other servers, 16 bytes

@@ -1,4 +1,4 @@
-"""Foresees the masters' verdict (docs/permissions.md), so that `open` refuses, and not a later call."""
+"""Foresees the masters' verdict (docs/use/permissions.md), so that `open` refuses, and not a later call."""
 
 from dataclasses import dataclass
 

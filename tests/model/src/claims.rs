@@ -1,4 +1,4 @@
-//! A small model of claimed directories (docs/protocol.md): a client that has claimed a directory, another client that
+//! A small model of claimed directories (docs/develop/protocol.md): a client that has claimed a directory, another client that
 //! wants to use the same name there, changing leaders, and a clock of a few ticks. No two clients may make the same name.
 
 use crate::small;

@@ -3,7 +3,7 @@
 
 macro_rules! flags {
     ($name:ident: $($item:ident = $bit:expr, $text:expr;)*) => {
-        #[expect(non_upper_case_globals, reason = "flags have the names of the guards in docs/protocol.md")]
+        #[expect(non_upper_case_globals, reason = "flags have the names of the guards in docs/develop/protocol.md")]
         pub(crate) mod $name { $(pub(crate) const $item: u64 = 1 << $bit;)* pub(crate) const ALL: &[(&str, u64, &str)] = &[$((stringify!($item), $item, $text),)*]; }
     };
 }

@@ -1,4 +1,4 @@
-//! A model checker for the chunk protocol (docs/protocol.md): grants, mutations, reads, fences, snapshots. It
+//! A model checker for the chunk protocol (docs/develop/protocol.md): grants, mutations, reads, fences, snapshots. It
 //! visits all states breadth first, so the trace of a failure is a shortest one.
 //!
 //! `make model` runs all checks. To run one check: `cargo run --release --bin gfs-model -- CHECK`
@@ -29,7 +29,7 @@
 //! - A chunk is a sequence of records. A write at an offset is a record too.
 //! - A small file begins as a draft: its members have the content before the masters' log has the chunk.
 //!
-//! `docs/protocol.md` says what is left out.
+//! `docs/develop/protocol.md` says what is left out.
 
 #![allow(
     clippy::print_stdout,

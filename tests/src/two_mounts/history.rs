@@ -1,4 +1,4 @@
-//! What programs have done with one file, and what others may see of it. `docs/mount.md` has the rules for users.
+//! What programs have done with one file, and what others may see of it. `docs/use/mount.md` has the rules for users.
 
 use std::time::{Duration, Instant, SystemTime};
 

@@ -1,4 +1,4 @@
-//! The recipes of docs/security.md. An operator types their commands without a pause, while programs work.
+//! The recipes of docs/run/security.md. An operator types their commands without a pause, while programs work.
 
 mod programs;
 
@@ -18,7 +18,7 @@ use crate::access::{PATIENCE, Person, assert_refused, closed, json_of, operate, 
 use crate::{json_lines, printed};
 use programs::Programs;
 
-const MANUAL: &str = include_str!("../../../docs/security.md");
+const MANUAL: &str = include_str!("../../../docs/run/security.md");
 
 /// A process that is killed on drop.
 struct Running(Child);

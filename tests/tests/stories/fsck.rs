@@ -1,5 +1,5 @@
 //! `gfs fsck` lists missing and damaged replicas, and carries out decisions about chunks
-//! (docs/decisions/0020).
+//! (docs/develop/decisions/0020).
 
 use std::os::fd::AsFd;
 use std::time::Duration;

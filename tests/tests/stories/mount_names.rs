@@ -1,4 +1,4 @@
-//! What exists is found on a mount, whatever other programs and hosts do meanwhile (docs/mount.md).
+//! What exists is found on a mount, whatever other programs and hosts do meanwhile (docs/use/mount.md).
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};

@@ -1,4 +1,4 @@
-//! Two users on a closed cluster: with the shell, the SDK and mounts (docs/permissions.md).
+//! Two users on a closed cluster: with the shell, the SDK and mounts (docs/use/permissions.md).
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::ErrorKind::PermissionDenied;

@@ -193,7 +193,7 @@ fn tests_named_in_documents_exist() {
 
 #[test]
 fn decisions_named_in_code_exist() {
-    let existing: Vec<String> = std::fs::read_dir(workspace().join("docs/decisions"))
+    let existing: Vec<String> = std::fs::read_dir(workspace().join("docs/develop/decisions"))
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
@@ -210,7 +210,7 @@ fn decisions_named_in_code_exist() {
 
 #[test]
 fn decisions_are_short() {
-    let wrong = complaints(&files("docs/decisions", "md"), |_, text| {
+    let wrong = complaints(&files("docs/develop/decisions", "md"), |_, text| {
         let words = text.split_whitespace().count();
         (words > DECISION_WORDS_MAX).then(|| format!("{words} words, the limit is {DECISION_WORDS_MAX}"))
     });

@@ -1,4 +1,4 @@
-//! Two mounts of one cluster keep the promises of `docs/mount.md`.
+//! Two mounts of one cluster keep the promises of `docs/use/mount.md`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;

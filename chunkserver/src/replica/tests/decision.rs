@@ -1,4 +1,4 @@
-//! An operator's decision about a partial replica (docs/decisions/0020).
+//! An operator's decision about a partial replica (docs/develop/decisions/0020).
 
 use super::*;
 

@@ -1,5 +1,5 @@
 //! `gfs fsck`: lists chunks with missing or damaged replicas, and carries out decisions about them
-//! (docs/decisions/0020).
+//! (docs/develop/decisions/0020).
 
 #[cfg(test)]
 pub(crate) mod fuzz;

@@ -1,4 +1,4 @@
-//! `gfs fsck --orphans`: chunks that the masters don't know (docs/decisions/0026).
+//! `gfs fsck --orphans`: chunks that the masters don't know (docs/develop/decisions/0026).
 
 use anyhow::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};

@@ -68,7 +68,7 @@ async fn stuck_grants_do_not_delay_other_grants() {
 
 #[tokio::test(start_paused = true)]
 async fn last_replica_is_verified_before_the_confirm() {
-    // Guard alone_unverified (docs/decisions/0021): if only one member stays, it must verify its checksums
+    // Guard alone_unverified (docs/develop/decisions/0021): if only one member stays, it must verify its checksums
     // before the confirm.
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;

@@ -1,5 +1,5 @@
 //! Tests of chunks without a whole replica: an operator decides which partial replica becomes the content
-//! (docs/decisions/0020).
+//! (docs/develop/decisions/0020).
 
 use super::*;
 

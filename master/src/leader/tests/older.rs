@@ -1,4 +1,4 @@
-//! Replicas that a grant has left out stay current until a client gets a lease (docs/protocol.md, Older
+//! Replicas that a grant has left out stay current until a client gets a lease (docs/develop/protocol.md, Older
 //! replicas).
 
 use gfs_proto::id::ChunkIndex;

@@ -150,7 +150,7 @@ async fn new_leader_raises_the_version_of_a_copied_chunk() {
 
 #[tokio::test(start_paused = true)]
 async fn copy_on_write_needs_two_servers() {
-    // Only one server can copy the chunk, which is too few (docs/decisions/0009). So the write waits, and the
+    // Only one server can copy the chunk, which is too few (docs/develop/decisions/0009). So the write waits, and the
     // file keeps its chunk.
     let stage = Stage::new(4);
     let old = shared(&stage).await;

@@ -204,7 +204,7 @@ async fn file_can_be_deleted_before_a_grant_is_confirmed() {
 
 #[tokio::test(start_paused = true)]
 async fn leases_in_a_deleted_tree_expire() {
-    // The lease is neither extended nor granted again, whatever happens to the servers (docs/decisions/0015).
+    // The lease is neither extended nor granted again, whatever happens to the servers (docs/develop/decisions/0015).
     let stage = Stage::new(4);
     let handle = stage.leased_chunk().await;
     let duties = stage.duties();

@@ -1,4 +1,4 @@
-//! Tests of masters whose directories were restored from an older copy (docs/decisions/0026).
+//! Tests of masters whose directories were restored from an older copy (docs/develop/decisions/0026).
 
 use std::collections::BTreeSet;
 

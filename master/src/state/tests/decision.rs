@@ -1,4 +1,4 @@
-//! Tests of an operator's decision on a chunk's content (docs/decisions/0020). A decision prepares a grant
+//! Tests of an operator's decision on a chunk's content (docs/develop/decisions/0020). A decision prepares a grant
 //! with one member, and its row is removed when that grant ends.
 
 use expect_test::expect;

@@ -1,4 +1,4 @@
-//! Replicas of former members stay up to date until a client gets a lease (docs/protocol.md, Older replicas).
+//! Replicas of former members stay up to date until a client gets a lease (docs/develop/protocol.md, Older replicas).
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! Tests of the ids that masters assign after a restart of all masters (docs/decisions/0026).
+//! Tests of the ids that masters assign after a restart of all masters (docs/develop/decisions/0026).
 
 use expect_test::expect;
 use gfs_proto::id::{ChunkHandle, ChunkVersion};
