@@ -16,7 +16,7 @@ const CHANGES_MAX: u64 = 8;
 #[allow(clippy::print_stdout, reason = "prints the summary of `make fuzz`")]
 pub fn drive(target: &Target, time: Duration) {
     target.warm_up();
-    let mut seeds: Vec<Vec<u8>> = corpus(target.name).into_iter().map(|(_, data)| data).collect();
+    let mut seeds = corpus(target.name);
     seeds.push(Vec::new());
     let given = std::env::var("GFS_FUZZ_SEED").ok().and_then(|seed| seed.parse().ok());
     let mut random = Random(given.unwrap_or(1));

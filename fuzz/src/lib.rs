@@ -12,7 +12,7 @@ mod dice;
 mod drive;
 mod mutate;
 
-pub use corpus::{corpus, corpus_directory};
+pub use corpus::{corpus, pack_corpus, unpack_corpus};
 pub use dice::Dice;
 pub use drive::drive;
 pub use mutate::{Change, mutated};
@@ -34,7 +34,7 @@ const HELD_PER_BYTE: usize = 16;
 /// A function that must not panic for any input.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Name of the target, and of its corpus directory.
+    /// Name of the target, and of its file in `fuzz/corpus/`.
     pub name: &'static str,
     /// Panics if the code under test breaks a promise.
     pub run: fn(&[u8]),
@@ -88,10 +88,10 @@ impl Target {
 /// If the target panics. The message shows the input.
 pub fn check(target: &Target) {
     target.warm_up();
-    let corpus = corpus(target.name);
-    for (name, data) in &corpus {
+    let seeds = corpus(target.name);
+    for (data, line) in seeds.iter().zip(1_u32..) {
         let tried = catch_unwind(|| target.try_one(data));
-        assert!(tried.is_ok(), "{}: fails with {name} of its corpus", target.name);
+        assert!(tried.is_ok(), "{}: fails with line {line} of its corpus", target.name);
     }
     let default = Config::default();
     let wider = std::env::var_os("PROPTEST_CASES").is_some();
@@ -102,7 +102,6 @@ pub fn check(target: &Target) {
         failure_persistence: None,
         ..default
     };
-    let seeds: Vec<Vec<u8>> = corpus.into_iter().map(|(_, data)| data).collect();
     let result = TestRunner::new(config).run(&inputs(seeds), |data| {
         target.try_one(&data);
         Ok(())

@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use gfs_fuzz::corpus_directory;
+use gfs_fuzz::{pack_corpus, unpack_corpus};
 
 /// Default time per target, in seconds.
 const SECONDS_DEFAULT: u64 = 20;
@@ -139,7 +139,7 @@ fn libfuzzer(target: &str, arguments: &[String], directories: &[&Path]) -> io::R
 
 /// Runs one target and prints its summary; returns false if it crashed.
 fn fuzz(target: &str, seconds: u64) -> io::Result<bool> {
-    let (found, kept) = (harness().join("found").join(target), corpus_directory(target));
+    let (found, kept) = (harness().join("found").join(target), unpacked_corpus(target)?);
     let before = count(&found);
     eprintln!("{target} runs for {seconds} s; for progress see fuzz/libfuzzer/artifacts/{target}/log");
     let arguments = [format!("-max_total_time={seconds}"), "-print_final_stats=1".to_owned()];
@@ -156,13 +156,20 @@ fn fuzz(target: &str, seconds: u64) -> io::Result<bool> {
     Ok(well)
 }
 
+/// A directory with the inputs of a target's corpus.
+fn unpacked_corpus(target: &str) -> io::Result<PathBuf> {
+    let directory = harness().join("kept").join(target);
+    unpack_corpus(target, &directory)?;
+    Ok(directory)
+}
+
 fn count(directory: &Path) -> usize {
     std::fs::read_dir(directory).map_or(0, Iterator::count)
 }
 
 /// Merges new inputs into the corpus, and keeps the smallest set with the same coverage.
 fn minimise(target: &str) -> io::Result<()> {
-    let (found, kept) = (harness().join("found").join(target), corpus_directory(target));
+    let (found, kept) = (harness().join("found").join(target), unpacked_corpus(target)?);
     let merged = harness().join("merged").join(target);
     if merged.exists() {
         std::fs::remove_dir_all(&merged)?;
@@ -182,7 +189,6 @@ fn minimise(target: &str) -> io::Result<()> {
         count(&found),
         count(&merged)
     );
-    std::fs::remove_dir_all(&kept)?;
-    std::fs::rename(&merged, &kept)?;
+    pack_corpus(target, &merged)?;
     std::fs::remove_dir_all(&found)
 }
