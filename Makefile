@@ -7,11 +7,12 @@ RUN = $(CARGO) run --locked --release --quiet --bin
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
-.PHONY: help setup build python demo install package check-package test doors posix verify fix jepsen proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup build python demo install package check-package test releases doors posix verify fix jepsen proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
 
 help:
 	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
-	@echo "make test     all tests"
+	@echo "make test     the unit tests, the stories on real clusters, and the tests of the Python SDK"
+	@echo "make releases builds earlier releases from the history; without them make test skips the tests of upgrades"
 	@echo "make build    the program, target/release/gfs"
 	@echo "make python   the wheel of the Python SDK, in target/wheels"
 	@echo "make install  the program, its man pages and completions, to PREFIX (/usr/local)"
@@ -74,6 +75,10 @@ test: setup
 	GFS_BIN=$(abspath $(TARGET))/release/gfs python/run test; others=$$?; \
 	RUST_TEST_THREADS=$(UNITS) $(TEST) --lib --bins --examples --test slice || others=$$?; \
 	RUST_TEST_THREADS=$(STORIES) $(TEST) --test stories && exit $$others
+
+# RELEASES=COMMIT builds another one.
+releases: setup
+	@tests/releases/build $(RELEASES)
 
 # The programs come from PyPI and crates.io, and are kept in target/doors. Building those in Rust takes minutes, once.
 DOORS ?=

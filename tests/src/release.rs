@@ -6,9 +6,6 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use tempfile::TempPath;
 
-/// The compressed programs of older releases, beside the checkout.
-const PACKED: &str = "../shared/releases";
-
 /// The program of an older release.
 #[derive(Debug)]
 pub struct OldProgram {
@@ -18,7 +15,7 @@ pub struct OldProgram {
 }
 
 impl OldProgram {
-    /// The program of release 5ff9131, whose path is in `GFS_OLD_BIN`, or which is kept beside the checkout.
+    /// The program of release 5ff9131, whose path is in `GFS_OLD_BIN`, or which `make releases` has built.
     /// `None` if there is neither.
     ///
     /// # Errors
@@ -45,9 +42,13 @@ impl OldProgram {
         if let Some(path) = std::env::var_os(variable) {
             return Ok(Some(Self { path: path.into(), _unpacked: None }));
         }
-        let packed = workspace().join(PACKED).join(release).join("gfs.zst");
+        let path = release_directory(release).join("gfs");
+        if path.exists() {
+            return Ok(Some(Self { path, _unpacked: None }));
+        }
+        let packed = path.with_extension("zst");
         if !packed.exists() {
-            eprintln!("skipped: the program of release {release} is missing: set {variable} to its path");
+            eprintln!("skipped: {} is missing: `make releases` builds it", path.display());
             return Ok(None);
         }
         let prefix = format!("gfs-{release}-");
@@ -72,12 +73,12 @@ pub fn unpack_old_data(release: &str, directory: &Path) -> Result<()> {
     run(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(directory))
 }
 
-/// Unpacks larger clusters of a release, which are kept beside the checkout. `false` if they are missing there.
+/// Unpacks larger clusters of a release, which are too large for the repository. `false` if its directory lacks them.
 ///
 /// # Errors
 /// `tar` or `zstd` fails.
 pub fn unpack_old_clusters(release: &str, directory: &Path) -> Result<bool> {
-    let archive = workspace().join(format!("../shared/releases/{release}/data.tar.zst"));
+    let archive = release_directory(release).join("data.tar.zst");
     if !archive.exists() {
         eprintln!("skipped: the clusters of release {release} are missing: {}", archive.display());
         return Ok(false);
@@ -85,6 +86,14 @@ pub fn unpack_old_clusters(release: &str, directory: &Path) -> Result<bool> {
     let unpack = "zstd -d --long=27";
     run(Command::new("tar").args(["-xSI", unpack, "-f"]).arg(archive).arg("-C").arg(directory))?;
     Ok(true)
+}
+
+/// The directory with the program of a release, as `gfs` or `gfs.zst`. It is below `GFS_RELEASES`, by default where
+/// `make releases` puts it.
+fn release_directory(release: &str) -> PathBuf {
+    let target = || std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
+    let releases = std::env::var_os("GFS_RELEASES").map_or_else(|| target().join("releases"), PathBuf::from);
+    workspace().join(releases).join(release)
 }
 
 fn workspace() -> &'static Path {
