@@ -13,10 +13,10 @@ use s3s::path::S3Path;
 use s3s::{S3Error, S3Result, s3_error};
 
 use crate::error::{failed_with, to_s3_error};
-use crate::gateway::{RequestContext, access_denied};
 use crate::headers;
 use crate::keys::{self, Key};
 use crate::names::BucketRoot;
+use crate::request_context::{RequestContext, access_denied};
 
 /// How long a key is cached. A removed key is still accepted for this time.
 const KNOWN_FOR: Duration = Duration::from_secs(5);

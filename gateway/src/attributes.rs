@@ -11,9 +11,9 @@ use s3s::dto::{
 };
 
 use crate::error::to_replaced_or_s3_error;
-use crate::gateway::{Gateway, RequestContext};
 use crate::read::{Object, refuse_other_versions};
 use crate::record::{PARTS, etag_of, truncate_to_seconds};
+use crate::request_context::{Gateway, RequestContext};
 use crate::sums::{S3Checksum, set_checksum};
 
 /// Maximum number of bytes that are stored for the checksums of an object's parts. The masters keep them in memory.

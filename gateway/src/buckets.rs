@@ -10,10 +10,10 @@ use s3s::{S3Result, s3_error};
 
 use crate::contents;
 use crate::error::{failed_with, to_s3_error};
-use crate::gateway::{Gateway, RequestContext};
 use crate::list::fixed_owner;
 use crate::names::is_bucket_name;
-use crate::users::{Right, may};
+use crate::permissions::{Right, may};
+use crate::request_context::{Gateway, RequestContext};
 
 /// Maximum number of buckets on a page, as in S3.
 const PAGE_MAX: i32 = 10_000;

@@ -12,11 +12,11 @@ use tokio::task::JoinError;
 
 use crate::attributes::encode_part_checksums;
 use crate::error::to_s3_error;
-use crate::gateway::{Gateway, RequestContext};
 use crate::names::ObjectAddress;
 use crate::parts::{StoredPart, Upload, UploadParts};
 use crate::receive::writer_for_reserved_memory;
 use crate::record::{CONTENT, ContentRecord, PARTS, RequestId, random_id, to_hex};
+use crate::request_context::{Gateway, RequestContext};
 use crate::signed::unsigned_header_error;
 use crate::store::{ContentSource, HeadersAndTags, ObjectWrite, WriteCondition};
 use crate::sums::{Algorithm, S3Checksum, set_checksum};
@@ -73,7 +73,7 @@ impl Gateway {
         context: &RequestContext,
     ) -> S3Result<CompleteMultipartUploadOutput> {
         let address = self.store.root.address_of(&input.bucket, &input.key);
-        let condition = WriteCondition::from_request(context)?;
+        let condition = context.write_condition()?;
         let request_id = RequestId::new(Some(&input.upload_id));
         let content = match self.find_upload(&input.bucket, &input.key, &input.upload_id).await {
             Ok(upload) => {

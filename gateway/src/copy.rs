@@ -7,16 +7,16 @@ use s3s::dto::{
 };
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
-use crate::error::{object_replaced, precondition_failed, to_replaced_or_s3_error, to_s3_error};
-use crate::gateway::{Gateway, RequestContext};
-use crate::names::{ObjectAddress, no_such_key};
+use crate::error::{no_such_key, object_replaced, precondition_failed, to_replaced_or_s3_error, to_s3_error};
+use crate::names::ObjectAddress;
 use crate::read::{Object, ReadConditions, refuse_other_versions};
 use crate::record::{
     CONTENT, ContentRecord, HEADERS, REDIRECT, RequestId, StoredHeaders, TAGS, Tags, etag_of, random_id,
     truncate_to_seconds,
 };
-use crate::store::{ContentSource, HeadersAndTags, ObjectWrite, WriteCondition, mode_without_set_id};
-use crate::write::parse_tags;
+use crate::request_context::{Gateway, RequestContext};
+use crate::store::{ContentSource, HeadersAndTags, ObjectWrite, mode_without_set_id};
+use crate::tagging::parse_tags;
 
 /// What a request wants of its source, and what it changes in the copy.
 struct CopyRequest {
@@ -90,7 +90,7 @@ impl Gateway {
     ) -> S3Result<CopyObjectOutput> {
         let target = self.store.root.address_of(&input.bucket, &input.key);
         target.validate_key()?;
-        let condition = WriteCondition::from_request(context)?;
+        let condition = context.write_condition()?;
         let request = CopyRequest::parse(input, context)?;
         let (source, object) = self.open_copy_source(&input.copy_source, context).await?;
         // A copy can't be answered with "not modified": every unmet condition is a failed precondition.

@@ -9,12 +9,12 @@ use s3s::dto::{
 };
 use s3s::{S3Result, s3_error};
 
-use crate::error::{failed_with, precondition_failed, to_s3_error};
-use crate::gateway::{Gateway, RequestContext};
+use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
 use crate::links;
-use crate::names::{ObjectAddress, no_such_key};
+use crate::names::ObjectAddress;
 use crate::read::refuse_other_versions;
 use crate::record::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
+use crate::request_context::{Gateway, RequestContext};
 use crate::store::{HeadersAndTags, etag_matches, too_many_conflicts};
 use crate::xml::to_xml_safe;
 

@@ -4,8 +4,6 @@ use gfs_client::fs::Cause;
 use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use crate::names::no_such_key;
-
 /// Whether a call failed with one of these causes. False after a timeout, even if the last attempt had such a cause.
 macro_rules! failed_with {
     ($error:expr, $($cause:ident)|+) => {
@@ -90,6 +88,10 @@ pub(crate) fn custom_error(
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), text);
     error.set_status_code(status);
     error
+}
+
+pub(crate) fn no_such_key() -> S3Error {
+    s3_error!(NoSuchKey, "The specified key does not exist.")
 }
 
 pub(crate) fn quota_exceeded(text: String) -> S3Error {

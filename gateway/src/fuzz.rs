@@ -23,7 +23,7 @@ use crate::record::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_re
 use crate::signed::{SignedHeaders, parameters_of};
 use crate::store::WriteCondition;
 use crate::sums::{BodyHasher, S3Checksum};
-use crate::{attributes, headers, list, read, server, staging, uploads, verified, write, xml};
+use crate::{attributes, headers, list, read, server, staging, tagging, uploads, verified, xml};
 
 const TARGETS: &[Target] = &[
     Target::new("s3_chunks", chunks),
@@ -97,7 +97,7 @@ fn requests(data: &[u8]) {
 
 fn parse_as_anything(text: &str) {
     drop(WriteCondition::parse(Some(text), None));
-    drop(write::parse_tags(Some(text)));
+    drop(tagging::parse_tags(Some(text)));
     drop(list::parse_continuation_token(text));
     if let Ok(range) = uploads::parse_copy_range(Some(text), 1000) {
         assert!(range.start < range.end && range.end <= 1000, "{text}");

@@ -4,7 +4,6 @@ mod cluster;
 mod files;
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,6 +23,8 @@ use tokio_rustls::server::TlsStream;
 use cluster::ClusterCertificates;
 use files::CertificateFiles;
 
+use crate::config::CertificateSource;
+
 /// How long a client may take for the handshake. It counts against the limit of connections meanwhile.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte that every client of TLS sends.
@@ -38,15 +39,6 @@ const WAITING_MAX: usize = 1024;
 const FAILURE_WARNING_PERIOD: Duration = Duration::from_secs(10);
 /// How often the warning of an expired certificate is repeated.
 const INVALID_WARNING_PERIOD: Duration = Duration::from_secs(3600);
-
-/// Where a gateway gets its certificate.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CertificateSource {
-    /// Files in PEM. Both may be the same file.
-    Files { chain: PathBuf, key: PathBuf },
-    /// Issued by the cluster's certificate authority, for these host names and addresses.
-    Cluster { names: Vec<String> },
-}
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(gfs_proto::access::crypto_provider())

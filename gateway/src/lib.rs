@@ -7,6 +7,7 @@ mod attributes;
 mod buckets;
 mod chunked;
 mod complete;
+mod config;
 mod content_type;
 mod contents;
 mod copy;
@@ -27,15 +28,18 @@ mod memory;
 mod metrics;
 mod names;
 mod parts;
+mod permissions;
 mod read;
 mod receive;
 mod record;
+mod request_context;
 mod server;
 mod signed;
 mod staging;
 mod store;
 mod sums;
 mod sweep;
+mod tagging;
 mod uploads;
 mod users;
 mod verified;
@@ -46,8 +50,7 @@ mod xml;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_client::fs::{Cause, Connect, Gfs, Result, UserKind};
-use gfs_proto::path::FilePath;
+use gfs_client::fs::{Cause, Result, UserKind};
 use s3s::S3Result;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::host::{S3Host, VirtualHost};
@@ -57,76 +60,25 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use crate::https::CertificateSource;
+pub use crate::config::{CertificateSource, Config};
 
 use crate::access::KeyCache;
-use crate::gateway::{Gateway, S3Api};
+use crate::config::{LONG_PATIENCE, PATIENCE, connect};
+use crate::gateway::S3Api;
 use crate::health::Pages;
 use crate::https::Https;
-use crate::memory::{MemoryPool, WINDOW};
+use crate::memory::MemoryPool;
 use crate::metrics::Metrics;
 use crate::names::BucketRoot;
+use crate::request_context::Gateway;
 use crate::server::Server;
 use crate::store::ObjectStore;
 use crate::users::{IDLE_MAX, UserConnections};
-use crate::verified::CorrectingRoute;
+use crate::verified::{CorrectingRoute, XML_BYTES_MAX};
 
-/// How long a request waits for the cluster. S3 clients wait for about a minute.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a conditional change waits for the cluster, see [`ObjectStore`].
-const LONG_PATIENCE: Duration = Duration::from_secs(600);
-/// Maximum size of a request body in XML. A list of 10,000 parts with their checksums fits.
-const XML_BYTES_MAX: usize = 4 << 20;
 /// Pause between two searches for abandoned uploads, and the pause before the first search.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 const SWEEP_FIRST: Duration = Duration::from_secs(60);
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Config {
-    pub masters: Vec<String>,
-    /// The file with the gateway's token. With `None`, the SDK looks in its default token files.
-    pub token_file: Option<std::path::PathBuf>,
-    /// The directory whose subdirectories are the buckets.
-    pub root: FilePath,
-    /// Domains whose subdomains are buckets.
-    pub domains: Vec<String>,
-    /// Uploads that have not changed for this long are removed.
-    pub abandoned: Duration,
-    pub connections: usize,
-    /// Memory for the bodies of all requests, in bytes.
-    pub memory: u64,
-    /// With a certificate the gateway speaks HTTPS, else HTTP.
-    pub certificate: Option<CertificateSource>,
-}
-
-impl Config {
-    pub fn new(masters: Vec<String>) -> Self {
-        Self {
-            masters,
-            token_file: None,
-            root: FilePath::root(),
-            domains: Vec::new(),
-            abandoned: Duration::from_secs(7 * 86_400),
-            connections: 1000,
-            memory: 192 << 20,
-            certificate: None,
-        }
-    }
-
-    fn validate(&self) -> Result<(), Cause> {
-        let least = (2 * (WINDOW as u64 + 2)) << 20;
-        if self.memory < least {
-            return Err(Cause::bad_argument(format!(
-                "{} bytes of memory are too few: at least {least} are needed",
-                self.memory
-            )));
-        }
-        if self.connections == 0 {
-            return Err(Cause::bad_argument("the maximum number of connections is 0: at least 1 is needed"));
-        }
-        Ok(())
-    }
-}
 
 /// Domains whose subdomains are buckets. For all other hosts, the bucket is part of the path.
 struct BucketDomains(Vec<String>);
@@ -205,11 +157,6 @@ pub async fn run(
     closing.abort();
     users.close_all().await;
     Ok(())
-}
-
-fn connect(config: &Config, patience: Duration) -> Connect {
-    let connect = Gfs::connect(&config.masters).patience(patience).window(WINDOW);
-    config.token_file.iter().fold(connect, Connect::token_file)
 }
 
 async fn close_idle_connections(users: Arc<UserConnections>) {

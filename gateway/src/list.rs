@@ -11,8 +11,8 @@ use s3s::dto::{
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::error::to_s3_error;
-use crate::gateway::{Gateway, RequestContext};
 use crate::record::{ContentRecord, etag_of, truncate_to_seconds};
+use crate::request_context::{Gateway, RequestContext};
 use crate::walk::{BucketWalk, ListQuery, WalkItem};
 use crate::xml::to_xml_safe;
 

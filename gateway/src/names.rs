@@ -3,7 +3,7 @@
 use gfs_client::is_unfinished;
 use gfs_proto::path::FilePath;
 use s3s::path::check_bucket_name;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Result, s3_error};
 
 /// The hidden directory for unfinished uploads in each bucket. It contains no objects.
 pub(crate) const UPLOADS: &str = ".gfs-uploads";
@@ -68,10 +68,6 @@ impl ObjectAddress {
     pub(crate) fn can_exist(&self) -> bool {
         self.validate_key().is_ok()
     }
-}
-
-pub(crate) fn no_such_key() -> S3Error {
-    s3_error!(NoSuchKey, "The specified key does not exist.")
 }
 
 #[cfg(test)]

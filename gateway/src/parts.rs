@@ -15,10 +15,10 @@ use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{failed_with, to_s3_error};
-use crate::gateway::Gateway;
 use crate::names::ObjectAddress;
 use crate::receive::{UploadBody, write_body_to_file};
 use crate::record::{StoredHeaders, Tags, decode_record, encode_record, random_id, to_hex};
+use crate::request_context::Gateway;
 use crate::staging::Staging;
 use crate::sums::{Algorithm, S3Checksum};
 

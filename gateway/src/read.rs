@@ -14,16 +14,17 @@ use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
 use crate::content_type;
 use crate::download::Download;
 use crate::error::{
-    failed_with, precondition_failed, repeat_if_replaced, to_no_such_key_or_s3_error, to_replaced_or_s3_error,
+    failed_with, no_such_key, precondition_failed, repeat_if_replaced, to_no_such_key_or_s3_error,
+    to_replaced_or_s3_error,
 };
-use crate::gateway::{Gateway, RequestContext};
-use crate::names::{ObjectAddress, no_such_key};
+use crate::names::ObjectAddress;
+use crate::permissions::{Right, may};
 use crate::record::{
     CONTENT, ContentRecord, DIRECTORY, DirectoryKind, HEADERS, StoredHeaders, TAGS, Tags, decode_record,
     etag_of, truncate_to_seconds,
 };
+use crate::request_context::{Gateway, RequestContext};
 use crate::sums::{S3Checksum, set_checksum};
-use crate::users::{Right, may};
 
 /// The content type of objects that were stored without one.
 const CONTENT_TYPE: &str = "binary/octet-stream";

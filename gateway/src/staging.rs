@@ -15,8 +15,8 @@ use s3s::{S3Result, s3_error};
 use crate::error::{failed_with, quota_exceeded, to_s3_error};
 use crate::links::select_symlinks;
 use crate::names::{ObjectAddress, UPLOADS};
+use crate::permissions::{Right, may};
 use crate::store::{ATTEMPTS, ObjectStore, SET_GID, too_many_conflicts};
-use crate::users::{Right, may};
 
 pub(crate) const USER_PREFIX: &str = "user-";
 /// A pointer is an empty file with the name `place-WHO-ID`. `WHO` is a uid or `gateway`, and `ID` that of the place.

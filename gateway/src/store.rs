@@ -1,22 +1,22 @@
 //! Stores objects: first the content, then the name and all attributes in one step.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, User, Version};
 use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::error::{failed_with, precondition_failed, to_s3_error};
-use crate::gateway::RequestContext;
+use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
 use crate::memory::MemoryPool;
-use crate::names::{BucketRoot, ObjectAddress, no_such_key};
+use crate::names::{BucketRoot, ObjectAddress};
 use crate::receive::{UploadBody, read_body_into_memory, write_body_to_file};
 use crate::record::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
     random_id,
 };
-use crate::users::Acting;
 
 /// Objects of up to this size are stored in one step.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -44,6 +44,24 @@ pub(crate) struct ObjectStore {
     pub(crate) new_objects_in_a_row: AtomicU32,
 }
 
+/// What an `ObjectStore` needs to act for a user. Dropping it ends the user's sessions.
+pub(crate) struct Acting {
+    pub(crate) user: Arc<User>,
+    /// The connection with the gateway's own rights. Only for the directory of unfinished uploads.
+    pub(crate) own: Gfs,
+    pub(crate) to_close: [Gfs; 2],
+    pub(crate) _place: OwnedSemaphorePermit,
+}
+
+impl Drop for Acting {
+    fn drop(&mut self) {
+        let [fs, patient] = self.to_close.clone();
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { tokio::join!(fs.close(), patient.close()) });
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum WriteCondition {
     Always,
@@ -54,9 +72,6 @@ pub(crate) enum WriteCondition {
 }
 
 impl WriteCondition {
-    pub(crate) fn from_request(context: &RequestContext) -> S3Result<Self> {
-        Self::parse(context.header("if-match"), context.header("if-none-match"))
-    }
     pub(crate) fn parse(matching: Option<&str>, none: Option<&str>) -> S3Result<Self> {
         let parse = |header: Option<&str>| {
             let parsed = header.map(str::parse::<ETagCondition>).transpose();

@@ -16,15 +16,16 @@ use s3s::{S3Result, s3_error};
 
 use crate::download::Download;
 use crate::error::{failed_with, precondition_failed, to_s3_error};
-use crate::gateway::{Gateway, RequestContext};
 use crate::list::{escape_name, fixed_owner};
 use crate::parts::{UPLOAD, UPLOAD_PREFIX, UploadRecord};
 use crate::read::ReadConditions;
 use crate::receive::UploadBody;
 use crate::record::{StoredHeaders, decode_record, truncate_to_seconds};
-use crate::store::{ObjectWrite, WriteCondition};
+use crate::request_context::{Gateway, RequestContext};
+use crate::store::ObjectWrite;
 use crate::sums::{Algorithm, BodyHasher, set_checksum};
-use crate::write::{parse_tags, parse_upload_body};
+use crate::tagging::parse_tags;
+use crate::write::parse_upload_body;
 use crate::xml::to_xml_safe;
 
 /// Maximum length of a part, as in S3.
@@ -54,7 +55,7 @@ impl Gateway {
                 "The FULL_OBJECT checksum type cannot be used with this algorithm"
             ));
         }
-        let condition = &WriteCondition::from_request(context)?;
+        let condition = &context.write_condition()?;
         let write = ObjectWrite { address: &address, condition, request_id: &context.request_id };
         self.store.check_condition_early(write).await?;
         let bucket = self.store.check_bucket(&address.bucket).await?;

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gfs_client::fs::{Attributes, Gfs, User};
+use gfs_client::fs::Gfs;
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
+use crate::config::{Config, LONG_PATIENCE, PATIENCE, connect};
 use crate::error::{failed_with, to_s3_error};
-use crate::gateway::Gateway;
 use crate::keys::KeyUser;
-use crate::store::ObjectStore;
-use crate::{Config, LONG_PATIENCE, PATIENCE, connect};
+use crate::request_context::Gateway;
+use crate::store::{Acting, ObjectStore};
 
 /// Maximum number of users that are connected at a time. Each needs sockets to the masters and chunkservers.
 const USERS_MAX: usize = 256;
@@ -21,48 +21,6 @@ const USERS_MAX: usize = 256;
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
 /// How long a user's ids and groups are cached before the masters are asked again.
 const KNOWN_FOR: Duration = Duration::from_secs(5);
-
-/// An access right. The value is the permission bits that it needs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Right {
-    Search = 0o1,
-    AddNames = 0o3,
-    Read = 0o4,
-    List = 0o5,
-}
-
-/// Whether the mode of an entry gives a user a right; true without a user. The masters enforce permissions anyway:
-/// this check only serves to refuse early, and to leave entries out of lists.
-pub(crate) fn may(user: Option<&User>, entry: &Attributes, right: Right) -> bool {
-    let Some(user) = user else { return true };
-    let group = entry.group.unwrap_or(0);
-    let bits = match entry.owner.unwrap_or(0) == user.uid {
-        // The masters let owners read their files in any case.
-        true if right == Right::Read => return true,
-        true => entry.mode >> 6,
-        false if group == user.gid || user.groups.contains(&group) => entry.mode >> 3,
-        false => entry.mode,
-    };
-    bits & right as u32 == right as u32
-}
-
-/// What an `ObjectStore` needs to act for a user. Dropping it ends the user's sessions.
-pub(crate) struct Acting {
-    pub(crate) user: Arc<User>,
-    /// The connection with the gateway's own rights. Only for the directory of unfinished uploads.
-    pub(crate) own: Gfs,
-    to_close: [Gfs; 2],
-    _place: OwnedSemaphorePermit,
-}
-
-impl Drop for Acting {
-    fn drop(&mut self) {
-        let [fs, patient] = self.to_close.clone();
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { tokio::join!(fs.close(), patient.close()) });
-        }
-    }
-}
 
 /// Requests that come at the same time share one attempt to connect.
 type Connecting = Arc<OnceCell<Arc<Gateway>>>;

@@ -20,15 +20,16 @@ use s3s::{
     Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders, s3_error,
 };
 
-use crate::XML_BYTES_MAX;
 use crate::access::KeyCache;
-use crate::gateway::{Gateway, RequestContext};
 use crate::receive::to_body_error;
 use crate::record::RequestId;
+use crate::request_context::{Gateway, RequestContext};
 use crate::signed::{SignedHeaders, parameters_of};
 use crate::sums::BodyHasher;
 use crate::users::UserConnections;
 
+/// Maximum size of a request body in XML. A list of 10,000 parts with their checksums fits.
+pub(crate) const XML_BYTES_MAX: usize = 4 << 20;
 /// Headers that are stored with an object. s3s refuses some of their values, so the gateway reads them itself
 /// ([`crate::record::StoredHeaders::from_request`]).
 const STORED: [HeaderName; 6] =

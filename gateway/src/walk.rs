@@ -16,9 +16,9 @@ use crate::error::failed_with;
 use crate::keys::Key;
 use crate::links;
 use crate::names::is_hidden_name;
+use crate::permissions::{Right, may};
 use crate::record::{CONTENT, DIRECTORY, DirectoryKind};
 use crate::store::ObjectStore;
-use crate::users::{Right, may};
 
 /// Sorts after all other characters.
 const LAST: char = char::MAX;

@@ -1,55 +1,20 @@
-//! `PutObject`, and the tags of objects.
+//! `PutObject`.
 
 use gfs_client::fs::{Attributes, Cause, Changes, New};
-use s3s::dto::{ETag, PutObjectInput, PutObjectOutput, StreamingBlob, Tag};
+use s3s::dto::{ETag, PutObjectInput, PutObjectOutput, StreamingBlob};
 use s3s::{S3Result, s3_error};
 
-use crate::error::{failed_with, repeat_if_replaced, to_replaced_or_s3_error, to_s3_error};
-use crate::gateway::{Gateway, RequestContext};
+use crate::error::{failed_with, to_s3_error};
 use crate::names::ObjectAddress;
 use crate::receive::UploadBody;
-use crate::record::{DIRECTORY, DirectoryKind, StoredHeaders, TAGS, Tags, encode_record, etag_of};
+use crate::record::{DIRECTORY, DirectoryKind, StoredHeaders, etag_of};
+use crate::request_context::{Gateway, RequestContext};
 use crate::store::{ATTEMPTS, HeadersAndTags, ObjectWrite, WriteCondition, too_many_conflicts};
 use crate::sums::{Algorithm, BodyHasher, set_checksum};
+use crate::tagging::parse_tags;
 
 /// Maximum length of an object in a single upload, as in S3.
 const PUT_BYTES_MAX: u64 = 5 << 30;
-/// Limits on tags, as in S3.
-const TAGS_MAX: usize = 10;
-const TAG_NAME_MAX: usize = 128;
-const TAG_VALUE_MAX: usize = 256;
-
-/// Parses the tags in the header `x-amz-tagging`.
-pub(crate) fn parse_tags(header: Option<&str>) -> S3Result<Tags> {
-    let decode = |text: &str| {
-        let decoded = urlencoding::decode(&text.replace('+', " ")).map(std::borrow::Cow::into_owned);
-        decoded.map_err(|_| s3_error!(InvalidArgument, "The header x-amz-tagging is not URL encoded"))
-    };
-    let pairs = header.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-    let pairs = pairs.map(|pair| {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Ok((decode(name)?, decode(value)?))
-    });
-    validate_tags(pairs.collect::<S3Result<_>>()?)
-}
-
-pub(crate) fn validate_tags(pairs: Vec<(String, String)>) -> S3Result<Tags> {
-    let count = pairs.len();
-    let tags: Tags = pairs.into_iter().collect();
-    if tags.len() < count {
-        return Err(s3_error!(InvalidTag, "Cannot provide multiple Tags with the same key"));
-    }
-    if count > TAGS_MAX {
-        return Err(s3_error!(InvalidTag, "an object can have at most {TAGS_MAX} tags"));
-    }
-    let is_long = |(name, value): (&String, &String)| {
-        name.is_empty() || name.chars().count() > TAG_NAME_MAX || value.chars().count() > TAG_VALUE_MAX
-    };
-    if tags.iter().any(is_long) {
-        return Err(s3_error!(InvalidTag, "A tag key has 1 to 128 characters, a tag value at most 256"));
-    }
-    Ok(tags)
-}
 
 /// Prepares the body of a request, with its length and checksums.
 pub(crate) fn parse_upload_body(
@@ -83,7 +48,7 @@ impl Gateway {
     ) -> S3Result<PutObjectOutput> {
         let address = self.store.root.address_of(&input.bucket, &input.key);
         address.validate_key()?;
-        let condition = WriteCondition::from_request(context)?;
+        let condition = context.write_condition()?;
         let headers = StoredHeaders::from_request(&context.headers, input.metadata.take())?;
         let description = HeadersAndTags { headers, tags: parse_tags(input.tagging.as_deref())? };
         let body = parse_upload_body(input.body.take(), input.content_length, context, None, PUT_BYTES_MAX)?;
@@ -149,20 +114,5 @@ impl Gateway {
             }
         }
         Err(too_many_conflicts())
-    }
-
-    pub(crate) async fn get_tags(&self, address: &ObjectAddress) -> S3Result<Vec<Tag>> {
-        let tags = self.open_object(address).await?.tags();
-        Ok(tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect())
-    }
-    pub(crate) async fn put_tags(&self, address: &ObjectAddress, tags: Vec<Tag>) -> S3Result<()> {
-        let pairs = tags.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
-        let tags = &validate_tags(pairs.collect())?;
-        repeat_if_replaced(|| async move {
-            let object = self.open_object(address).await?;
-            let set = self.store.fs.set_extended(&object.attributes, TAGS, encode_record(tags)).await;
-            set.map(drop).map_err(to_replaced_or_s3_error)
-        })
-        .await
     }
 }

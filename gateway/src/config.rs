@@ -1,0 +1,75 @@
+//! The settings of a gateway, and how it connects to the cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use gfs_client::fs::{Cause, Connect, Gfs};
+use gfs_proto::path::FilePath;
+
+use crate::memory::WINDOW;
+
+/// How long a request waits for the cluster. S3 clients wait for about a minute.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a conditional change waits for the cluster, see `ObjectStore::patient`.
+pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(600);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Config {
+    pub masters: Vec<String>,
+    /// The file with the gateway's token. With `None`, the SDK looks in its default token files.
+    pub token_file: Option<PathBuf>,
+    /// The directory whose subdirectories are the buckets.
+    pub root: FilePath,
+    /// Domains whose subdomains are buckets.
+    pub domains: Vec<String>,
+    /// Uploads that have not changed for this long are removed.
+    pub abandoned: Duration,
+    pub connections: usize,
+    /// Memory for the bodies of all requests, in bytes.
+    pub memory: u64,
+    /// With a certificate the gateway speaks HTTPS, else HTTP.
+    pub certificate: Option<CertificateSource>,
+}
+
+impl Config {
+    pub fn new(masters: Vec<String>) -> Self {
+        Self {
+            masters,
+            token_file: None,
+            root: FilePath::root(),
+            domains: Vec::new(),
+            abandoned: Duration::from_secs(7 * 86_400),
+            connections: 1000,
+            memory: 192 << 20,
+            certificate: None,
+        }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Cause> {
+        let least = (2 * (WINDOW as u64 + 2)) << 20;
+        if self.memory < least {
+            return Err(Cause::bad_argument(format!(
+                "{} bytes of memory are too few: at least {least} are needed",
+                self.memory
+            )));
+        }
+        if self.connections == 0 {
+            return Err(Cause::bad_argument("the maximum number of connections is 0: at least 1 is needed"));
+        }
+        Ok(())
+    }
+}
+
+/// Where a gateway gets its certificate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CertificateSource {
+    /// Files in PEM. Both may be the same file.
+    Files { chain: PathBuf, key: PathBuf },
+    /// Issued by the cluster's certificate authority, for these host names and addresses.
+    Cluster { names: Vec<String> },
+}
+
+pub(crate) fn connect(config: &Config, patience: Duration) -> Connect {
+    let connect = Gfs::connect(&config.masters).patience(patience).window(WINDOW);
+    config.token_file.iter().fold(connect, Connect::token_file)
+}
