@@ -6,7 +6,7 @@ use std::time::Duration;
 use gfs_client::fs::{Cause, Connect, Gfs};
 use gfs_proto::path::FilePath;
 
-use crate::memory::WINDOW;
+use crate::transfer::memory_pool::WINDOW;
 
 /// How long a request waits for the cluster. S3 clients wait for about a minute.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);

@@ -15,15 +15,20 @@ use s3s::{S3Error, S3ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::chunked::ChunkSplitter;
-use crate::keys::{Key, KeyRecord};
-use crate::names::{BucketRoot, is_hidden_name};
-use crate::parts::{PartRecord, UploadRecord, upload_directory};
-use crate::record::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
-use crate::signed::{SignedHeaders, parameters_of};
-use crate::store::WriteCondition;
-use crate::sums::{BodyHasher, S3Checksum};
-use crate::{attributes, headers, list, read, server, staging, tagging, uploads, verified, xml};
+use crate::access_keys::{Key, KeyRecord};
+use crate::auth::signed_headers::{SignedHeaders, parameters_of};
+use crate::http::server;
+use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
+use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
+use crate::operations::multipart::part_files::{PartRecord, UploadRecord, upload_directory};
+use crate::operations::multipart::uploads;
+use crate::operations::{get_object, list_objects, object_attributes, tagging};
+use crate::s3s_fixes::aws_chunked::ChunkSplitter;
+use crate::s3s_fixes::{requests, responses};
+use crate::storage::object_store::WriteCondition;
+use crate::storage::staging;
+use crate::transfer::checksums::{BodyHasher, S3Checksum};
+use crate::unsupported_headers;
 
 const TARGETS: &[Target] = &[
     Target::new("s3_chunks", chunks),
@@ -82,11 +87,11 @@ fn requests(data: &[u8]) {
         let sources = headers.get_all("x-amz-copy-source").iter().count();
         assert!(sources <= usize::from(signed.contains("x-amz-copy-source")));
     }
-    if let Ok(rest) = verified::move_parameters_to_headers(&uri, &mut headers) {
+    if let Ok(rest) = requests::move_parameters_to_headers(&uri, &mut headers) {
         let kept = parameters_of(&uri).filter(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"));
         assert!(kept.eq(parameters_of(&rest)), "{uri} became {rest}");
     }
-    drop(headers::refuse_unsupported("PutObject", &Method::PUT, &headers, uri.query()));
+    drop(unsupported_headers::refuse_unsupported("PutObject", &Method::PUT, &headers, uri.query()));
     drop(BodyHasher::for_request(&headers, None, None).map(BodyHasher::finish_and_verify));
     if let Ok(stored) = StoredHeaders::from_request(&headers, None) {
         assert_eq!(read_back(&encode_record(&stored)), Some(stored));
@@ -98,7 +103,7 @@ fn requests(data: &[u8]) {
 fn parse_as_anything(text: &str) {
     drop(WriteCondition::parse(Some(text), None));
     drop(tagging::parse_tags(Some(text)));
-    drop(list::parse_continuation_token(text));
+    drop(list_objects::parse_continuation_token(text));
     if let Ok(range) = uploads::parse_copy_range(Some(text), 1000) {
         assert!(range.start < range.end && range.end <= 1000, "{text}");
     }
@@ -124,16 +129,21 @@ fn records(data: &[u8]) {
     read_back::<DirectoryKind>(data);
     let upload = read_back::<UploadRecord>(data).map(|upload| upload.headers);
     for headers in [read_back::<StoredHeaders>(data), upload].into_iter().flatten() {
-        if let Some(date) = headers.expires.and_then(read::timestamp_from_seconds) {
+        if let Some(date) = headers.expires.and_then(get_object::timestamp_from_seconds) {
             date.format(TimestampFormat::HttpDate, &mut Vec::new()).unwrap();
         }
     }
     if let Some(content) = read_back::<ContentRecord>(data) {
         for number in [i32::MIN, 0, 1, 2, i32::MAX] {
-            if let Ok((range, _)) = read::part_range(Some(&content), content.modified, number) {
+            if let Ok((range, _)) = get_object::part_range(Some(&content), content.modified, number) {
                 assert!(range.start <= range.end && range.end <= content.modified);
             }
-            drop(content.sum.as_ref().map(|whole| attributes::decode_part_checksum(data, whole, number)));
+            drop(
+                content
+                    .sum
+                    .as_ref()
+                    .map(|whole| object_attributes::decode_part_checksum(data, whole, number)),
+            );
         }
     }
     if let Some(PartRecord { sum: Some(sum), length, .. }) = read_back(data) {
@@ -152,10 +162,10 @@ fn records(data: &[u8]) {
 
 /// An answer with any name in it has only characters that XML allows, and one id.
 fn answers(data: &[u8]) {
-    let name = xml::to_xml_safe(&String::from_utf8_lossy(data));
+    let name = responses::to_xml_safe(&String::from_utf8_lossy(data));
     for operation in ["GetObject", "GetObjectAttributes", "CompleteMultipartUpload"] {
         let answer = S3Error::with_message(S3ErrorCode::NoSuchKey, name.clone()).to_http_response().unwrap();
-        let body = xml::finalize_response(answer, operation, "A1").into_body().collect();
+        let body = responses::finalize_response(answer, operation, "A1").into_body().collect();
         let text = String::from_utf8(body.now_or_never().unwrap().unwrap().to_bytes().to_vec()).unwrap();
         let is_allowed = |letter| matches!(letter, '\t' | '\n' | ' '..='\u{fdcf}' | '\u{fdd1}'..='\u{fffd}' | '\u{10000}'..);
         assert!(text.chars().all(is_allowed) && text.matches("<RequestId>").count() == 1, "{text:?}");

@@ -1,51 +1,24 @@
 //! Lets programs that speak S3 use gfs. Buckets are directories, and keys are the paths below them.
 //!
 //! A gateway stores no state, so any number of gateways can serve the same buckets.
+//!
+//! A request passes through `http`, `s3s_fixes` and `auth` to its handler in `operations`. Handlers use `storage`, which
+//! stands on `mapping` and `transfer`.
 
-mod access;
-mod attributes;
-mod buckets;
-mod chunked;
-mod complete;
+pub mod access_keys;
+mod auth;
 mod config;
-mod content_type;
-mod contents;
-mod copy;
-mod delete;
-mod download;
 mod error;
 #[cfg(test)]
 mod fuzz;
-mod gateway;
-mod headers;
-mod health;
-mod https;
-mod incoming;
-pub mod keys;
-mod links;
-mod list;
-mod memory;
+mod http;
+mod mapping;
 mod metrics;
-mod names;
-mod parts;
-mod permissions;
-mod read;
-mod receive;
-mod record;
-mod request_context;
-mod server;
-mod signed;
-mod staging;
-mod store;
-mod sums;
-mod sweep;
-mod tagging;
-mod uploads;
-mod users;
-mod verified;
-mod walk;
-mod write;
-mod xml;
+mod operations;
+mod s3s_fixes;
+mod storage;
+mod transfer;
+mod unsupported_headers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,21 +33,22 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use crate::access_keys as keys;
 pub use crate::config::{CertificateSource, Config};
 
-use crate::access::KeyCache;
+use crate::auth::access_check::KeyCache;
+use crate::auth::request_context::Gateway;
+use crate::auth::user_connections::{IDLE_MAX, UserConnections};
 use crate::config::{LONG_PATIENCE, PATIENCE, connect};
-use crate::gateway::S3Api;
-use crate::health::Pages;
-use crate::https::Https;
-use crate::memory::MemoryPool;
+use crate::http::https::Https;
+use crate::http::monitoring_port::Pages;
+use crate::http::server::Server;
+use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
-use crate::names::BucketRoot;
-use crate::request_context::Gateway;
-use crate::server::Server;
-use crate::store::ObjectStore;
-use crate::users::{IDLE_MAX, UserConnections};
-use crate::verified::{CorrectingRoute, XML_BYTES_MAX};
+use crate::operations::dispatch::S3Api;
+use crate::s3s_fixes::requests::{CorrectingRoute, XML_BYTES_MAX};
+use crate::storage::object_store::ObjectStore;
+use crate::transfer::memory_pool::MemoryPool;
 
 /// Pause between two searches for abandoned uploads, and the pause before the first search.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
@@ -179,7 +153,7 @@ fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -
 fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     let mut limits = S3Config::default();
     limits.xml_max_body_size = XML_BYTES_MAX;
-    // Uploads with HTML forms are not supported: `server.rs` refuses them earlier.
+    // Uploads with HTML forms are not supported: `http/server.rs` refuses them earlier.
     limits.post_object_max_file_size = 0;
     let mut builder = S3ServiceBuilder::new(S3Api);
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));

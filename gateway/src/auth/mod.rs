@@ -1,0 +1,9 @@
+//! Who sends a request, and what it may do: its access key and signature, and the connection that acts for its
+//! user.
+//!
+//! May use: `access_keys`, `config`, `error`, `mapping`, `metrics`, `storage`, `unsupported_headers`.
+
+pub(crate) mod access_check;
+pub(crate) mod request_context;
+pub(crate) mod signed_headers;
+pub(crate) mod user_connections;

@@ -1,0 +1,91 @@
+//! Receives the bodies of requests. Fails if a client sends nothing for a while, or less than it has announced.
+
+use std::collections::VecDeque;
+use std::io::{Error, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::CONTENT_LENGTH;
+use hyper::{HeaderMap, Request};
+
+use crate::metrics::Metrics;
+use crate::s3s_fixes::aws_chunked::ChunkSplitter;
+
+/// How long a client may pause while it sends a body.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+struct IncomingBody {
+    body: Incoming,
+    /// Number of bytes that are still missing, if the client has announced the length.
+    left: Option<u64>,
+    /// Splits chunks. Only used for bodies in the encoding `aws-chunked`.
+    splitter: Option<ChunkSplitter>,
+    converted: VecDeque<Bytes>,
+    metrics: Arc<Metrics>,
+}
+
+/// Wraps a request's body for the library s3s. `is_read` is set when s3s starts to read the body, which is also
+/// when hyper sends `100 Continue` to a client that waits for it.
+pub(crate) fn with_checked_body(
+    request: Request<Incoming>,
+    metrics: Arc<Metrics>,
+    is_read: Arc<AtomicBool>,
+) -> Request<s3s::Body> {
+    let headers = request.headers();
+    let left = header_text(headers, CONTENT_LENGTH.as_str()).and_then(|length| length.parse().ok());
+    let is_chunked =
+        header_text(headers, "x-amz-content-sha256").is_some_and(|hash| hash.starts_with("STREAMING-"));
+    let splitter = is_chunked.then(ChunkSplitter::default);
+    request.map(|body| {
+        if hyper::body::Body::is_end_stream(&body) {
+            return s3s::Body::empty();
+        }
+        let incoming = IncomingBody { body, left, splitter, converted: VecDeque::new(), metrics };
+        let data = stream::try_unfold(incoming, move |mut incoming| {
+            is_read.store(true, Ordering::Relaxed);
+            async move {
+                let next = incoming.next_piece().await?;
+                Ok::<_, Error>(next.map(|data| (Frame::data(data), incoming)))
+            }
+        });
+        s3s::Body::http_body_unsync(StreamBody::new(data))
+    })
+}
+
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name).and_then(|value| value.to_str().ok())
+}
+
+impl IncomingBody {
+    async fn next_piece(&mut self) -> Result<Option<Bytes>, Error> {
+        loop {
+            if let Some(data) = self.converted.pop_front() {
+                return Ok(Some(data));
+            }
+            let frame = tokio::time::timeout(SILENCE_MAX, self.body.frame()).await;
+            let frame =
+                frame.map_err(|_| Error::new(ErrorKind::TimedOut, "the client has stopped sending"))?;
+            let Some(frame) = frame.transpose().map_err(Error::other)? else {
+                // If the connection is lost, the body can end as if it were complete.
+                return match self.left {
+                    Some(1..) => {
+                        Err(Error::new(ErrorKind::UnexpectedEof, "the client has sent less than announced"))
+                    }
+                    Some(0) | None => Ok(None),
+                };
+            };
+            let Ok(data) = frame.into_data() else { continue };
+            self.metrics.received_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+            self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
+            match &mut self.splitter {
+                Some(splitter) => self.converted.extend(splitter.split_chunks(data).map_err(Error::other)?),
+                None => return Ok(Some(data)),
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Symbolic links in buckets. S3 has none, so clients see a link's target.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use gfs_client::fs::{At, Attributes, Gfs, Result};
+use hyper::StatusCode;
+use s3s::{S3Error, S3Result};
+
+use crate::error::{custom_error, failed_with, to_s3_error};
+use crate::mapping::stored_metadata::{CONTENT, DIRECTORY};
+
+/// Maximum number of lookups at a time.
+const LOOKUPS: usize = 16;
+
+/// The target of a link, under the name of the link. `None` if the target is no file or directory, or is a
+/// directory that contains the link: a recursive listing would never end.
+pub(crate) async fn visible_target(
+    fs: &Gfs,
+    directory: &str,
+    link: &Attributes,
+) -> Result<Option<Attributes>> {
+    let path = format!("{}/{}", directory.trim_end_matches('/'), link.name);
+    let mut target = match fs.attributes_with_extended(path, &[CONTENT, DIRECTORY]).await {
+        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => return Ok(None),
+        target => target?,
+    };
+    let is_seen = match target.is_directory() {
+        false => target.is_file(),
+        true => match is_ancestor_of(fs, &target, directory).await {
+            // The link's own directory was removed or closed meanwhile.
+            Err(error) if failed_with!(error, NotFound | NotADirectory | Denied) => false,
+            is_ancestor => !is_ancestor?,
+        },
+    };
+    target.name.clone_from(&link.name);
+    Ok(Some(target).filter(|_| is_seen))
+}
+
+async fn is_ancestor_of(fs: &Gfs, target: &Attributes, directory: &str) -> Result<bool> {
+    let ends = directory.match_indices('/').map(|(end, _)| end.max(1)).chain([directory.len()]);
+    for end in ends {
+        if fs.attributes(&directory[..end]).await?.id == target.id {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the paths that are symbolic links.
+pub(crate) async fn select_symlinks(fs: &Gfs, directories: BTreeSet<String>) -> S3Result<BTreeSet<String>> {
+    let look = |path: String| async move {
+        match fs.attributes(At::from(&path).itself()).await {
+            Ok(entry) => Ok(entry.is_symlink().then_some(path)),
+            Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(None),
+            Err(error) => Err(to_s3_error(error)),
+        }
+    };
+    let found = stream::iter(directories).map(look).buffered(LOOKUPS);
+    found.try_filter_map(|link| std::future::ready(Ok(link))).try_collect().await
+}
+
+/// The error for deleting an object whose path leads through a symbolic link. Listings show such objects, but a
+/// user who deletes all listed objects does not expect to lose files in the link's target.
+pub(crate) fn behind_link_error(link: &str) -> S3Error {
+    custom_error(
+        "KeyIsBehindLink",
+        StatusCode::FORBIDDEN,
+        format!(
+            "{link} is a link to a directory: delete the object there, or remove the link with `gfs rm {link}`"
+        ),
+    )
+}

@@ -1,0 +1,127 @@
+//! Creates, lists and deletes buckets.
+
+use futures::StreamExt;
+use gfs_client::fs::At;
+use s3s::dto::{
+    Bucket, CreateBucketInput, CreateBucketOutput, Grant, Grantee, ListBucketsInput, ListBucketsOutput,
+    Permission, Type,
+};
+use s3s::{S3Result, s3_error};
+
+use crate::auth::request_context::{Gateway, RequestContext};
+use crate::error::{failed_with, to_s3_error};
+use crate::mapping::empty_directories;
+use crate::mapping::object_paths::is_bucket_name;
+use crate::operations::list_objects::fixed_owner;
+use crate::storage::file_permissions::{Right, may};
+
+/// Maximum number of buckets on a page, as in S3.
+const PAGE_MAX: i32 = 10_000;
+
+impl Gateway {
+    pub(crate) async fn list_buckets(
+        &self,
+        context: &RequestContext,
+        input: ListBucketsInput,
+    ) -> S3Result<ListBucketsOutput> {
+        let count = usize::try_from(input.max_buckets.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX)).unwrap_or(1);
+        let prefix = input.prefix.clone().unwrap_or_default();
+        if !prefix.is_empty() && gfs_proto::path::Name::parse(&prefix).is_err() {
+            return Ok(ListBucketsOutput { owner: Some(fixed_owner()), ..ListBucketsOutput::default() });
+        }
+        let after = input.continuation_token.unwrap_or_default();
+        let mut entries = self.store.fs.list(self.store.root.path()).prefix(prefix).after(after).stream();
+        let mut buckets: Vec<Bucket> = Vec::new();
+        let mut next = None;
+        while let Some(entry) = entries.next().await.transpose().map_err(to_s3_error)? {
+            let is_known =
+                context.rights.has_rights_above_or_below(&self.store.root.bucket_path(&entry.name))
+                    && may(self.store.user(), &entry, Right::Search);
+            if !entry.is_directory() || !is_bucket_name(&entry.name) || !is_known {
+                continue;
+            }
+            if buckets.len() == count {
+                next = buckets.last().and_then(|last| last.name.clone());
+                break;
+            }
+            let creation_date = Some(entry.created.into());
+            buckets.push(Bucket { bucket_region: None, creation_date, name: Some(entry.name) });
+        }
+        Ok(ListBucketsOutput {
+            buckets: Some(buckets),
+            continuation_token: next,
+            owner: Some(fixed_owner()),
+            prefix: input.prefix,
+        })
+    }
+
+    pub(crate) async fn create_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
+        match self.store.fs.create_dir(self.store.root.bucket_path(&input.bucket)).await {
+            Ok(_) => Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }),
+            Err(error) if failed_with!(error, AlreadyExists) => Err(s3_error!(
+                BucketAlreadyOwnedByYou,
+                "Your previous request to create the named bucket succeeded and you already own it."
+            )),
+            Err(error) if failed_with!(error, NotFound) => {
+                let root = self.store.root.path();
+                Err(s3_error!(
+                    InternalError,
+                    "the directory of the buckets is missing: `gfs mkdir -p {root}`"
+                ))
+            }
+            Err(error) => Err(to_s3_error(error)),
+        }
+    }
+
+    /// Deletes a bucket with its directories and unfinished uploads. Fails if it contains an object.
+    pub(crate) async fn delete_bucket(&self, name: &str) -> S3Result<()> {
+        let fs = &self.store.fs;
+        let path = self.store.root.bucket_path(name);
+        let bucket = self.store.check_bucket(&path).await?;
+        let not_empty = || s3_error!(BucketNotEmpty, "The bucket you tried to delete is not empty");
+        if self.store.user().is_some() {
+            // Try to remove the bucket as the user. The masters check permissions before emptiness, so `NotEmpty`
+            // proves that this user may delete the bucket, and with it the unfinished uploads of all users.
+            match fs.remove(At::from(&path).itself()).only_directory().await {
+                Err(error) if failed_with!(error, NotEmpty) => {}
+                removed => return removed.map_err(to_s3_error),
+            }
+        }
+        let directories =
+            empty_directories::directories_if_no_objects(fs, bucket.id).await.map_err(to_s3_error)?;
+        // Remove directories one by one, so that an object that another client stores meanwhile survives.
+        for directory in directories.ok_or_else(not_empty)?.into_iter().rev() {
+            let at = (directory.parent.unwrap_or(bucket.id), directory.name.as_str());
+            let mut removed = fs.remove(at).only_directory().await;
+            if removed.as_ref().is_err_and(|error| failed_with!(error, NotEmpty)) {
+                self.store.remove_all_uploads(directory.id).await;
+                removed = fs.remove(at).only_directory().await;
+            }
+            match removed {
+                Err(error) if failed_with!(error, NotFound) => {}
+                Err(error) if failed_with!(error, NotEmpty) => return Err(not_empty()),
+                removed => removed.map_err(to_s3_error)?,
+            }
+        }
+        self.store.remove_all_uploads(bucket.id).await;
+        match fs.remove(At::from(&path).itself()).only_directory().await {
+            Err(error) if failed_with!(error, NotEmpty) => Err(not_empty()),
+            removed => removed.map_err(to_s3_error),
+        }
+    }
+}
+
+/// The access control list that all buckets and objects have: the owner may do everything.
+pub(crate) fn full_control_acl() -> Vec<Grant> {
+    let grantee = Grantee {
+        display_name: fixed_owner().display_name,
+        email_address: None,
+        id: fixed_owner().id,
+        type_: Type::from_static(Type::CANONICAL_USER),
+        uri: None,
+    };
+    vec![Grant {
+        grantee: Some(grantee),
+        permission: Some(Permission::from_static(Permission::FULL_CONTROL)),
+    }]
+}

@@ -1,0 +1,206 @@
+//! `CopyObject`. Source and copy share their data until one of them is written.
+
+use gfs_client::fs::{Attributes, Changes, New};
+use s3s::dto::{
+    CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, ETag, MetadataDirective,
+    TaggingDirective,
+};
+use s3s::{S3ErrorCode, S3Result, s3_error};
+
+use crate::auth::request_context::{Gateway, RequestContext};
+use crate::error::{no_such_key, object_replaced, precondition_failed, to_replaced_or_s3_error, to_s3_error};
+use crate::mapping::object_paths::ObjectAddress;
+use crate::mapping::stored_metadata::{
+    CONTENT, ContentRecord, HEADERS, REDIRECT, RequestId, StoredHeaders, TAGS, Tags, etag_of, random_id,
+    truncate_to_seconds,
+};
+use crate::operations::get_object::{Object, ReadConditions, refuse_other_versions};
+use crate::operations::tagging::parse_tags;
+use crate::storage::object_store::{ContentSource, HeadersAndTags, ObjectWrite, mode_without_set_id};
+
+/// What a request wants of its source, and what it changes in the copy.
+struct CopyRequest {
+    conditions: ReadConditions,
+    sent: StoredHeaders,
+    replaces_headers: bool,
+    /// `None` keeps the tags of the source.
+    tags: Option<Tags>,
+}
+
+impl CopyRequest {
+    fn parse(input: &CopyObjectInput, context: &RequestContext) -> S3Result<Self> {
+        let replaces_tags =
+            input.tagging_directive.as_ref().is_some_and(|one| one.as_str() == TaggingDirective::REPLACE);
+        Ok(Self {
+            conditions: ReadConditions {
+                matching: input.copy_source_if_match.clone(),
+                none: input.copy_source_if_none_match.clone(),
+                modified: input.copy_source_if_modified_since.clone(),
+                unmodified: input.copy_source_if_unmodified_since.clone(),
+            },
+            sent: StoredHeaders::from_request(&context.headers, input.metadata.clone())?,
+            replaces_headers: input
+                .metadata_directive
+                .as_ref()
+                .is_some_and(|one| one.as_str() == MetadataDirective::REPLACE),
+            tags: replaces_tags.then(|| parse_tags(input.tagging.as_deref())).transpose()?,
+        })
+    }
+
+    fn has_conditions(&self) -> bool {
+        let ReadConditions { matching, none, modified, unmodified } = &self.conditions;
+        matching.is_some() || none.is_some() || modified.is_some() || unmodified.is_some()
+    }
+
+    fn description_for(&self, source: &Object) -> HeadersAndTags {
+        let mut headers = if self.replaces_headers { self.sent.clone() } else { source.headers() };
+        headers.redirect = self.sent.redirect.clone().or(headers.redirect);
+        HeadersAndTags { headers, tags: self.tags.clone().unwrap_or_else(|| source.tags()) }
+    }
+
+    /// The changes that give the file of `source`, or a copy of it, its new headers and tags.
+    fn changes_for(&self, source: &Object, request_id: &RequestId) -> Changes {
+        let changes = self.description_for(source).replace_in(Changes::new());
+        match &source.content {
+            Some(content) => content.clone().for_copy(request_id).add_to(changes),
+            // An outdated record would hide the new headers.
+            None if ContentRecord::is_outdated(&source.attributes) => {
+                ContentRecord::clear(changes).modified_now()
+            }
+            None => changes.modified_now(),
+        }
+    }
+}
+
+/// Asks no master, because another client may have replaced the copy already.
+fn result_of_copy(source: &Object, stored: &Attributes) -> CopyObjectResult {
+    let known = source.content.as_ref().map(|content| ETag::Strong(content.etag.clone()));
+    CopyObjectResult {
+        e_tag: known.or_else(|| Some(etag_of(stored))),
+        last_modified: Some(truncate_to_seconds(stored.modified).into()),
+        ..CopyObjectResult::default()
+    }
+}
+
+impl Gateway {
+    pub(crate) async fn copy_object(
+        &self,
+        context: &RequestContext,
+        input: &CopyObjectInput,
+    ) -> S3Result<CopyObjectOutput> {
+        let target = self.store.root.address_of(&input.bucket, &input.key);
+        target.validate_key()?;
+        let condition = context.write_condition()?;
+        let request = CopyRequest::parse(input, context)?;
+        let (source, object) = self.open_copy_source(&input.copy_source, context).await?;
+        // A copy can't be answered with "not modified": every unmet condition is a failed precondition.
+        request.conditions.check(&object).map_err(|_| precondition_failed())?;
+        let result = if source == target {
+            // Clients copy an object to itself with one of these headers to update its date, so each counts as a
+            // change.
+            let is_change = ["x-amz-storage-class", "x-amz-server-side-encryption", REDIRECT];
+            let is_changed = is_change.iter().any(|name| context.header(name).is_some());
+            if !request.replaces_headers && request.tags.is_none() && !is_changed {
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "This copy request is illegal because it is trying to copy an object to itself without changing the \
+                     object's metadata"
+                ));
+            }
+            condition.check(Some(&object.attributes))?;
+            let change =
+                self.store.fs.change(target.path(), request.changes_for(&object, &context.request_id));
+            result_of_copy(
+                &object,
+                &change.if_unchanged(&object.attributes).await.map_err(to_replaced_or_s3_error)?,
+            )
+        } else if target.is_directory() || source.is_directory() {
+            if object.length > 0 || !target.is_directory() {
+                return Err(s3_error!(
+                    InvalidArgument,
+                    "can't copy between a key that ends with a slash and one that does not"
+                ));
+            }
+            let description = request.description_for(&object);
+            result_of_copy(&object, &self.put_directory_object(&target, &description, &condition).await?)
+        } else {
+            let write =
+                ObjectWrite { address: &target, condition: &condition, request_id: &context.request_id };
+            self.copy_by_snapshot(&source, object, write, &request).await?
+        };
+        Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })
+    }
+
+    /// The source of a copy, if the access key may read it.
+    pub(crate) async fn open_copy_source(
+        &self,
+        source: &CopySource,
+        context: &RequestContext,
+    ) -> S3Result<(ObjectAddress, Object)> {
+        let address = self.readable_source_address(source, context)?;
+        let opened = self.open_object(&address).await;
+        // Some programs encode the key like a web form, with a plus instead of a space.
+        let plain = context.header("x-amz-copy-source").filter(|text| text.contains('+'));
+        match (opened, plain) {
+            (Err(error), Some(plain)) if *error.code() == S3ErrorCode::NoSuchKey => {
+                let source = CopySource::parse(&plain.replace('+', "%20")).map_err(|_| no_such_key())?;
+                let address = self.readable_source_address(&source, context)?;
+                Ok((address.clone(), self.open_object(&address).await?))
+            }
+            (opened, _) => Ok((address, opened?)),
+        }
+    }
+    fn readable_source_address(
+        &self,
+        source: &CopySource,
+        context: &RequestContext,
+    ) -> S3Result<ObjectAddress> {
+        let CopySource::Bucket { bucket, key, version_id } = source else {
+            return Err(s3_error!(NotImplemented, "copies from access points are not supported"));
+        };
+        refuse_other_versions(version_id.as_deref())?;
+        let address = self.store.root.address_of(bucket, key);
+        if !address.can_exist() {
+            return Err(no_such_key());
+        }
+        context.check_may_read(&address.path())?;
+        Ok(address)
+    }
+
+    async fn copy_by_snapshot(
+        &self,
+        source: &ObjectAddress,
+        mut object: Object,
+        write: ObjectWrite<'_>,
+        request: &CopyRequest,
+    ) -> S3Result<CopyObjectResult> {
+        let fs = &self.store.fs;
+        self.store.check_condition_early(write).await?;
+        let staging = self.store.staging_for(write.address).await?;
+        // The copy has the mode of its source, but not the directories that hide it: make it in a private one.
+        let name = format!("copy-{}", random_id());
+        let private = New::directory().changes(Changes::new().mode(0o700));
+        let (directory, _) = self.store.create_staged(&staging, &name, private).await?;
+        let hidden = format!("{directory}/data");
+        let copied = async {
+            fs.copy(source.path(), &hidden).await.map_err(to_replaced_or_s3_error)?;
+            let (file, copy) =
+                fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await.map_err(to_s3_error)?;
+            if copy.modified != object.attributes.modified {
+                // The source was replaced since the lookup. The newer object is as good, unless there are conditions.
+                if request.has_conditions() {
+                    return Err(object_replaced());
+                }
+                object = Object::of_file(file, copy).await?;
+            }
+            let changes = request.changes_for(&object, write.request_id).replication(None);
+            let changes = changes.mode(mode_without_set_id(&object.attributes));
+            let stored =
+                self.store.publish_object(write, ContentSource::Hidden(&hidden, object.length), changes);
+            Ok(result_of_copy(&object, &stored.await?))
+        };
+        let copied = copied.await;
+        self.store.remove_hidden_best_effort(&directory).await;
+        copied
+    }
+}

@@ -1,0 +1,230 @@
+//! `DeleteObject` and `DeleteObjects`. Deleted objects go to the trash.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, stream};
+use gfs_client::fs::{At, Attributes, Changes, Error};
+use s3s::dto::{
+    self, DeleteObjectInput, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject, ETagCondition,
+};
+use s3s::{S3Result, s3_error};
+
+use crate::auth::request_context::{Gateway, RequestContext};
+use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
+use crate::mapping::object_paths::ObjectAddress;
+use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
+use crate::mapping::symlinks;
+use crate::operations::get_object::refuse_other_versions;
+use crate::s3s_fixes::responses::to_xml_safe;
+use crate::storage::object_store::{HeadersAndTags, etag_matches, too_many_conflicts};
+
+/// Maximum number of concurrent deletions for one request.
+const DELETIONS: usize = 16;
+/// Maximum number of keys in one request, as in S3.
+const KEYS_MAX: usize = 1000;
+/// How many times a deletion is tried if the object keeps changing between the check and the deletion.
+const ATTEMPTS: u32 = 16;
+
+impl Gateway {
+    pub(crate) async fn delete_object(&self, input: DeleteObjectInput) -> S3Result<()> {
+        refuse_other_versions(input.version_id.as_deref())?;
+        let address = self.store.root.address_of(&input.bucket, &input.key);
+        let parents = address.parent_paths().into_iter().collect();
+        if let Some(link) = symlinks::select_symlinks(&self.store.fs, parents).await?.first() {
+            return Err(symlinks::behind_link_error(link));
+        }
+        if self.remove_if_present(&address, input.if_match.as_ref()).await? {
+            self.remove_empty_implied_directories(address.parent_paths()).await;
+        } else {
+            self.store.check_bucket(&address.bucket).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn delete_objects(
+        &self,
+        context: &RequestContext,
+        input: DeleteObjectsInput,
+    ) -> S3Result<DeleteObjectsOutput> {
+        let objects = input.delete.objects;
+        if objects.is_empty() || objects.len() > KEYS_MAX {
+            return Err(s3_error!(MalformedXML, "the request must contain 1 to {KEYS_MAX} keys"));
+        }
+        self.store.check_bucket(&self.store.root.bucket_path(&input.bucket)).await?;
+        let parents = objects
+            .iter()
+            .flat_map(|object| self.store.root.address_of(&input.bucket, &object.key).parent_paths());
+        let links = &symlinks::select_symlinks(&self.store.fs, parents.collect()).await?;
+        let deletions = objects.into_iter().map(|object| {
+            let address = self.store.root.address_of(&input.bucket, &object.key);
+            async move {
+                let condition = object.e_tag.map(ETagCondition::ETag);
+                let removed = async {
+                    context.check_may_write(&address.path())?;
+                    refuse_other_versions(object.version_id.as_deref())?;
+                    if object.size.is_some() || object.last_modified_time.is_some() {
+                        return Err(s3_error!(
+                            NotImplemented,
+                            "Size and LastModifiedTime are not supported: delete the object on condition with its ETag"
+                        ));
+                    }
+                    if let Some(link) = address.parent_paths().iter().find(|parent| links.contains(*parent)) {
+                        return Err(symlinks::behind_link_error(link));
+                    }
+                    self.remove_if_present(&address, condition.as_ref()).await
+                };
+                (removed.await, address)
+            }
+        });
+        let mut deletions = stream::iter(deletions).buffered(DELETIONS);
+        let mut deleted = Vec::new();
+        let mut errors = Vec::new();
+        let mut parents = BTreeSet::new();
+        while let Some((removed, address)) = deletions.next().await {
+            let key = Some(to_xml_safe(&address.key));
+            match removed {
+                Ok(existed) => {
+                    parents.extend(address.parent_paths().into_iter().filter(|_| existed));
+                    deleted.push(DeletedObject { key, ..DeletedObject::default() });
+                }
+                Err(error) => errors.push(dto::Error {
+                    code: Some(error.code().as_str().to_owned()),
+                    key,
+                    message: error.message().map(str::to_owned),
+                    version_id: None,
+                }),
+            }
+        }
+        drop(deletions);
+        self.remove_empty_implied_directories(parents.into_iter().collect()).await;
+        let is_quiet = input.delete.quiet == Some(true);
+        Ok(DeleteObjectsOutput {
+            deleted: Some(deleted).filter(|_| !is_quiet),
+            errors: Some(errors).filter(|errors| !errors.is_empty()),
+            request_charged: None,
+        })
+    }
+
+    /// Deletes an object. Returns whether an entry was removed. In S3 it is no error to delete a missing object.
+    async fn remove_if_present(
+        &self,
+        address: &ObjectAddress,
+        condition: Option<&ETagCondition>,
+    ) -> S3Result<bool> {
+        if !address.can_exist() {
+            return Ok(false);
+        }
+        if address.is_directory() {
+            return self.remove_or_unmark_dir_object(address, condition).await;
+        }
+        for _ in 0..ATTEMPTS {
+            let mut remove = self.store.fs.remove(address.path()).only_file();
+            if let Some(condition) = condition {
+                remove = remove.if_unchanged(&self.check_etag(address, condition).await?);
+            }
+            match remove.await {
+                Ok(()) => return Ok(true),
+                Err(error) if failed_with!(error, Changed) => {}
+                Err(error) if failed_with!(error, NotFound | NotADirectory | IsADirectory) => {
+                    return Ok(false);
+                }
+                Err(error) => return Err(to_s3_error(error)),
+            }
+        }
+        Err(too_many_conflicts())
+    }
+
+    /// Checks that an object exists and has the wanted ETag.
+    async fn check_etag(&self, address: &ObjectAddress, condition: &ETagCondition) -> S3Result<Attributes> {
+        let at = At::from(address.path()).itself();
+        let existing = match self.store.fs.attributes_with_extended(at, &[CONTENT, DIRECTORY]).await {
+            Err(error) if failed_with!(error, NotFound | NotADirectory) => return Err(no_such_key()),
+            looked => looked.map_err(to_s3_error)?,
+        };
+        if address.is_directory() && DirectoryKind::stored_with(&existing) != Some(DirectoryKind::Object) {
+            return Err(no_such_key());
+        }
+        if !etag_matches(condition, &etag_of(&existing)) {
+            return Err(precondition_failed());
+        }
+        Ok(existing)
+    }
+
+    /// Deletes an object that represents a directory. The directory itself is only deleted if it is empty.
+    async fn remove_or_unmark_dir_object(
+        &self,
+        address: &ObjectAddress,
+        condition: Option<&ETagCondition>,
+    ) -> S3Result<bool> {
+        let fs = &self.store.fs;
+        let path = address.path();
+        for _ in 0..ATTEMPTS {
+            let wanted = match condition {
+                None => None,
+                Some(condition) => Some(self.check_etag(address, condition).await?.version()),
+            };
+            let mut remove = fs.remove(&path).only_directory();
+            if let Some(version) = wanted {
+                remove = remove.if_unchanged(version);
+            }
+            match remove.await {
+                Ok(()) => return Ok(true),
+                Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(false),
+                Err(error) if failed_with!(error, Changed) => continue,
+                Err(error) if failed_with!(error, NotEmpty) => {}
+                Err(error) => return Err(to_s3_error(error)),
+            }
+            // The directory stays, because it contains other objects.
+            let looked = match fs.attributes_with_extended(&path, &[DIRECTORY]).await {
+                Err(error) if failed_with!(error, NotFound | NotADirectory) => continue,
+                looked => looked.map_err(to_s3_error)?,
+            };
+            if DirectoryKind::stored_with(&looked) != Some(DirectoryKind::Object) {
+                return Ok(false);
+            }
+            let unmarked =
+                HeadersAndTags::default().replace_in(DirectoryKind::Implied.add_to(Changes::new()));
+            let change = fs.change(&looked, unmarked);
+            let change = if let Some(version) = wanted {
+                change.if_unchanged(version)
+            } else {
+                change.if_id(looked.id)
+            };
+            match change.await {
+                Err(error) if failed_with!(error, Changed | NotFound) => {}
+                changed => return changed.map(|_| false).map_err(to_s3_error),
+            }
+        }
+        Err(too_many_conflicts())
+    }
+
+    /// Removes directories that were created only to hold objects, and that are empty now. A failure does no
+    /// harm: empty directories are left.
+    async fn remove_empty_implied_directories(&self, mut directories: Vec<String>) {
+        // Deepest first: a parent is empty only after its children are gone.
+        directories.sort_by_key(|path| std::cmp::Reverse(path.len()));
+        for path in directories {
+            if let Err(error) = self.remove_if_empty_and_implied(&path).await {
+                tracing::debug!(?path, %error, "can't remove an empty directory");
+            }
+        }
+    }
+
+    async fn remove_if_empty_and_implied(&self, path: &str) -> Result<(), Error> {
+        let fs = &self.store.fs;
+        let mut entries = fs.list(path).page_size(1).stream();
+        if entries.next().await.transpose()?.is_some() {
+            return Ok(());
+        }
+        let directory = fs.attributes_with_extended(path, &[DIRECTORY]).await?;
+        if DirectoryKind::stored_with(&directory) != Some(DirectoryKind::Implied) {
+            return Ok(());
+        }
+        // Remove the directory only if it is unchanged: another client may just have stored it as the object
+        // `name/`.
+        match fs.remove(path).only_directory().forever().if_unchanged(&directory).await {
+            Err(error) if failed_with!(error, NotFound | NotEmpty | Changed) => Ok(()),
+            removed => removed,
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! The S3 interface: passes each call on to the module that handles it.
+
+use std::sync::Arc;
+
+use s3s::dto::*;
+use s3s::{S3, S3Error, S3Request, S3Response, S3Result, s3_error};
+
+use crate::auth::request_context::{Gateway, RequestContext, access_denied};
+use crate::error::repeat_if_replaced;
+use crate::operations::buckets::full_control_acl;
+use crate::operations::get_object::refuse_other_versions;
+use crate::operations::list_objects::fixed_owner;
+
+/// Fails if the request was not signed.
+fn context_of<T>(request: &S3Request<T>) -> S3Result<Arc<RequestContext>> {
+    request.extensions.get().cloned().ok_or_else(access_denied)
+}
+
+fn gateway_of<T>(request: &S3Request<T>) -> S3Result<Arc<Gateway>> {
+    Ok(context_of(request)?.gateway.clone())
+}
+
+/// Implements the S3 interface of the library s3s.
+pub(crate) struct S3Api;
+
+type Answer<T> = S3Result<S3Response<T>>;
+
+fn ok_response<T>(output: T) -> Answer<T> {
+    Ok(S3Response::new(output))
+}
+
+#[async_trait::async_trait]
+impl S3 for S3Api {
+    async fn list_buckets(&self, request: S3Request<ListBucketsInput>) -> Answer<ListBucketsOutput> {
+        ok_response(gateway_of(&request)?.list_buckets(&*context_of(&request)?, request.input).await?)
+    }
+    async fn create_bucket(&self, request: S3Request<CreateBucketInput>) -> Answer<CreateBucketOutput> {
+        ok_response(gateway_of(&request)?.create_bucket(request.input).await?)
+    }
+    async fn delete_bucket(&self, request: S3Request<DeleteBucketInput>) -> Answer<DeleteBucketOutput> {
+        gateway_of(&request)?.delete_bucket(&request.input.bucket).await?;
+        ok_response(DeleteBucketOutput::default())
+    }
+    async fn head_bucket(&self, request: S3Request<HeadBucketInput>) -> Answer<HeadBucketOutput> {
+        let context = context_of(&request)?;
+        check_bucket(&request, &request.input.bucket).await?;
+        // Echo the client's region, since any region works. Some programs read it here and use it from then on.
+        ok_response(HeadBucketOutput { bucket_region: context.region.clone(), ..HeadBucketOutput::default() })
+    }
+    async fn get_bucket_location(
+        &self,
+        request: S3Request<GetBucketLocationInput>,
+    ) -> Answer<GetBucketLocationOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        ok_response(GetBucketLocationOutput::default())
+    }
+
+    async fn list_objects(&self, request: S3Request<ListObjectsInput>) -> Answer<ListObjectsOutput> {
+        ok_response(gateway_of(&request)?.list_objects(&*context_of(&request)?, request.input).await?)
+    }
+    async fn list_objects_v2(&self, request: S3Request<ListObjectsV2Input>) -> Answer<ListObjectsV2Output> {
+        ok_response(gateway_of(&request)?.list_objects_v2(&*context_of(&request)?, request.input).await?)
+    }
+    async fn list_object_versions(
+        &self,
+        request: S3Request<ListObjectVersionsInput>,
+    ) -> Answer<ListObjectVersionsOutput> {
+        ok_response(gateway_of(&request)?.list_object_versions(&*context_of(&request)?, request.input).await?)
+    }
+
+    async fn get_object(&self, request: S3Request<GetObjectInput>) -> Answer<GetObjectOutput> {
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        repeat_if_replaced(|| context.gateway.get_object(context, input)).await
+    }
+    async fn head_object(&self, request: S3Request<HeadObjectInput>) -> Answer<HeadObjectOutput> {
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        repeat_if_replaced(|| context.gateway.head_object(context, input)).await
+    }
+    async fn get_object_attributes(
+        &self,
+        request: S3Request<GetObjectAttributesInput>,
+    ) -> Answer<GetObjectAttributesOutput> {
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        ok_response(repeat_if_replaced(|| context.gateway.get_object_attributes(context, input)).await?)
+    }
+
+    async fn put_object(&self, request: S3Request<PutObjectInput>) -> Answer<PutObjectOutput> {
+        ok_response(Box::pin(gateway_of(&request)?.put_object(&*context_of(&request)?, request.input)).await?)
+    }
+    async fn copy_object(&self, request: S3Request<CopyObjectInput>) -> Answer<CopyObjectOutput> {
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        ok_response(repeat_if_replaced(|| context.gateway.copy_object(context, input)).await?)
+    }
+    async fn delete_object(&self, request: S3Request<DeleteObjectInput>) -> Answer<DeleteObjectOutput> {
+        gateway_of(&request)?.delete_object(request.input).await?;
+        ok_response(DeleteObjectOutput::default())
+    }
+    async fn delete_objects(&self, request: S3Request<DeleteObjectsInput>) -> Answer<DeleteObjectsOutput> {
+        ok_response(gateway_of(&request)?.delete_objects(&*context_of(&request)?, request.input).await?)
+    }
+
+    async fn get_object_tagging(
+        &self,
+        request: S3Request<GetObjectTaggingInput>,
+    ) -> Answer<GetObjectTaggingOutput> {
+        let gateway = gateway_of(&request)?;
+        refuse_other_versions(request.input.version_id.as_deref())?;
+        let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
+        ok_response(GetObjectTaggingOutput { tag_set: gateway.get_tags(&address).await?, version_id: None })
+    }
+    async fn put_object_tagging(
+        &self,
+        request: S3Request<PutObjectTaggingInput>,
+    ) -> Answer<PutObjectTaggingOutput> {
+        let gateway = gateway_of(&request)?;
+        let input = request.input;
+        refuse_other_versions(input.version_id.as_deref())?;
+        let address = gateway.store.root.address_of(&input.bucket, &input.key);
+        gateway.put_tags(&address, input.tagging.tag_set).await?;
+        ok_response(PutObjectTaggingOutput::default())
+    }
+    async fn delete_object_tagging(
+        &self,
+        request: S3Request<DeleteObjectTaggingInput>,
+    ) -> Answer<DeleteObjectTaggingOutput> {
+        let gateway = gateway_of(&request)?;
+        refuse_other_versions(request.input.version_id.as_deref())?;
+        let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
+        gateway.put_tags(&address, Vec::new()).await?;
+        ok_response(DeleteObjectTaggingOutput::default())
+    }
+
+    async fn create_multipart_upload(
+        &self,
+        request: S3Request<CreateMultipartUploadInput>,
+    ) -> Answer<CreateMultipartUploadOutput> {
+        ok_response(gateway_of(&request)?.create_upload(&*context_of(&request)?, request.input).await?)
+    }
+    async fn upload_part(&self, request: S3Request<UploadPartInput>) -> Answer<UploadPartOutput> {
+        ok_response(gateway_of(&request)?.upload_part(&*context_of(&request)?, request.input).await?)
+    }
+    async fn upload_part_copy(
+        &self,
+        request: S3Request<UploadPartCopyInput>,
+    ) -> Answer<UploadPartCopyOutput> {
+        let (context, input) = (&*context_of(&request)?, &request.input);
+        ok_response(repeat_if_replaced(|| context.gateway.upload_part_copy(context, input)).await?)
+    }
+    async fn complete_multipart_upload(
+        &self,
+        request: S3Request<CompleteMultipartUploadInput>,
+    ) -> Answer<CompleteMultipartUploadOutput> {
+        let context = context_of(&request)?;
+        ok_response(gateway_of(&request)?.complete_upload_with_keepalive(request.input, context).await?)
+    }
+    async fn abort_multipart_upload(
+        &self,
+        request: S3Request<AbortMultipartUploadInput>,
+    ) -> Answer<AbortMultipartUploadOutput> {
+        gateway_of(&request)?.abort_upload(request.input).await?;
+        ok_response(AbortMultipartUploadOutput::default())
+    }
+    async fn list_parts(&self, request: S3Request<ListPartsInput>) -> Answer<ListPartsOutput> {
+        ok_response(gateway_of(&request)?.list_parts(request.input).await?)
+    }
+    async fn list_multipart_uploads(
+        &self,
+        request: S3Request<ListMultipartUploadsInput>,
+    ) -> Answer<ListMultipartUploadsOutput> {
+        ok_response(gateway_of(&request)?.list_uploads(&*context_of(&request)?, request.input).await?)
+    }
+
+    // Buckets have none of the following features. Clients ask for them, and expect these answers.
+
+    async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        ok_response(GetBucketAclOutput { grants: Some(full_control_acl()), owner: Some(fixed_owner()) })
+    }
+    async fn get_object_acl(&self, request: S3Request<GetObjectAclInput>) -> Answer<GetObjectAclOutput> {
+        let gateway = gateway_of(&request)?;
+        gateway
+            .open_object(&gateway.store.root.address_of(&request.input.bucket, &request.input.key))
+            .await?;
+        let grants = Some(full_control_acl());
+        ok_response(GetObjectAclOutput { grants, owner: Some(fixed_owner()), request_charged: None })
+    }
+    async fn get_bucket_versioning(
+        &self,
+        request: S3Request<GetBucketVersioningInput>,
+    ) -> Answer<GetBucketVersioningOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        ok_response(GetBucketVersioningOutput::default())
+    }
+    async fn get_bucket_policy(
+        &self,
+        request: S3Request<GetBucketPolicyInput>,
+    ) -> Answer<GetBucketPolicyOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
+    }
+    async fn get_bucket_policy_status(
+        &self,
+        request: S3Request<GetBucketPolicyStatusInput>,
+    ) -> Answer<GetBucketPolicyStatusOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
+    }
+    async fn get_bucket_cors(&self, request: S3Request<GetBucketCorsInput>) -> Answer<GetBucketCorsOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist"))
+    }
+    async fn get_bucket_tagging(
+        &self,
+        request: S3Request<GetBucketTaggingInput>,
+    ) -> Answer<GetBucketTaggingOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(NoSuchTagSet, "The TagSet does not exist"))
+    }
+    async fn get_bucket_lifecycle_configuration(
+        &self,
+        request: S3Request<GetBucketLifecycleConfigurationInput>,
+    ) -> Answer<GetBucketLifecycleConfigurationOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist"))
+    }
+    async fn get_bucket_encryption(
+        &self,
+        request: S3Request<GetBucketEncryptionInput>,
+    ) -> Answer<GetBucketEncryptionOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(
+            ServerSideEncryptionConfigurationNotFoundError,
+            "The server side encryption configuration was not found"
+        ))
+    }
+    async fn get_object_lock_configuration(
+        &self,
+        request: S3Request<GetObjectLockConfigurationInput>,
+    ) -> Answer<GetObjectLockConfigurationOutput> {
+        check_bucket(&request, &request.input.bucket).await?;
+        Err(s3_error!(
+            ObjectLockConfigurationNotFoundError,
+            "Object Lock configuration does not exist for this bucket"
+        ))
+    }
+    async fn get_object_retention(
+        &self,
+        request: S3Request<GetObjectRetentionInput>,
+    ) -> Answer<GetObjectRetentionOutput> {
+        Err(no_object_lock_error(&request, &request.input.bucket).await)
+    }
+    async fn get_object_legal_hold(
+        &self,
+        request: S3Request<GetObjectLegalHoldInput>,
+    ) -> Answer<GetObjectLegalHoldOutput> {
+        Err(no_object_lock_error(&request, &request.input.bucket).await)
+    }
+}
+
+async fn check_bucket<T>(request: &S3Request<T>, name: &str) -> S3Result<()> {
+    let gateway = gateway_of(request)?;
+    gateway.store.check_bucket(&gateway.store.root.bucket_path(name)).await.map(drop)
+}
+
+async fn no_object_lock_error<T>(request: &S3Request<T>, bucket: &str) -> S3Error {
+    let missing = s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration");
+    check_bucket(request, bucket).await.err().unwrap_or(missing)
+}

@@ -1,0 +1,347 @@
+//! `GetObject` and `HeadObject`: conditions, ranges, and the body.
+
+use std::ops::Range;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use gfs_client::fs::{Attributes, Error, File};
+use hyper::header::{CACHE_CONTROL, ETAG, EXPIRES, HeaderValue, IF_RANGE, LAST_MODIFIED};
+use s3s::dto::{
+    ETag, ETagCondition, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, StreamingBlob,
+    Timestamp, TimestampFormat,
+};
+use s3s::{S3Error, S3ErrorCode, S3Response, S3Result, s3_error};
+
+use crate::auth::request_context::{Gateway, RequestContext};
+use crate::error::{
+    failed_with, no_such_key, precondition_failed, repeat_if_replaced, to_no_such_key_or_s3_error,
+    to_replaced_or_s3_error,
+};
+use crate::mapping::content_type;
+use crate::mapping::object_paths::ObjectAddress;
+use crate::mapping::stored_metadata::{
+    CONTENT, ContentRecord, DIRECTORY, DirectoryKind, HEADERS, StoredHeaders, TAGS, Tags, decode_record,
+    etag_of, truncate_to_seconds,
+};
+use crate::storage::file_permissions::{Right, may};
+use crate::transfer::checksums::{S3Checksum, set_checksum};
+use crate::transfer::download::Download;
+
+/// The content type of objects that were stored without one.
+const CONTENT_TYPE: &str = "binary/octet-stream";
+
+pub(crate) struct Object {
+    /// The content; `None` if the object represents a directory.
+    pub(crate) file: Option<File>,
+    pub(crate) attributes: Attributes,
+    pub(crate) length: u64,
+    pub(crate) content: Option<ContentRecord>,
+}
+
+impl Object {
+    pub(crate) async fn of_file(file: File, attributes: Attributes) -> S3Result<Self> {
+        let length = match attributes.length.filter(|_| attributes.settled) {
+            Some(length) => length,
+            None => file.len().await.map_err(to_replaced_or_s3_error)?,
+        };
+        let content = ContentRecord::stored_with(&attributes);
+        Ok(Self { file: Some(file), attributes, length, content })
+    }
+    pub(crate) fn headers(&self) -> StoredHeaders {
+        StoredHeaders::stored_with(&self.attributes)
+    }
+    pub(crate) fn tags(&self) -> Tags {
+        decode_record(&self.attributes, TAGS).unwrap_or_default()
+    }
+    fn tag_count(&self) -> Option<i32> {
+        i32::try_from(self.tags().len()).ok().filter(|count| *count > 0)
+    }
+    /// Guesses the type from the name, but only for files that were not stored through the gateway.
+    fn default_content_type(&self) -> &'static str {
+        let guess = content_type::from_extension(&self.attributes.name).filter(|_| self.content.is_none());
+        guess.unwrap_or(CONTENT_TYPE)
+    }
+    fn modified_in_whole_seconds(&self) -> SystemTime {
+        truncate_to_seconds(self.attributes.modified)
+    }
+    /// Whether this is the version that the header `If-Range` names. A client that continues the download of
+    /// another version must get the whole object.
+    fn matches_if_range(&self, if_range: Option<&str>) -> bool {
+        let Some(wanted) = if_range else { return true };
+        let date = || Timestamp::parse(TimestampFormat::HttpDate, wanted).ok();
+        match wanted.parse::<ETag>() {
+            Ok(wanted) => wanted.strong_cmp(&etag_of(&self.attributes)),
+            Err(_) => date() == Some(self.modified_in_whole_seconds().into()),
+        }
+    }
+
+    /// The answer 304, with the object's own headers: HTTP caches copy them to their cached object, so the content
+    /// type of an S3 error must not appear.
+    fn not_modified_error(&self) -> S3Error {
+        let mut error = S3Error::new(S3ErrorCode::NotModified);
+        let stored = self.headers();
+        let value = |text: Option<String>| text.and_then(|text| HeaderValue::try_from(text).ok());
+        let date = |time: Timestamp| {
+            let mut text = Vec::new();
+            time.format(TimestampFormat::HttpDate, &mut text).ok()?;
+            HeaderValue::from_bytes(&text).ok()
+        };
+        let headers = [
+            (ETAG, etag_of(&self.attributes).to_http_header().ok()),
+            (LAST_MODIFIED, date(self.modified_in_whole_seconds().into())),
+            (CACHE_CONTROL, value(stored.cache_control)),
+            (EXPIRES, value(stored.expires_text).or_else(|| date(timestamp_from_seconds(stored.expires?)?))),
+        ];
+        error.set_headers(headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect());
+        error
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadConditions {
+    pub(crate) matching: Option<ETagCondition>,
+    pub(crate) none: Option<ETagCondition>,
+    pub(crate) modified: Option<Timestamp>,
+    pub(crate) unmodified: Option<Timestamp>,
+}
+
+impl ReadConditions {
+    /// Checks whether an object meets the conditions, in the order of RFC 9110, section 13.2.2.
+    pub(crate) fn check(&self, object: &Object) -> S3Result<()> {
+        let etag = etag_of(&object.attributes);
+        let modified = Timestamp::from(object.modified_in_whole_seconds());
+        let is = |condition: &ETagCondition| condition.as_etag().is_none_or(|wanted| wanted.weak_cmp(&etag));
+        let is_met = match (&self.matching, &self.unmodified) {
+            (Some(condition), _) => is(condition),
+            (None, since) => since.as_ref().is_none_or(|since| modified <= *since),
+        };
+        if !is_met {
+            return Err(precondition_failed());
+        }
+        let is_new = match (&self.none, &self.modified) {
+            (Some(condition), _) => !is(condition),
+            (None, since) => since.as_ref().is_none_or(|since| modified > *since),
+        };
+        if is_new { Ok(()) } else { Err(object.not_modified_error()) }
+    }
+}
+
+/// Makes the answer to a GET or HEAD. This is a macro, because both have the same fields, but different types.
+macro_rules! response_with_headers {
+    ($output:ident, $object:expr, $part:expr, $sum:expr) => {{
+        let headers = $object.headers();
+        let mut output = $output {
+            accept_ranges: Some("bytes".to_owned()),
+            cache_control: headers.cache_control,
+            content_disposition: headers.content_disposition,
+            content_encoding: headers.content_encoding,
+            content_language: headers.content_language,
+            content_length: i64::try_from($part.range.end - $part.range.start).ok(),
+            content_range: $part.header,
+            content_type: headers.content_type.or_else(|| Some($object.default_content_type().to_owned())),
+            checksum_type: $sum.as_ref().map(S3Checksum::checksum_type),
+            e_tag: Some(etag_of(&$object.attributes)),
+            expires: headers.expires.and_then(timestamp_from_seconds),
+            last_modified: Some($object.modified_in_whole_seconds().into()),
+            metadata: Some(headers.metadata.into_iter().collect()),
+            parts_count: $part.count,
+            website_redirect_location: headers.redirect,
+            ..$output::default()
+        };
+        set_checksum!(output, &$sum);
+        let expires = headers.expires_text.and_then(|text| HeaderValue::try_from(text).ok());
+        S3Response::with_headers(output, expires.map(|text| (EXPIRES, text)).into_iter().collect())
+    }};
+}
+
+struct RequestedRange {
+    range: Range<u64>,
+    /// The header `Content-Range`; `None` if the whole object was requested.
+    header: Option<String>,
+    /// The number of the part, if the client has requested a part of a multipart upload.
+    number: Option<i32>,
+    /// The object's number of parts, if the client has requested a part.
+    count: Option<i32>,
+}
+
+impl RequestedRange {
+    fn new(
+        object: &Object,
+        range: Option<s3s::dto::Range>,
+        part: Option<i32>,
+        context: &RequestContext,
+    ) -> S3Result<Self> {
+        let length = object.length;
+        let range = range.filter(|_| object.matches_if_range(context.header(IF_RANGE.as_str())));
+        let (range, count) = match (range, part) {
+            (None, None) => return Ok(Self { range: 0..length, header: None, number: None, count: None }),
+            (Some(_), Some(_)) => {
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "Cannot specify both Range header and partNumber query parameter"
+                ));
+            }
+            (Some(range), None) => {
+                let unsatisfiable = || s3_error!(InvalidRange, "The requested range is not satisfiable");
+                (range.check(length).map_err(|_| unsatisfiable())?, None)
+            }
+            (None, Some(number)) => part_range(object.content.as_ref(), length, number)?,
+        };
+        let header = (!range.is_empty()).then(|| format!("bytes {}-{}/{length}", range.start, range.end - 1));
+        Ok(Self { range, header, number: part, count })
+    }
+}
+
+/// The range of a part of a multipart upload, and the number of parts.
+pub(crate) fn part_range(
+    content: Option<&ContentRecord>,
+    length: u64,
+    number: i32,
+) -> S3Result<(Range<u64>, Option<i32>)> {
+    let part = content.and_then(|content| content.part);
+    let is_whole = content.is_none_or(|content| !content.etag.contains('-'));
+    let Some(bytes) = part.or(is_whole.then_some(length)) else {
+        return Err(s3_error!(
+            NotImplemented,
+            "the parts of this object have different lengths: request a range of bytes instead"
+        ));
+    };
+    let count = length.div_ceil(bytes.max(1)).max(1);
+    let index =
+        u64::try_from(number).ok().and_then(|number| number.checked_sub(1)).filter(|index| *index < count);
+    let index =
+        index.ok_or_else(|| s3_error!(InvalidRange, "The requested partnumber is not satisfiable"))?;
+    let count = part.and_then(|_| i32::try_from(count).ok());
+    Ok((index * bytes..(index + 1).saturating_mul(bytes).min(length), count))
+}
+
+impl Gateway {
+    pub(crate) async fn open_object(&self, address: &ObjectAddress) -> S3Result<Object> {
+        repeat_if_replaced(|| self.try_open_object(address)).await
+    }
+
+    async fn try_open_object(&self, address: &ObjectAddress) -> S3Result<Object> {
+        if !address.can_exist() {
+            return Err(no_such_key());
+        }
+        if address.is_directory() {
+            let looked =
+                self.store.fs.attributes_with_extended(address.path(), &[DIRECTORY, HEADERS, TAGS]).await;
+            let attributes = looked.map_err(to_no_such_key_or_s3_error)?;
+            if !attributes.is_directory()
+                || DirectoryKind::stored_with(&attributes) != Some(DirectoryKind::Object)
+            {
+                return Err(no_such_key());
+            }
+            return Ok(Object { file: None, attributes, length: 0, content: None });
+        }
+        let opened = self.store.fs.open_with_attributes(address.path(), &[CONTENT, HEADERS, TAGS]).await;
+        let (file, attributes) = match opened {
+            Ok(opened) => opened,
+            // The entry is a FIFO or a device, not an object.
+            Err(error) if failed_with!(error, BadArgument) => return Err(no_such_key()),
+            Err(error) => return Err(self.missing_bucket_or_read_error(address, error).await),
+        };
+        if !may(self.store.user(), &attributes, Right::Read) {
+            return Err(s3_error!(AccessDenied, "the mode of this file does not let the key's user read it"));
+        }
+        Object::of_file(file, attributes).await
+    }
+
+    /// If an object is missing, checks whether its whole bucket is missing, and returns that error instead.
+    async fn missing_bucket_or_read_error(&self, address: &ObjectAddress, error: Error) -> S3Error {
+        if failed_with!(error, NotFound)
+            && let Err(error) = self.store.check_bucket(&address.bucket).await
+        {
+            return error;
+        }
+        to_no_such_key_or_s3_error(error)
+    }
+
+    pub(crate) async fn get_object(
+        &self,
+        context: &RequestContext,
+        input: &GetObjectInput,
+    ) -> S3Result<S3Response<GetObjectOutput>> {
+        refuse_other_versions(input.version_id.as_deref())?;
+        let address = self.store.root.address_of(&input.bucket, &input.key);
+        let conditions = ReadConditions {
+            matching: input.if_match.clone(),
+            none: input.if_none_match.clone(),
+            modified: input.if_modified_since.clone(),
+            unmodified: input.if_unmodified_since.clone(),
+        };
+        let object = self.open_object(&address).await?;
+        conditions.check(&object)?;
+        let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
+        let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
+        let mut answer = response_with_headers!(GetObjectOutput, object, part, sum);
+        answer.output.tag_count = object.tag_count();
+        answer.output.body = Some(match object.file {
+            Some(file) => {
+                Download::begin(file, part.range, self.store.memory.clone(), Some(self.metrics.clone()))
+                    .await?
+            }
+            None => StreamingBlob::from(s3s::Body::empty()),
+        });
+        if input.response_expires.is_some() {
+            answer.headers.remove(EXPIRES);
+        }
+        Ok(answer)
+    }
+
+    pub(crate) async fn head_object(
+        &self,
+        context: &RequestContext,
+        input: &HeadObjectInput,
+    ) -> S3Result<S3Response<HeadObjectOutput>> {
+        refuse_other_versions(input.version_id.as_deref())?;
+        let object = self.open_object(&self.store.root.address_of(&input.bucket, &input.key)).await?;
+        let conditions = ReadConditions {
+            matching: input.if_match.clone(),
+            none: input.if_none_match.clone(),
+            modified: input.if_modified_since.clone(),
+            unmodified: input.if_unmodified_since.clone(),
+        };
+        conditions.check(&object)?;
+        let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
+        let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
+        let mut answer = response_with_headers!(HeadObjectOutput, object, part, sum);
+        if let Some(count) = object.tag_count() {
+            answer.headers.insert("x-amz-tagging-count", count.into());
+        }
+        Ok(answer)
+    }
+
+    async fn checksum_to_send(
+        &self,
+        object: &Object,
+        part: &RequestedRange,
+        is_wanted: bool,
+    ) -> S3Result<Option<S3Checksum>> {
+        match part.number {
+            _ if !is_wanted => Ok(None),
+            Some(number) => self.checksum_of_part(object, number).await,
+            // The stored checksum is for the whole object, so it is not sent with a range.
+            None if part.header.is_some() => Ok(None),
+            None => Ok(object.content.as_ref().and_then(|content| content.sum.clone())),
+        }
+    }
+}
+
+/// Refuses requests for a certain version. Each object has only one version, which S3 calls "null".
+pub(crate) fn refuse_other_versions(version: Option<&str>) -> S3Result<()> {
+    match version {
+        None | Some("null" | "") => Ok(()),
+        Some(_) => Err(s3_error!(
+            NoSuchVersion,
+            "objects have only one version: `gfs undelete` restores deleted objects"
+        )),
+    }
+}
+
+/// `None` outside of the years that an HTTP date can have. Users can store any number with their files.
+pub(crate) fn timestamp_from_seconds(seconds: i64) -> Option<Timestamp> {
+    const YEARS_0_TO_9999: Range<i64> = -62_167_219_200..253_402_300_800;
+    let distance = Duration::from_secs(YEARS_0_TO_9999.contains(&seconds).then_some(seconds)?.unsigned_abs());
+    Some(if seconds < 0 { (UNIX_EPOCH - distance).into() } else { (UNIX_EPOCH + distance).into() })
+}

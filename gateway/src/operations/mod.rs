@@ -1,0 +1,15 @@
+//! The operations of the S3 API. Each checks its parameters, uses the storage, and builds the answer. `dispatch`
+//! lists them all.
+//!
+//! May use: `auth`, `error`, `mapping`, `s3s_fixes`, `storage`, `transfer`.
+
+mod buckets;
+mod copy_object;
+mod delete_objects;
+pub(crate) mod dispatch;
+pub(crate) mod get_object;
+pub(crate) mod list_objects;
+pub(crate) mod multipart;
+pub(crate) mod object_attributes;
+mod put_object;
+pub(crate) mod tagging;

@@ -1,0 +1,63 @@
+//! The tags of objects: their limits, and the calls that read and replace them.
+
+use s3s::dto::Tag;
+use s3s::{S3Result, s3_error};
+
+use crate::auth::request_context::Gateway;
+use crate::error::{repeat_if_replaced, to_replaced_or_s3_error};
+use crate::mapping::object_paths::ObjectAddress;
+use crate::mapping::stored_metadata::{TAGS, Tags, encode_record};
+
+/// Limits on tags, as in S3.
+const TAGS_MAX: usize = 10;
+const TAG_NAME_MAX: usize = 128;
+const TAG_VALUE_MAX: usize = 256;
+
+/// Parses the tags in the header `x-amz-tagging`.
+pub(crate) fn parse_tags(header: Option<&str>) -> S3Result<Tags> {
+    let decode = |text: &str| {
+        let decoded = urlencoding::decode(&text.replace('+', " ")).map(std::borrow::Cow::into_owned);
+        decoded.map_err(|_| s3_error!(InvalidArgument, "The header x-amz-tagging is not URL encoded"))
+    };
+    let pairs = header.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+    let pairs = pairs.map(|pair| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        Ok((decode(name)?, decode(value)?))
+    });
+    validate_tags(pairs.collect::<S3Result<_>>()?)
+}
+
+fn validate_tags(pairs: Vec<(String, String)>) -> S3Result<Tags> {
+    let count = pairs.len();
+    let tags: Tags = pairs.into_iter().collect();
+    if tags.len() < count {
+        return Err(s3_error!(InvalidTag, "Cannot provide multiple Tags with the same key"));
+    }
+    if count > TAGS_MAX {
+        return Err(s3_error!(InvalidTag, "an object can have at most {TAGS_MAX} tags"));
+    }
+    let is_long = |(name, value): (&String, &String)| {
+        name.is_empty() || name.chars().count() > TAG_NAME_MAX || value.chars().count() > TAG_VALUE_MAX
+    };
+    if tags.iter().any(is_long) {
+        return Err(s3_error!(InvalidTag, "A tag key has 1 to 128 characters, a tag value at most 256"));
+    }
+    Ok(tags)
+}
+
+impl Gateway {
+    pub(crate) async fn get_tags(&self, address: &ObjectAddress) -> S3Result<Vec<Tag>> {
+        let tags = self.open_object(address).await?.tags();
+        Ok(tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect())
+    }
+    pub(crate) async fn put_tags(&self, address: &ObjectAddress, tags: Vec<Tag>) -> S3Result<()> {
+        let pairs = tags.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
+        let tags = &validate_tags(pairs.collect())?;
+        repeat_if_replaced(|| async move {
+            let object = self.open_object(address).await?;
+            let set = self.store.fs.set_extended(&object.attributes, TAGS, encode_record(tags)).await;
+            set.map(drop).map_err(to_replaced_or_s3_error)
+        })
+        .await
+    }
+}

@@ -1,0 +1,241 @@
+//! Prepares requests for the library s3s once their signatures have been verified.
+//!
+//! s3s refuses or misreads some requests that S3 accepts, and their headers can't be corrected before, because
+//! the signature covers them. So two services of s3s work one after the other. The first verifies signatures,
+//! and passes every request to [`CorrectingRoute`]. The second one parses the corrected request and calls the gateway.
+
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
+
+use hyper::header::{
+    AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE,
+    CONTENT_TYPE, EXPIRES, HOST, HeaderName, HeaderValue, RANGE,
+};
+use hyper::http::Extensions;
+use hyper::{HeaderMap, Method, StatusCode, Uri};
+use s3s::dto::Range;
+use s3s::route::S3Route;
+use s3s::service::S3Service;
+use s3s::{
+    Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders, s3_error,
+};
+
+use crate::auth::access_check::KeyCache;
+use crate::auth::request_context::{Gateway, RequestContext};
+use crate::auth::signed_headers::{SignedHeaders, parameters_of};
+use crate::auth::user_connections::UserConnections;
+use crate::mapping::stored_metadata::RequestId;
+use crate::transfer::checksums::BodyHasher;
+use crate::transfer::upload::to_body_error;
+
+/// Maximum size of a request body in XML. A list of 10,000 parts with their checksums fits.
+pub(crate) const XML_BYTES_MAX: usize = 4 << 20;
+/// Headers that are stored with an object. s3s refuses some of their values, so the gateway reads them itself
+/// ([`crate::mapping::stored_metadata::StoredHeaders::from_request`]).
+const STORED: [HeaderName; 6] =
+    [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES];
+
+/// Keeps the connection of a request's user open until the answer has been sent.
+#[derive(Clone, Default)]
+pub(crate) struct GatewayInUse(Arc<OnceLock<Arc<Gateway>>>);
+
+/// Receives all requests with a valid signature, or without any.
+pub(crate) struct CorrectingRoute {
+    pub(crate) keys: KeyCache,
+    pub(crate) users: Arc<UserConnections>,
+    /// Executes the requests.
+    pub(crate) service: S3Service,
+    /// `http` or `https`: what the gateway's port speaks.
+    pub(crate) scheme: &'static str,
+}
+
+#[async_trait::async_trait]
+impl S3Route for CorrectingRoute {
+    fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
+        true
+    }
+    /// Lets every request pass here: `call` checks the access key itself.
+    async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
+        Ok(())
+    }
+
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        let S3Request { input: mut body, method, uri, mut headers, extensions, trailing_headers, .. } =
+            request;
+        let credentials = request.credentials.ok_or_else(|| {
+            s3_error!(AccessDenied, "requests must be signed: `gfs key create` makes a key")
+        })?;
+        // Guard unsigned_headers: before anything reads a header.
+        let signed = SignedHeaders::of_request(&uri, &headers)?;
+        signed.enforce(&mut headers)?;
+        let rights = self.keys.find_key(&credentials.access_key).await?;
+        let gateway = self.users.gateway_for(rights.user.as_ref()).await?;
+        if let Some(in_use) = extensions.get::<GatewayInUse>() {
+            in_use.0.get_or_init(|| gateway.clone());
+        }
+        headers.remove(AUTHORIZATION);
+        let uri = move_parameters_to_headers(&uri, &mut headers)?;
+        if needs_xml_checksum_check(&method, &uri) {
+            verify_xml_checksums(&mut body, &headers, trailing_headers.clone()).await?;
+        }
+        let context = RequestContext {
+            rights,
+            gateway,
+            request_id: RequestId::new(headers.get("amz-sdk-invocation-id").and_then(|id| id.to_str().ok())),
+            trailers: trailing_headers,
+            region: request.region.map(|region| region.as_str().to_owned()),
+            location: url_without_query(self.scheme, &uri, &headers),
+            headers: headers.clone(),
+            signed,
+        };
+        remove_headers_s3s_refuses(&method, &mut headers);
+
+        let mut prepared = HttpRequest::new(body);
+        *prepared.method_mut() = method;
+        *prepared.uri_mut() = uri;
+        *prepared.headers_mut() = headers;
+        *prepared.extensions_mut() = extensions;
+        prepared.extensions_mut().insert(Arc::new(context));
+        let answer = self.service.call(prepared).await;
+        let answer =
+            answer.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))?;
+        let (mut parts, body) = answer.into_parts();
+        // s3s answers a HEAD for a range with 200. Caches would take the length of the range for that of the object.
+        if parts.headers.contains_key(CONTENT_RANGE) {
+            parts.status = StatusCode::PARTIAL_CONTENT;
+        }
+        let mut answer = S3Response::with_headers(body, parts.headers);
+        (answer.status, answer.extensions) = (Some(parts.status), parts.extensions);
+        Ok(answer)
+    }
+}
+
+/// Removes headers whose values s3s would refuse, although S3 accepts them.
+fn remove_headers_s3s_refuses(method: &Method, headers: &mut HeaderMap) {
+    for name in STORED {
+        headers.remove(name);
+    }
+    // S3 ignores a range that makes no sense, or asks for several ranges.
+    let is_range = |value: &HeaderValue| value.to_str().is_ok_and(|text| Range::parse(text).is_ok());
+    if matches!(*method, Method::GET | Method::HEAD) && !headers.get(RANGE).is_none_or(is_range) {
+        headers.remove(RANGE);
+    }
+}
+
+/// Turns the parameters `x-amz-..` into headers, and returns the URL without them. Some programs put the
+/// headers of a request into its presigned URL, where s3s ignores them. The result has each parameter in its
+/// one usual encoding.
+pub(crate) fn move_parameters_to_headers(uri: &Uri, headers: &mut HeaderMap) -> S3Result<Uri> {
+    let mut kept = Vec::new();
+    for (name, value) in parameters_of(uri) {
+        let header = name.to_ascii_lowercase();
+        if !header.starts_with("x-amz-") {
+            kept.push(format!("{}={}", urlencoding::encode(&name), urlencoding::encode(&value)));
+        } else if !is_signature_or_checksum_param(&header) {
+            let bad =
+                || s3_error!(InvalidArgument, "the parameter {} is invalid", urlencoding::encode(&name));
+            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| bad())?;
+            let header = HeaderName::from_bytes(header.as_bytes()).map_err(|_| bad())?;
+            headers.entry(header).or_insert(value);
+        }
+    }
+    let path = uri.path();
+    let query = kept.join("&");
+    let address = if query.is_empty() { Cow::Borrowed(path) } else { format!("{path}?{query}").into() };
+    Uri::try_from(&*address).map_err(|error| s3_error!(error, InvalidURI))
+}
+
+/// Whether a parameter belongs to the signature of a presigned URL, or is a checksum. Neither becomes a header:
+/// programs compute such a checksum when they sign the URL, before they know the content, so it would be wrong.
+fn is_signature_or_checksum_param(name: &str) -> bool {
+    let is_checksum = name.starts_with("x-amz-checksum-") || name == "x-amz-sdk-checksum-algorithm";
+    is_checksum
+        || matches!(
+            name,
+            "x-amz-algorithm"
+                | "x-amz-credential"
+                | "x-amz-date"
+                | "x-amz-expires"
+                | "x-amz-signature"
+                | "x-amz-signedheaders"
+                | "x-amz-security-token"
+                | "x-amz-content-sha256"
+        )
+}
+
+fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap) -> String {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let scheme = text("x-forwarded-proto").filter(|scheme| *scheme == "https").unwrap_or(own_scheme);
+    format!("{scheme}://{}{}", text(HOST.as_str()).unwrap_or_default(), uri.path())
+}
+
+/// Whether the request has an XML body whose checksum headers the gateway must verify: s3s does not.
+fn needs_xml_checksum_check(method: &Method, uri: &Uri) -> bool {
+    let is = |wanted: &str| parameters_of(uri).any(|(name, _)| name == wanted);
+    (*method == Method::POST && is("delete")) || (*method == Method::PUT && is("tagging"))
+}
+
+async fn verify_xml_checksums(
+    body: &mut Body,
+    headers: &HeaderMap,
+    trailers: Option<TrailingHeaders>,
+) -> S3Result<()> {
+    let bytes = body.store_all_limited(XML_BYTES_MAX).await.map_err(|error| to_body_error(&*error))?;
+    let mut hasher = BodyHasher::for_request(headers, trailers, None)?;
+    hasher.update(&bytes);
+    hasher.finish_and_verify().map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_in_a_presigned_url_count_like_sent_ones() {
+        let uri = "/b/k?partNumber=1&X-Amz-Signature=s&x-amz-meta-a=b%20c&X-Amz-Acl=public-read\
+                   &x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-tagging=a%3D1&x-id=PutObject";
+        let mut headers =
+            HeaderMap::from_iter([("x-amz-tagging".parse().unwrap(), "sent=1".parse().unwrap())]);
+        let rest = move_parameters_to_headers(&uri.parse().unwrap(), &mut headers).unwrap();
+        assert_eq!(rest, "/b/k?partNumber=1&x-id=PutObject");
+        let found: Vec<_> =
+            headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
+        let wanted = [("x-amz-tagging", "sent=1"), ("x-amz-meta-a", "b c"), ("x-amz-acl", "public-read")];
+        assert_eq!(found, wanted);
+    }
+
+    #[test]
+    fn encoding_of_a_parameter_changes_nothing() {
+        let mut headers = HeaderMap::new();
+        let uri = "/b?delet%65&%78-amz-meta-a=b+c&prefix=a+%2B".parse().unwrap();
+        assert_eq!(move_parameters_to_headers(&uri, &mut headers).unwrap(), "/b?delete=&prefix=a%20%2B");
+        assert_eq!(headers["x-amz-meta-a"], "b c");
+        assert!(needs_xml_checksum_check(&Method::POST, &uri));
+    }
+
+    #[test]
+    fn only_ranges_that_make_sense_are_kept() {
+        for (range, is_kept) in [
+            ("bytes=0-1", true),
+            ("bytes=-5", true),
+            ("bytes=3-1", false),
+            ("bytes=0-1,4-5", false),
+            ("0-9", false),
+            ("items=0-1", false),
+        ] {
+            let mut headers = HeaderMap::from_iter([(RANGE, range.parse().unwrap())]);
+            remove_headers_s3s_refuses(&Method::GET, &mut headers);
+            assert_eq!(headers.contains_key(RANGE), is_kept, "{range}");
+        }
+    }
+
+    #[test]
+    fn location_is_the_url_of_the_object() {
+        let mut headers = HeaderMap::from_iter([(HOST, "h:9000".parse().unwrap())]);
+        let uri: Uri = "/b/a%20b?uploadId=1".parse().unwrap();
+        assert_eq!(url_without_query("http", &uri, &headers), "http://h:9000/b/a%20b");
+        assert_eq!(url_without_query("https", &uri, &headers), "https://h:9000/b/a%20b");
+        headers.insert("x-forwarded-proto", "https".parse().unwrap());
+        assert_eq!(url_without_query("http", &uri, &headers), "https://h:9000/b/a%20b");
+    }
+}

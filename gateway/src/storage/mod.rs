@@ -1,0 +1,9 @@
+//! Objects in the cluster: how they are staged, published and listed, with the rights of a user or of the gateway.
+//!
+//! May use: `access_keys`, `error`, `mapping`, `transfer`.
+
+mod abandoned_uploads;
+pub(crate) mod bucket_walk;
+pub(crate) mod file_permissions;
+pub(crate) mod object_store;
+pub(crate) mod staging;

@@ -1,0 +1,409 @@
+//! Stores objects: first the content, then the name and all attributes in one step.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use bytes::Bytes;
+use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, User, Version};
+use s3s::dto::{ETag, ETagCondition};
+use s3s::{S3Error, S3Result, s3_error};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
+use crate::mapping::object_paths::{BucketRoot, ObjectAddress};
+use crate::mapping::stored_metadata::{
+    CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
+    random_id,
+};
+use crate::transfer::memory_pool::MemoryPool;
+use crate::transfer::upload::{UploadBody, read_body_into_memory, write_body_to_file};
+
+/// Objects of up to this size are stored in one step.
+const SMALL_BYTES: u64 = 1 << 20;
+/// How many times a write is tried if other clients keep changing the object or removing its directory.
+pub(crate) const ATTEMPTS: u32 = 64;
+/// After this many new objects in a row, small ones are stored without a lookup of their key. If a key is taken after
+/// all, that object is sent again.
+const NEW_OBJECTS_BEFORE_GUESS: u32 = 16;
+/// Mode bits that let a program run with the rights of its owner or group. New content never gets them.
+const SET_ID: u32 = 0o6000;
+pub(crate) const SET_GID: u32 = 0o2000;
+/// The mode of new objects, and the default of the masters.
+const FILE_MODE: u32 = 0o644;
+
+/// Access to the cluster, with the rights of one user or of the gateway.
+pub(crate) struct ObjectStore {
+    pub(crate) root: BucketRoot,
+    pub(crate) fs: Gfs,
+    /// A connection with a long timeout, for conditional changes. If one timed out but took effect, the S3 client
+    /// would repeat it, and its own earlier change would make the condition fail.
+    pub(crate) patient: Gfs,
+    pub(crate) memory: MemoryPool,
+    /// The user for whom this store acts; `None` for access keys without a user.
+    pub(crate) acting: Option<Acting>,
+    pub(crate) new_objects_in_a_row: AtomicU32,
+}
+
+/// What an `ObjectStore` needs to act for a user. Dropping it ends the user's sessions.
+pub(crate) struct Acting {
+    pub(crate) user: Arc<User>,
+    /// The connection with the gateway's own rights. Only for the directory of unfinished uploads.
+    pub(crate) own: Gfs,
+    pub(crate) to_close: [Gfs; 2],
+    pub(crate) _place: OwnedSemaphorePermit,
+}
+
+impl Drop for Acting {
+    fn drop(&mut self) {
+        let [fs, patient] = self.to_close.clone();
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { tokio::join!(fs.close(), patient.close()) });
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum WriteCondition {
+    Always,
+    /// The object must not exist yet.
+    New,
+    /// The object must exist and have this ETag.
+    Replacing(ETagCondition),
+}
+
+impl WriteCondition {
+    pub(crate) fn parse(matching: Option<&str>, none: Option<&str>) -> S3Result<Self> {
+        let parse = |header: Option<&str>| {
+            let parsed = header.map(str::parse::<ETagCondition>).transpose();
+            parsed.map_err(|_| s3_error!(InvalidArgument, "a condition is neither an ETag in quotes nor *"))
+        };
+        match (parse(matching)?, parse(none)?) {
+            (None, None) => Ok(Self::Always),
+            (None, Some(ETagCondition::Any)) => Ok(Self::New),
+            (Some(wanted), None) => Ok(Self::Replacing(wanted)),
+            (_, Some(_)) => Err(s3_error!(
+                NotImplemented,
+                "writes support only If-Match with an ETag, or If-None-Match with *"
+            )),
+        }
+    }
+
+    /// Checks the condition against the object that is there, if any.
+    pub(crate) fn check(&self, existing: Option<&Attributes>) -> S3Result<()> {
+        match (self, existing) {
+            (Self::Always, _) | (Self::New, None) => Ok(()),
+            (Self::Replacing(_), None) => Err(no_such_key()),
+            (Self::Replacing(wanted), Some(existing)) if etag_matches(wanted, &etag_of(existing)) => Ok(()),
+            (Self::New | Self::Replacing(_), Some(_)) => Err(precondition_failed()),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HeadersAndTags {
+    pub(crate) headers: StoredHeaders,
+    pub(crate) tags: Tags,
+}
+
+impl HeadersAndTags {
+    pub(crate) fn add_to(&self, changes: Changes) -> Changes {
+        let changes = self.headers.add_unless_empty(changes);
+        if self.tags.is_empty() { changes } else { changes.extended(TAGS, encode_record(&self.tags)) }
+    }
+    /// Adds the changes that replace all headers and tags of an existing entry.
+    pub(crate) fn replace_in(&self, changes: Changes) -> Changes {
+        self.headers.add_to(changes).extended(TAGS, encode_record(&self.tags))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ObjectWrite<'a> {
+    pub(crate) address: &'a ObjectAddress,
+    pub(crate) condition: &'a WriteCondition,
+    /// Tells whether an earlier attempt of the same request has written the object.
+    pub(crate) request_id: &'a RequestId,
+}
+
+/// Where the content of an object is before the object gets its name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ContentSource<'a> {
+    Memory(&'a Bytes),
+    /// A hidden file with this path and length.
+    Hidden(&'a str, u64),
+}
+
+impl ObjectStore {
+    pub(crate) fn user(&self) -> Option<&User> {
+        self.acting.as_ref().map(|acting| &*acting.user)
+    }
+
+    pub(crate) async fn store_object(
+        &self,
+        write: ObjectWrite<'_>,
+        body: UploadBody,
+        description: &HeadersAndTags,
+    ) -> S3Result<ContentRecord> {
+        let memory =
+            if body.length <= SMALL_BYTES { self.memory.try_reserve_small_object(body.length) } else { None };
+        if memory.is_some() {
+            let (bytes, hashed) = read_body_into_memory(body).await?;
+            let content = ContentRecord::new(hashed, write.request_id);
+            let changes = description.add_to(content.add_to(Changes::new()));
+            let stored = self.publish_object(write, ContentSource::Memory(&bytes), changes).await?;
+            return Ok(ContentRecord::stored_with(&stored).unwrap_or(content));
+        }
+        self.check_condition_early(write).await?;
+        let staging = self.staging_for(write.address).await?;
+        let private = New::file().changes(Changes::new().mode(0o600));
+        let (hidden, made) = self.create_staged(&staging, &format!("put-{}", random_id()), private).await?;
+        let stored = async {
+            self.check_quotas(&staging, None, body.length).await?;
+            let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
+            let hashed = write_body_to_file(&file, 0, body, &self.memory).await?;
+            let length = hashed.length;
+            self.check_quotas(&staging, Some(made.id), length).await?;
+            let content = ContentRecord::new(hashed, write.request_id);
+            let changes =
+                description.add_to(content.add_to(Changes::new().replication(None).mode(FILE_MODE)));
+            let stored = self.publish_object(write, ContentSource::Hidden(&hidden, length), changes).await?;
+            Ok(ContentRecord::stored_with(&stored).unwrap_or(content))
+        };
+        let stored = stored.await;
+        if stored.is_err() {
+            self.remove_hidden_best_effort(&hidden).await;
+        }
+        stored
+    }
+
+    /// Fails early, before content is sent or parts are copied. The masters check the condition again at the end.
+    pub(crate) async fn check_condition_early(&self, write: ObjectWrite<'_>) -> S3Result<()> {
+        let ObjectWrite { address, condition, request_id } = write;
+        if *condition == WriteCondition::Always {
+            return Ok(());
+        }
+        let existing = self.look_up_if_present(&address.path()).await?;
+        // If an earlier attempt of this request has stored the object, the condition was met then.
+        let is_own = existing.as_ref().is_some_and(|file| request_id.has_written(file));
+        if is_own { Ok(()) } else { condition.check(existing.as_ref()) }
+    }
+
+    async fn look_up(&self, path: &str) -> Result<Attributes, Error> {
+        self.fs.attributes_with_extended(At::from(path).itself(), &[CONTENT]).await
+    }
+    pub(crate) async fn look_up_if_present(&self, path: &str) -> S3Result<Option<Attributes>> {
+        match self.look_up(path).await {
+            Err(error) if failed_with!(error, NotFound) => Ok(None),
+            looked => looked.map(Some).map_err(to_s3_error),
+        }
+    }
+
+    async fn look_up_and_count_if_new(&self, path: &str) -> S3Result<Option<Attributes>> {
+        let existing = self.look_up_if_present(path).await?;
+        match existing {
+            Some(_) => self.new_objects_in_a_row.store(0, Ordering::Relaxed),
+            None => drop(self.new_objects_in_a_row.fetch_add(1, Ordering::Relaxed)),
+        }
+        Ok(existing)
+    }
+
+    /// Makes the object visible under its key, and checks the condition in the same step. Creates missing directories.
+    pub(crate) async fn publish_object(
+        &self,
+        write: ObjectWrite<'_>,
+        source: ContentSource<'_>,
+        changes: Changes,
+    ) -> S3Result<Attributes> {
+        let ObjectWrite { address, condition, request_id } = write;
+        let path = address.path();
+        let group = match source {
+            ContentSource::Memory(_) => None,
+            ContentSource::Hidden(..) => self.group_of_new_file(address).await?,
+        };
+        let changes = group.into_iter().fold(changes, Changes::group);
+        let mut must_look = false;
+        for _ in 0..ATTEMPTS {
+            let is_small = matches!(source, ContentSource::Memory(_));
+            let is_guess = is_small
+                && !must_look
+                && *condition == WriteCondition::Always
+                && self.new_objects_in_a_row.load(Ordering::Relaxed) >= NEW_OBJECTS_BEFORE_GUESS;
+            let existing = if *condition == WriteCondition::New || is_guess {
+                None
+            } else {
+                self.look_up_and_count_if_new(&path).await?
+            };
+            // The masters make new objects in groups, but replace one at a time.
+            let is_new = is_small && !must_look && existing.is_none() && *condition == WriteCondition::Always;
+            let mut unchanged = None;
+            if let WriteCondition::Replacing(_) = condition {
+                if let Some(own) = existing.as_ref().filter(|file| request_id.has_written(file)) {
+                    return Ok(own.clone());
+                }
+                condition.check(existing.as_ref())?;
+                unchanged = existing.as_ref().map(Attributes::version);
+            }
+            let changes = match &existing {
+                Some(existing) if existing.is_file() => with_owner_and_mode_of(changes.clone(), existing),
+                _ => changes.clone(),
+            };
+            let published = match source {
+                ContentSource::Memory(bytes) if is_new => {
+                    self.fs.write(&path, bytes).changes(changes).only_new().await
+                }
+                ContentSource::Memory(_) | ContentSource::Hidden(..) => {
+                    self.try_publish_object(&path, source, changes, condition, unchanged).await
+                }
+            };
+            match published {
+                Ok(stored) => return Ok(stored),
+                // An object that replaces another one may fit into the quota.
+                Err(error)
+                    if (is_new && failed_with!(error, AlreadyExists))
+                        || (is_guess && failed_with!(error, OverQuota)) =>
+                {
+                    self.new_objects_in_a_row.store(0, Ordering::Relaxed);
+                    must_look = true;
+                }
+                // An earlier attempt of this request may have created the object.
+                Err(error) if failed_with!(error, AlreadyExists) && *condition == WriteCondition::New => {
+                    // If the object was deleted meanwhile, the key is free again.
+                    let Some(existing) = self.look_up_if_present(&path).await? else { continue };
+                    return request_id
+                        .has_written(&existing)
+                        .then_some(existing)
+                        .ok_or_else(precondition_failed);
+                }
+                Err(error) if failed_with!(error, Changed) => {}
+                Err(error) if failed_with!(error, NotFound) => {
+                    self.create_parent_directories(address).await?;
+                    if let ContentSource::Hidden(hidden, _) = source
+                        && self.fs.attributes(hidden).await.is_err_and(|error| failed_with!(error, NotFound))
+                    {
+                        // The hidden file is gone: an earlier attempt has renamed it, or the upload was aborted.
+                        let own = self.look_up(&path).await.ok().filter(|file| request_id.has_written(file));
+                        return own
+                            .ok_or_else(|| s3_error!(NoSuchUpload, "the upload was aborted meanwhile"));
+                    }
+                }
+                // The change may have happened. The next attempt checks this.
+                Err(error) if failed_with!(error, SessionExpired) => {}
+                Err(error) => return Err(to_s3_error(error)),
+            }
+        }
+        Err(too_many_conflicts())
+    }
+
+    async fn try_publish_object(
+        &self,
+        path: &str,
+        source: ContentSource<'_>,
+        changes: Changes,
+        condition: &WriteCondition,
+        unchanged: Option<Version>,
+    ) -> Result<Attributes, Error> {
+        let fs = if *condition == WriteCondition::Always { &self.fs } else { &self.patient };
+        match source {
+            ContentSource::Memory(bytes) => {
+                let write = fs.write(path, bytes).fresh().changes(changes);
+                match unchanged {
+                    Some(version) => write.if_unchanged(version).await,
+                    None if *condition == WriteCondition::Always => write.await,
+                    None => write.only_new().await,
+                }
+            }
+            ContentSource::Hidden(hidden, length) => {
+                let rename = fs.rename(hidden, path).changes(changes).final_length(length);
+                match unchanged {
+                    Some(version) => rename.replace_if_unchanged(version).await,
+                    None if *condition == WriteCondition::Always => rename.replace().await,
+                    None => rename.await,
+                }
+            }
+        }
+    }
+
+    /// Makes the missing directories above an object, and returns the deepest one.
+    pub(crate) async fn create_parent_directories(&self, address: &ObjectAddress) -> S3Result<Attributes> {
+        let mut parent = self.check_bucket(&address.bucket).await?;
+        for directory in address.parent_paths() {
+            let found = match self.fs.attributes(&directory).await {
+                Err(error) if failed_with!(error, NotFound) => {
+                    let changes = DirectoryKind::Implied.add_to(self.changes_for_directory_in(&parent));
+                    match self.fs.make(&directory, New::directory().changes(changes)).await {
+                        Err(error) if failed_with!(error, AlreadyExists) => {
+                            self.fs.attributes(&directory).await
+                        }
+                        made => made,
+                    }
+                }
+                found => found,
+            };
+            parent = match found {
+                Ok(found) if found.is_directory() => found,
+                Ok(_) => return Err(to_s3_error(Cause::NotADirectory { path: directory })),
+                // A directory was just removed together with its last object. The caller tries again.
+                Err(error) if failed_with!(error, NotFound) => break,
+                Err(error) => return Err(to_s3_error(error)),
+            };
+        }
+        Ok(parent)
+    }
+
+    /// The mode and group of a new directory. S3 has no umask, and a prefix is no place of its own for its clients.
+    /// So it takes both from its parent, unless that would shut out the parent's owner or group.
+    pub(crate) fn changes_for_directory_in(&self, parent: &Attributes) -> Changes {
+        let group = parent.group.unwrap_or(0);
+        let is_group_like_others = (parent.mode >> 3) & 0o7 == parent.mode & 0o7;
+        let is_member = |user: &User| user.gid == group || user.groups.contains(&group);
+        let inherited = Changes::new().mode(parent.mode | 0o700).group(group);
+        match self.user() {
+            None if parent.mode & SET_GID != 0 => parent.owner.into_iter().fold(inherited, Changes::owner),
+            Some(user) if parent.mode & SET_GID != 0 || is_group_like_others || is_member(user) => inherited,
+            Some(_) | None => Changes::new(),
+        }
+    }
+
+    pub(crate) async fn check_bucket(&self, path: &str) -> S3Result<Attributes> {
+        match self.fs.attributes(path).await {
+            Ok(bucket) if bucket.is_directory() => Ok(bucket),
+            Err(error) if !failed_with!(error, NotFound | NotADirectory) => Err(to_s3_error(error)),
+            Ok(_) | Err(_) => Err(s3_error!(NoSuchBucket, "The specified bucket does not exist")),
+        }
+    }
+
+    /// Removes a hidden file or directory. If this fails, the entry is removed later, like an abandoned upload.
+    pub(crate) async fn remove_hidden_best_effort(&self, hidden: &str) {
+        if let Err(error) = self.fs.remove(hidden).recursive().forever().await
+            && !failed_with!(error, NotFound)
+        {
+            tracing::debug!(path = ?hidden, %error, "can't remove an unfinished upload: it is removed later");
+        }
+    }
+}
+
+/// Adds the owner and mode of a replaced file to the changes of the new one. If the gateway acts for a user, the
+/// masters ignore an owner or group that this user may not set.
+fn with_owner_and_mode_of(changes: Changes, replaced: &Attributes) -> Changes {
+    let changes = changes.mode(mode_without_set_id(replaced));
+    let changes = replaced.owner.map_or(changes.clone(), |owner| changes.owner(owner));
+    replaced.group.map_or(changes.clone(), |group| changes.group(group))
+}
+pub(crate) fn mode_without_set_id(file: &Attributes) -> u32 {
+    file.mode & !SET_ID
+}
+
+/// The answer if a change does not succeed in many attempts.
+pub(crate) fn too_many_conflicts() -> S3Error {
+    s3_error!(
+        ConditionalRequestConflict,
+        "other clients keep changing this object or deleting its directory: try again later"
+    )
+}
+
+/// Whether an ETag meets the condition of a write. Weak ETags never do.
+pub(crate) fn etag_matches(condition: &ETagCondition, etag: &ETag) -> bool {
+    match condition {
+        ETagCondition::Any => true,
+        ETagCondition::ETag(wanted) => wanted.strong_cmp(etag),
+    }
+}

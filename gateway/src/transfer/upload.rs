@@ -1,0 +1,123 @@
+//! Receives the content of objects, and writes it into files.
+
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt;
+use gfs_client::fs::{File, Writer};
+use s3s::dto::StreamingBlob;
+use s3s::{S3Error, S3Result, s3_error};
+
+use crate::error::to_s3_error;
+use crate::transfer::checksums::{BodyDigest, BodyHasher};
+use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, UNIT_BYTES};
+
+/// A client that needs longer than this for 1 MiB is slow: its reservation shrinks to one unit in flight.
+const SLOW: Duration = Duration::from_millis(500);
+
+pub(crate) struct UploadBody {
+    pub(crate) stream: StreamingBlob,
+    pub(crate) length: u64,
+    pub(crate) hasher: BodyHasher,
+}
+
+pub(crate) async fn read_body_into_memory(mut body: UploadBody) -> S3Result<(Bytes, BodyDigest)> {
+    let length = usize::try_from(body.length).unwrap_or_default();
+    let mut bytes = BytesMut::with_capacity(length);
+    while let Some(data) = read_body_piece(&mut body, bytes.len() as u64).await? {
+        bytes.extend_from_slice(&data);
+    }
+    Ok((bytes.freeze(), body.hasher.finish_and_verify()?))
+}
+
+pub(crate) async fn write_body_to_file(
+    file: &File,
+    offset: u64,
+    mut body: UploadBody,
+    memory: &MemoryPool,
+) -> S3Result<BodyDigest> {
+    let mut position = offset;
+    let mut is_at_end = false;
+    let mut reservation = memory.reserve_for_upload_or_time_out().await;
+    // Until memory can be reserved, write each piece as it arrives.
+    while reservation.is_none() && !is_at_end {
+        match read_body_piece(&mut body, position - offset).await? {
+            Some(data) => {
+                let length = data.len() as u64;
+                file.write_at(position, data).await.map_err(to_s3_error)?;
+                position += length;
+                reservation = memory.try_reserve_one_unit();
+            }
+            None => is_at_end = true,
+        }
+    }
+    let mut writer = writer_for_reserved_memory(file, position, reservation.as_ref());
+    // The bytes of the current unit, and how long the client has needed to send them.
+    let mut received = 0;
+    let mut waited = Duration::ZERO;
+    while !is_at_end {
+        let asked = Instant::now();
+        let data = read_body_piece(&mut body, writer.position() - offset).await?;
+        waited += asked.elapsed();
+        let Some(data) = data else {
+            is_at_end = true;
+            continue;
+        };
+        writer.write_slice(&data).await.map_err(to_s3_error)?;
+        received += data.len() as u64;
+        if received < UNIT_BYTES {
+            continue;
+        }
+        if let Some(reservation) =
+            reservation.as_mut().filter(|reservation| waited > SLOW && reservation.covers_full_window())
+        {
+            writer.narrow_window();
+            reservation.shrink_to_one_unit();
+        }
+        (received, waited) = (0, Duration::ZERO);
+    }
+    writer.finish().await.map_err(to_s3_error)?;
+    body.hasher.finish_and_verify()
+}
+
+/// A writer with a full window in flight, or with one unit if less memory is reserved.
+pub(crate) fn writer_for_reserved_memory(
+    file: &File,
+    offset: u64,
+    reservation: Option<&MemoryReservation>,
+) -> Writer {
+    let mut writer = file.writer(offset);
+    if !reservation.is_some_and(MemoryReservation::covers_full_window) {
+        writer.narrow_window();
+    }
+    writer
+}
+
+/// Reads the next bytes of a body. `received` is the number of bytes received before.
+/// Fails if the body is longer or shorter than announced.
+async fn read_body_piece(body: &mut UploadBody, received: u64) -> S3Result<Option<Bytes>> {
+    let data = body.stream.next().await.transpose().map_err(|error| to_body_error(&*error))?;
+    let received = received + data.as_ref().map_or(0, |data| data.len() as u64);
+    if received > body.length || data.is_none() && received < body.length {
+        return Err(s3_error!(
+            IncompleteBody,
+            "You did not provide the number of bytes specified by the Content-Length HTTP header"
+        ));
+    }
+    if let Some(data) = &data {
+        body.hasher.update(data);
+    }
+    Ok(data)
+}
+
+pub(crate) fn to_body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
+    let text = error.to_string();
+    // These errors are recognized by their texts, because their types are private.
+    if text.contains("Sha256Mismatch") {
+        return s3_error!(BadDigest, "the body does not match x-amz-content-sha256");
+    }
+    if text.contains("SignatureMismatch") {
+        return s3_error!(SignatureDoesNotMatch, "the signature of a chunk does not match");
+    }
+    s3_error!(IncompleteBody, "the body can't be read: {text}")
+}
