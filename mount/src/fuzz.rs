@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gfs_fuzz::{Dice, Target};
 
-use crate::kept::{KeptChanges, KeptFileInfo};
+use crate::unsaved_on_disk::format::{KeptChanges, KeptFileInfo};
 
 const TARGET: Target = Target::new("kept", kept);
 

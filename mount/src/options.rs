@@ -2,8 +2,8 @@
 
 use rustix::mount::MountFlags;
 
-use crate::memory::MEMORY_BYTES;
-use crate::table::MountTableEntry;
+use crate::memory_limit::MEMORY_BYTES;
+use crate::mount_table::MountTableEntry;
 
 /// The options of `mount` that switch a flag of the kernel on or off.
 const FLAGS: [(&str, MountFlags, bool); 13] = [

@@ -1,0 +1,10 @@
+//! What the mount remembers about names and attributes, and what it knows about the caches of the kernel.
+//!
+//! May use: `attributes`, `errno`.
+
+pub(crate) mod directory_cache;
+pub(crate) mod entry_paths;
+pub(crate) mod kernel_invalidation;
+pub(crate) mod kernel_names;
+pub(crate) mod pinned_files;
+pub(crate) mod recent_map;

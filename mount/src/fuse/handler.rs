@@ -1,0 +1,770 @@
+//! Answers the calls of the kernel. A call that has to wait gets its own task, so that it delays no other.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use fuser::{
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags,
+    INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents,
+    PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
+    ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+};
+use futures::FutureExt;
+use gfs_client::fs::Remove;
+use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, OFlags};
+use tokio::runtime::Handle;
+use tokio::sync::SetOnce;
+
+use crate::attributes::conversion::{self, MISSING, placeholder_attributes};
+use crate::attributes::update::AttributeUpdate;
+use crate::caches::kernel_names::Caller;
+use crate::errno::into_errno;
+use crate::fuse::reply::{GENERATION, reply_attributes, reply_empty, reply_entry, reply_xattr};
+use crate::open_files::handles::{Access, Caching, ReportingCall};
+use crate::open_files::inode::SaveScope;
+use crate::operations::free_space;
+use crate::operations::readdir::OpenDirectory;
+use crate::operations::tree::{KernelEntry, NewEntry, Tree};
+
+/// Maximum size of one request. By default, Linux sends no larger ones.
+const REQUEST_BYTES_MAX: u32 = 1 << 20;
+/// Maximum number of background requests that the kernel may send at a time, for example to read ahead.
+const BACKGROUND_MAX: u16 = 128;
+/// Estimated size of an entry in an answer to `readdir`. It decides how many entries are fetched for one answer.
+const NAMED_BYTES: usize = 32;
+/// Estimated size of an entry in an answer to `readdirplus`, which includes the attributes.
+const LISTED_BYTES: usize = 160;
+/// Longest name in bytes.
+const NAME_BYTES_MAX: u32 = 255;
+/// The number of files that `df -i` shows. In fact the number is not limited, but programs expect one.
+const FILES_MAX: u64 = 1 << 32;
+
+/// The first two names in each directory listing, each with the position after it.
+const DOTS: [(u64, &str); 2] = [(1, "."), (DOTS_END, "..")];
+const DOTS_END: u64 = 2;
+
+/// Passes the kernel's calls on to the mounted tree.
+pub(crate) struct FuseHandler {
+    /// Set when the cluster was reached.
+    tree: Arc<SetOnce<Arc<Tree>>>,
+    /// How long a call waits for the first connection to the cluster.
+    patience: Duration,
+    runtime: Handle,
+    /// Open directories. Locked briefly, never across `.await`.
+    listings: Arc<Mutex<BTreeMap<u64, Arc<OpenDirectory>>>>,
+    next_listing: AtomicU64,
+    /// The `Access` for read-only opens: `CachedRead` if this kernel can't `mmap` files opened for direct I/O.
+    read_access: Access,
+}
+
+impl FuseHandler {
+    pub(crate) fn new(tree: Arc<SetOnce<Arc<Tree>>>, patience: Duration, runtime: Handle) -> Self {
+        Self {
+            tree,
+            patience,
+            runtime,
+            listings: Arc::default(),
+            next_listing: AtomicU64::new(1),
+            read_access: Access::CachedRead,
+        }
+    }
+
+    /// Answers a call: at once if nothing has to be waited for, else in the background.
+    fn answer<F>(&self, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let _runtime = self.runtime.enter();
+        let Some(tree) = self.tree.get() else { return self.answer_when_connected(answer) };
+        let mut answer = Box::pin(answer(tree.clone()));
+        // Passing a call to another thread takes longer than most answers from memory.
+        if answer.as_mut().now_or_never().is_none() {
+            self.runtime.spawn(answer);
+        }
+    }
+    /// Waits in the background until the cluster is reached, then answers the call.
+    fn answer_when_connected<F>(&self, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let tree = self.tree.clone();
+        let patience = self.patience;
+        self.runtime.spawn(async move {
+            // A call that is dropped without an answer fails with EIO.
+            if let Ok(tree) = tokio::time::timeout(patience, tree.wait()).await {
+                answer(tree.clone()).await;
+            }
+        });
+    }
+    fn make(
+        &self,
+        caller: Caller,
+        parent: INodeNo,
+        name: &OsStr,
+        target: Option<&OsStr>,
+        wanted: NewEntry,
+        reply: ReplyEntry,
+    ) {
+        let name = name.to_owned();
+        let target = target.map(OsStr::to_owned);
+        self.answer(move |tree| async move {
+            let parent = tree.view.entry_id(parent);
+            let make = tree.make((parent, &name), &wanted, target.as_deref());
+            reply_entry(&tree, reply, tree.change_names(caller, &[parent], make).await);
+        });
+    }
+    fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
+        self.listings.lock().get(&handle.0).cloned()
+    }
+}
+
+fn to_open_flags(flags: i32) -> OFlags {
+    OFlags::from_bits_retain(flags.cast_unsigned())
+}
+/// How the kernel should cache an opened file. Files that are opened to append are not cached: the kernel
+/// would split an appended record at page borders.
+fn cache_flags(how: OFlags, caching: Caching) -> FopenFlags {
+    match (how.contains(OFlags::APPEND), caching) {
+        (true, _) | (false, Caching::Bypass) => FopenFlags::FOPEN_DIRECT_IO,
+        (false, Caching::Keep) => FopenFlags::FOPEN_KEEP_CACHE,
+        (false, Caching::Drop) => FopenFlags::empty(),
+    }
+}
+fn file_type_of_mode(mode: u32) -> Option<FileType> {
+    Some(match rustix::fs::FileType::from_raw_mode(mode) {
+        rustix::fs::FileType::RegularFile => FileType::RegularFile,
+        rustix::fs::FileType::Fifo => FileType::NamedPipe,
+        rustix::fs::FileType::Socket => FileType::Socket,
+        rustix::fs::FileType::CharacterDevice => FileType::CharDevice,
+        rustix::fs::FileType::BlockDevice => FileType::BlockDevice,
+        rustix::fs::FileType::Directory | rustix::fs::FileType::Symlink | rustix::fs::FileType::Unknown => {
+            return None;
+        }
+    })
+}
+
+impl Filesystem for FuseHandler {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // Without AUTO_INVAL_DATA, a program could read old pages after another host has written. Without
+        // HANDLE_KILLPRIV_V2, each write would first ask for an extended attribute. With ASYNC_DIO, the parts of a large
+        // append could arrive in any order.
+        let wanted = InitFlags::FUSE_AUTO_INVAL_DATA
+            | InitFlags::FUSE_DO_READDIRPLUS
+            | InitFlags::FUSE_READDIRPLUS_AUTO
+            | InitFlags::FUSE_PARALLEL_DIROPS
+            | InitFlags::FUSE_CACHE_SYMLINKS
+            | InitFlags::FUSE_EXPORT_SUPPORT
+            | InitFlags::FUSE_HANDLE_KILLPRIV_V2
+            | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+        if let Err(lacking) = config.add_capabilities(wanted & config.capabilities()) {
+            tracing::warn!(?lacking, "the kernel refuses FUSE capabilities");
+        }
+        if config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
+            self.read_access = Access::Read;
+        }
+        // If the kernel refuses a value, use the nearest possible one.
+        if let Err(nearest) = config.set_max_write(REQUEST_BYTES_MAX) {
+            config.set_max_write(nearest).map_err(|_| io::ErrorKind::InvalidInput)?;
+        }
+        if let Err(nearest) = config.set_max_background(BACKGROUND_MAX) {
+            config.set_max_background(nearest).map_err(|_| io::ErrorKind::InvalidInput)?;
+        }
+        Ok(())
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        self.answer(move |tree| async move {
+            // A name that is not UTF-8 can't exist in the cluster.
+            let Ok(name) = conversion::utf8_name(&name) else { return reply.error(Errno::ENOENT) };
+            if name.len() > NAME_BYTES_MAX as usize {
+                return reply.error(Errno::ENAMETOOLONG);
+            }
+            let id = tree.view.entry_id(parent);
+            let shown = match name {
+                // An NFS server looks up `.` and `..` to resolve the inode numbers in its file handles.
+                "." => tree.attributes(id, false).await,
+                ".." => tree.parent_of(id).await,
+                name => tree.look_up(caller, (id, name)).await,
+            };
+            match shown {
+                // A reply with inode number 0 makes the kernel cache briefly that the name is missing. That saves
+                // calls, because programs look up a name several times before they create the file.
+                Err(Errno::ENOENT) => {
+                    let missing = placeholder_attributes(INodeNo(0));
+                    reply.entry_with_ttls(&MISSING, &MISSING, &missing, GENERATION);
+                }
+                shown => reply_entry(&tree, reply, shown),
+            }
+        });
+    }
+    fn forget(&self, _: &Request, ino: INodeNo, count: u64) {
+        if let Some(tree) = self.tree.get() {
+            tree.forget(tree.view.entry_id(ino), count);
+        }
+    }
+    fn getattr(&self, request: &Request, ino: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
+        let caller = Caller(request.pid());
+        // The kernel passes a handle only before a read or seek, not for `fstat`.
+        let is_for_read = handle.is_some();
+        self.answer(move |tree| async move {
+            reply_attributes(&tree, reply, tree.stat(caller, tree.view.entry_id(ino), is_for_read).await);
+        });
+    }
+    fn statx(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        _: Option<FileHandle>,
+        _: u32,
+        _: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        let caller = Caller(request.pid());
+        self.answer(move |tree| async move {
+            match tree.stat(caller, tree.view.entry_id(ino), false).await {
+                Ok(shown) => {
+                    tree.record_answer(&shown);
+                    let btime = Some(shown.entry.created);
+                    reply.statx(
+                        &shown.validity.attributes,
+                        &StatxAttr { btime, ..StatxAttr::from(shown.attributes) },
+                    );
+                }
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn setattr(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        mode: Option<u32>,
+        owner: Option<u32>,
+        group: Option<u32>,
+        length: Option<u64>,
+        accessed: Option<TimeOrNow>,
+        modified: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        handle: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        unprivileged: bool,
+        reply: ReplyAttr,
+    ) {
+        let caller = Caller(request.pid());
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            let owner = owner.map(|owner| tree.view.users.apply(owner));
+            let group = group.map(|group| tree.view.groups.apply(group));
+            let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
+            let changed = match handle {
+                Some(_) => tree.set_attributes(id, update).await,
+                None => tree.set_attributes_by_name(id, update).await,
+            };
+            reply_attributes(&tree, reply, tree.refuse_if_gone(caller, id, changed));
+            // This reply gives the kernel a new modification time without making it drop its cached pages. It
+            // would then miss changes by other hosts, so drop the pages here.
+            if let Some(file) = tree.files.find(id) {
+                file.drop_cached_pages();
+            }
+        });
+    }
+
+    fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
+        let caller = Caller(request.pid());
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            match tree.refuse_if_gone(caller, id, tree.read_link(id).await) {
+                Ok(target) => reply.data(target.as_bytes()),
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        device: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let Some(kind) = file_type_of_mode(mode) else { return reply.error(Errno::EINVAL) };
+        self.make(Caller(request.pid()), parent, name, None, NewEntry { kind, mode, owner, device }, reply);
+    }
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let wanted = NewEntry { kind: FileType::Directory, mode, owner, device: 0 };
+        self.make(Caller(request.pid()), parent, name, None, wanted, reply);
+    }
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let wanted = NewEntry { kind: FileType::Symlink, mode: 0o777, owner, device: 0 };
+        self.make(Caller(request.pid()), parent, name, Some(target.as_os_str()), wanted, reply);
+    }
+    fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            let parent = tree.view.entry_id(parent);
+            let link = tree.link(caller, id, (parent, &name));
+            reply_entry(&tree, reply, tree.change_names(caller, &[id, parent], link).await);
+        });
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        self.answer(move |tree| async move {
+            let at = (tree.view.entry_id(parent), name.as_os_str());
+            let remove = tree.remove(at, Remove::only_file);
+            reply_empty(reply, tree.change_names(caller, &[at.0], remove).await);
+        });
+    }
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        self.answer(move |tree| async move {
+            let at = (tree.view.entry_id(parent), name.as_os_str());
+            reply_empty(reply, tree.change_names(caller, &[at.0], tree.remove_directory(at)).await);
+        });
+    }
+    fn rename(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        let new_name = new_name.to_owned();
+        self.answer(move |tree| async move {
+            let from = tree.view.entry_id(parent);
+            let to = tree.view.entry_id(new_parent);
+            let rename = tree.rename((from, &name), (to, &new_name), flags);
+            reply_empty(reply, tree.change_names(caller, &[from, to], rename).await);
+        });
+    }
+
+    fn open(&self, request: &Request, ino: INodeNo, how: OpenFlags, _: bool, reply: ReplyOpen) {
+        let caller = Caller(request.pid());
+        let access = if how.acc_mode() == OpenAccMode::O_RDONLY { self.read_access } else { Access::Write };
+        let wanted = match how.acc_mode() {
+            OpenAccMode::O_RDONLY => rustix::fs::Access::READ_OK,
+            OpenAccMode::O_WRONLY => rustix::fs::Access::WRITE_OK,
+            OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
+        };
+        self.answer(move |tree| async move {
+            match tree.open(caller, tree.view.entry_id(ino), access, wanted).await {
+                Ok((handle, caching)) => {
+                    reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
+                }
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        how: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
+        self.answer(move |tree| async move {
+            let parent = tree.view.entry_id(parent);
+            let create = tree.create(caller, (parent, &name), &wanted, to_open_flags(how));
+            match tree.change_names(caller, &[parent], create).await {
+                Ok((made, handle)) => {
+                    tree.record_answer(&made);
+                    let handle = FileHandle(handle);
+                    let how = cache_flags(to_open_flags(how), Caching::Drop);
+                    reply.created(&made.validity.attributes, &made.attributes, GENERATION, handle, how);
+                }
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn read(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.answer(move |tree| async move {
+            let read = async { tree.files.handle(handle.0)?.read(offset, size).await };
+            match read.await {
+                Ok(data) => reply.data(&data),
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn write(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        data: &[u8],
+        how: WriteFlags,
+        opened: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let (data, length) = (Bytes::copy_from_slice(data), data.len());
+        // Pages of a mapped file are written at their offset, even if the file was opened to append.
+        let opened = to_open_flags(opened.0);
+        let is_page = how.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let appends = opened.contains(OFlags::APPEND) && !is_page;
+        // For `O_SYNC` and `O_DSYNC`, sync only direct writes here: after a cached write, the kernel calls
+        // `fsync`.
+        let is_direct = !is_page && opened.intersects(OFlags::APPEND | OFlags::DIRECT);
+        let synced = match (opened.contains(OFlags::SYNC), opened.contains(OFlags::DSYNC)) {
+            (true, _) => Some(SaveScope::All),
+            (false, is_data) => is_data.then_some(SaveScope::Data),
+        };
+        let unprivileged = how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        self.answer(move |tree| async move {
+            let write = async {
+                let handle = tree.files.handle(handle.0)?;
+                if unprivileged {
+                    tree.clear_set_id_bits(&handle.file).await?;
+                }
+                handle.write(Some(offset).filter(|_| !appends), data).await?;
+                match synced.filter(|_| is_direct) {
+                    Some(what) => handle.save(ReportingCall::Write, what).await,
+                    None => Ok(()),
+                }
+            };
+            match write.await {
+                Ok(()) => reply.written(u32::try_from(length).unwrap_or(u32::MAX)),
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn flush(&self, _: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
+        self.answer(move |tree| async move {
+            let save = async {
+                let handle = tree.files.handle(handle.0)?;
+                match tree.closes_fast {
+                    true => handle.close_fast(&tree.files).await,
+                    false => handle.save(ReportingCall::Close, SaveScope::All).await,
+                }
+            };
+            reply_empty(reply, save.await);
+        });
+    }
+    fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
+        let what = if only_data { SaveScope::Data } else { SaveScope::All };
+        self.answer(move |tree| async move {
+            let save = async { tree.files.handle(handle.0)?.save(ReportingCall::Sync, what).await };
+            reply_empty(reply, save.await);
+        });
+    }
+    fn release(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.answer(move |tree| async move {
+            tree.files.release_handle(handle.0);
+            reply.ok();
+        });
+    }
+    fn fallocate(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        // Only plain `fallocate` is supported: the cluster can neither reserve space nor punch holes.
+        if !FallocateFlags::from_bits_retain(mode.cast_unsigned()).is_empty() {
+            return reply.error(Errno::EOPNOTSUPP);
+        }
+        let is_root = request.uid() == Some(0);
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            let grow = async {
+                let end = offset.checked_add(length).ok_or(Errno::EFBIG)?;
+                if !is_root {
+                    tree.clear_set_id_bits(&tree.files.handle(handle.0)?.file).await?;
+                }
+                let growth = end.saturating_sub(tree.attributes(id, true).await?.attributes.size);
+                if growth > 0 {
+                    tree.check_fits_free_space(growth).await?;
+                    let update = AttributeUpdate { length: Some(end), ..AttributeUpdate::default() };
+                    tree.set_attributes(id, update).await?;
+                }
+                Ok(())
+            };
+            reply_empty(reply, grow.await);
+        });
+    }
+
+    fn opendir(&self, request: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let caller = Caller(request.pid());
+        let number = self.next_listing.fetch_add(1, Ordering::Relaxed);
+        let listings = self.listings.clone();
+        self.answer(move |tree| async move {
+            if let Err(error) = tree.check_may_list(caller, tree.view.entry_id(ino)).await {
+                return reply.error(error);
+            }
+            listings.lock().insert(number, Arc::new(OpenDirectory::new(tree.view.entry_id(ino))));
+            reply.opened(FileHandle(number), FopenFlags::empty());
+        });
+    }
+    fn readdir(&self, _: &Request, ino: INodeNo, handle: FileHandle, from: u64, mut reply: ReplyDirectory) {
+        let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
+        self.answer(move |tree| async move {
+            for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
+                if reply.add(ino, position, FileType::Directory, name) {
+                    return reply.ok();
+                }
+            }
+            let count = reply.remaining_capacity() / NAMED_BYTES;
+            match tree.list(&listing, from.saturating_sub(DOTS_END), count).await {
+                Ok(entries) => {
+                    for (KernelEntry { entry, attributes, .. }, next) in entries {
+                        if reply.add(attributes.ino, next + DOTS_END, attributes.kind, &entry.name) {
+                            break;
+                        }
+                    }
+                    reply.ok();
+                }
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn readdirplus(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        handle: FileHandle,
+        from: u64,
+        mut reply: ReplyDirectoryPlus,
+    ) {
+        let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
+        self.answer(move |tree| async move {
+            for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
+                // The kernel already knows the attributes of `.` and `..`.
+                if reply.add(ino, position, name, &Duration::ZERO, &placeholder_attributes(ino), GENERATION) {
+                    return reply.ok();
+                }
+            }
+            let count = reply.remaining_capacity() / LISTED_BYTES;
+            match tree.list(&listing, from.saturating_sub(DOTS_END), count).await {
+                Ok(entries) => {
+                    for (shown, next) in entries {
+                        let KernelEntry { entry, attributes, .. } = &shown;
+                        let valid = tree.validity_of_listed(listing.id, &shown);
+                        if reply.add(
+                            attributes.ino,
+                            next + DOTS_END,
+                            &entry.name,
+                            &valid,
+                            attributes,
+                            GENERATION,
+                        ) {
+                            break;
+                        }
+                        tree.record_listed(listing.id, &shown, valid);
+                    }
+                    reply.ok();
+                }
+                Err(error) => reply.error(error),
+            }
+        });
+    }
+    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        self.listings.lock().remove(&handle.0);
+        reply.ok();
+    }
+    fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.answer(move |tree| async move {
+            // FUSE doesn't get `sync(2)` calls. As a substitute, `fsync` of the mount's root saves all files.
+            if ino == INodeNo::ROOT {
+                return reply_empty(reply, tree.files.save_all().await);
+            }
+            // Only new files in claimed directories need saving: other changes of names are already durable.
+            tree.files.announce_new_files(Some(tree.view.entry_id(ino))).await;
+            reply.ok();
+        });
+    }
+
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+        self.answer(move |tree| async move {
+            match tree.space.block_counts(&tree.fs, tree.view.root).await {
+                Ok(blocks) => {
+                    let all = blocks.all;
+                    let free = blocks.free;
+                    let size = free_space::BLOCK_BYTES;
+                    reply.statfs(all, free, free, FILES_MAX, FILES_MAX, size, NAME_BYTES_MAX, size);
+                }
+                Err(error) => reply.error(into_errno(error)),
+            }
+        });
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        how: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        let value = value.to_vec();
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            reply_empty(
+                reply,
+                tree.refuse_if_gone(caller, id, tree.set_extended(id, &name, value, how).await),
+            );
+        });
+    }
+    fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_value(id, &name).await), room);
+        });
+    }
+    fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
+        let caller = Caller(request.pid());
+        let is_root = request.uid() == Some(0);
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_names(id, is_root).await), room);
+        });
+    }
+    fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
+        let name = name.to_owned();
+        self.answer(move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            reply_empty(reply, tree.refuse_if_gone(caller, id, tree.remove_extended(id, &name).await));
+        });
+    }
+
+    // After the answer ENOSYS, the kernel handles these calls itself and does not send them again.
+    fn access(&self, _: &Request, _: INodeNo, _: AccessFlags, reply: ReplyEmpty) {
+        reply.error(Errno::ENOSYS);
+    }
+    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
+        reply.error(Errno::ENOSYS);
+    }
+    fn copy_file_range(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: u64,
+        _: INodeNo,
+        _: FileHandle,
+        _: u64,
+        _: u64,
+        _: CopyFileRangeFlags,
+        reply: ReplyWrite,
+    ) {
+        reply.error(Errno::ENOSYS);
+    }
+    fn poll(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: PollNotifier,
+        _: PollEvents,
+        _: PollFlags,
+        reply: ReplyPoll,
+    ) {
+        reply.error(Errno::ENOSYS);
+    }
+    fn tmpfile(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: u32,
+        _: u32,
+        _: i32,
+        _: bool,
+        _: Owner,
+        reply: ReplyCreate,
+    ) {
+        reply.error(Errno::ENOSYS);
+    }
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+        reply: ReplyIoctl,
+    ) {
+        reply.error(Errno::ENOTTY);
+    }
+}

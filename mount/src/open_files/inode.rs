@@ -1,0 +1,648 @@
+//! One file in use: its unsaved changes, its content, and the attributes that programs see.
+//!
+//! Locks are taken in this order: `content`, the maps of [`OpenFiles`], `usage`, `state`. Only `content` is held while the
+//! cluster is asked.
+//!
+//! [`OpenFiles`]: crate::open_files::handles::OpenFiles
+
+mod conflict_copy;
+mod keep_after_delete;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fuser::Errno;
+use gfs_client::fs::{Attributes, Cause, EntryId, Error, File, Gfs, Result};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+pub(crate) use self::keep_after_delete::{COPIES_BYTES_MAX, ContentCopy, Protection};
+use crate::attributes::conversion::KernelView;
+use crate::attributes::update::AttributeUpdate;
+use crate::caches::directory_cache::DirectoryCache;
+use crate::caches::entry_paths::EntryNames;
+use crate::caches::kernel_invalidation::KernelCacheInvalidator;
+use crate::errno::{KernelResult, into_errno, is_not_found, to_errno};
+use crate::open_files::deferred_create::UnannouncedFiles;
+use crate::open_files::handles::Access;
+use crate::open_files::read_ahead::ReadAhead;
+use crate::open_files::visible_attributes::{
+    AttributeDifference, AttributeReport, ContentVersion, FileState, UnsavedChanges,
+};
+use crate::open_files::write_buffer::WriteBuffer;
+
+/// Writes that no program has synced are saved after this time, so that other hosts see them.
+const SAVE_AFTER: Duration = Duration::from_secs(3);
+/// Attributes that programs set on a file without unsaved writes are saved after this time, together.
+const SOON: Duration = Duration::from_millis(100);
+/// Pauses between attempts to save what could not be saved.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Before most reads, the kernel refreshes attributes that are over a second old. It doesn't for `O_DIRECT`, `O_APPEND`
+/// and mapped pages. Such a read asks the masters itself if the attributes are older than this.
+const OLD: Duration = Duration::from_millis(1200);
+/// How long a read waits for fresh attributes. The chunkservers may still work without the masters.
+const LOOK_PATIENCE: Duration = Duration::from_secs(1);
+/// `is_changing` stays true for this time after an append, or after a change by another host was seen.
+const CHANGING: Duration = Duration::from_secs(3);
+/// Largest hole that one truncate or write past the end may add to a file. The masters create every chunk of a
+/// hole, which takes minutes for this size.
+const HOLE_BYTES_MAX: u64 = 1 << 40;
+
+/// What to save of a written file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SaveScope {
+    /// Only the data. Other hosts see the new length and modification time later.
+    Data,
+    /// The data, the length and the modification time.
+    All,
+}
+
+#[derive(Debug)]
+pub(crate) struct MountContext {
+    pub(crate) fs: Gfs,
+    pub(crate) view: KernelView,
+    pub(crate) directories: DirectoryCache,
+    pub(crate) unannounced: UnannouncedFiles,
+    pub(crate) notices: KernelCacheInvalidator,
+    pub(crate) names: EntryNames,
+    /// Memory for copies of small files, in bytes.
+    pub(crate) copies: Arc<Semaphore>,
+    /// Whether `close` returns before the data is saved. If so, a failed save keeps the data and is retried.
+    pub(crate) closes_fast: bool,
+    /// When this mount last removed or replaced a name. Link counts fetched before that may be too high.
+    pub(crate) removed: Mutex<Option<Instant>>,
+}
+
+/// A file that is open, has unsaved changes, or was changed by this mount a moment ago.
+#[derive(Debug)]
+pub(crate) struct Inode {
+    pub(crate) id: EntryId,
+    pub(crate) file: File,
+    pub(crate) ahead: ReadAhead,
+    shared: Arc<MountContext>,
+    content: tokio::sync::Mutex<WriteBuffer>,
+    /// Number of writes that the kernel has sent and that `state` doesn't include yet.
+    writes_waiting: AtomicUsize,
+    usage: Mutex<FileUsage>,
+    state: Mutex<FileState>,
+}
+
+/// How programs and the kernel use a file.
+#[derive(Debug, Default)]
+struct FileUsage {
+    /// Number of open handles.
+    handles: u32,
+    /// When the last handle was closed; at first, when the file was opened.
+    closed: Option<Instant>,
+    /// The directory and the name of a new file that the masters don't know yet.
+    new_name: Option<(EntryId, String)>,
+    /// Whether this mount has written the file, or opened it to write while it was empty.
+    is_written: bool,
+    /// Whether all content comes from this mount: it has made or emptied the file since the first handle was opened.
+    is_ours: bool,
+    /// The file's change counter when the kernel cached its pages; 0 if it is not known.
+    pages: u64,
+    /// When the kernel's cached length or pages last became outdated: by another host's change, or by an append.
+    changed_unseen: Option<Instant>,
+    /// The hold at the masters that keeps the file usable after its last name is deleted.
+    held: Option<File>,
+    /// When to hold the file, if it is open for reading.
+    hold_at: Option<Instant>,
+    /// Keeps the file readable until it is held.
+    copy: Option<ContentCopy>,
+    /// Whether this mount has deleted the last name of the file.
+    is_unlinked_here: bool,
+    /// The number of times that changes of this file were lost, and the last error.
+    failure: Option<(u64, Errno)>,
+    /// The next attempt, after a save has failed.
+    retry: Option<SaveRetry>,
+    /// The slot of a closed file in the queue of background saves.
+    queued: Option<OwnedSemaphorePermit>,
+}
+
+/// When to save a file again.
+#[derive(Clone, Copy, Debug)]
+struct SaveRetry {
+    at: Instant,
+    pause: Duration,
+    /// The version of the file's content before the first attempt.
+    version: ContentVersion,
+}
+
+impl SaveRetry {
+    fn first(version: ContentVersion) -> Self {
+        Self { at: Instant::now() + PAUSE_MIN, pause: PAUSE_MIN, version }
+    }
+}
+
+impl Inode {
+    pub(crate) fn new(
+        shared: Arc<MountContext>,
+        file: File,
+        ahead: ReadAhead,
+        report: AttributeReport,
+        content: WriteBuffer,
+        new_name: Option<(EntryId, String)>,
+    ) -> Self {
+        let usage = FileUsage { closed: Some(Instant::now()), new_name, ..FileUsage::default() };
+        let id = file.id();
+        let content = tokio::sync::Mutex::new(content);
+        let usage = Mutex::new(usage);
+        let state = Mutex::new(FileState::new(report));
+        Self { id, file, ahead, shared, content, writes_waiting: AtomicUsize::new(0), usage, state }
+    }
+
+    // What programs see.
+
+    /// Applies attributes from the masters. If the length or mtime has changed, marks the file as changing. If
+    /// only the change counter has, the kernel can't notice that, so it is told to drop its cached pages.
+    pub(crate) fn apply_report(&self, report: &AttributeReport) {
+        let difference = self.state.lock().apply_report(report);
+        if difference == AttributeDifference::Content {
+            self.mark_changing();
+        }
+        if difference == AttributeDifference::Hidden {
+            self.drop_cached_pages();
+        }
+    }
+    /// Makes the kernel drop its pages of the file in a moment, if programs have it open.
+    pub(crate) fn drop_cached_pages(&self) {
+        if self.is_open() && !self.is_unannounced() {
+            let shared = self.shared.clone();
+            let inode = self.shared.view.inode(self.id);
+            drop(tokio::task::spawn_blocking(move || shared.notices.drop_pages(inode)));
+        }
+    }
+    /// Remembers that the kernel's length or pages of the file may be outdated.
+    pub(crate) fn mark_changing(&self) {
+        self.usage.lock().changed_unseen = Some(Instant::now());
+    }
+    /// Whether other hosts, or programs that append, are changing the file.
+    pub(crate) fn is_changing(&self) -> bool {
+        let is_recent = self.usage.lock().changed_unseen.is_some_and(|at| at.elapsed() < CHANGING);
+        is_recent || self.state.lock().unsaved().appended > 0
+    }
+    /// Waits for appends that are being stored. Otherwise they could count twice in the file's length: in the
+    /// masters' answer, and as unsaved bytes.
+    pub(crate) async fn wait_for_appends(&self) {
+        let is_failing = self.usage.lock().retry.is_some();
+        if !is_failing && self.state.lock().unsaved().appended > 0 {
+            drop(self.content.lock().await);
+        }
+    }
+    /// Applies the masters' answer to this mount's own change of attributes or names.
+    pub(crate) fn apply_own_report(&self, report: &AttributeReport) {
+        self.state.lock().apply_report(report);
+    }
+    /// The attributes as programs see them, and how long the kernel may use them. The length is always known.
+    pub(crate) fn visible_attributes(&self) -> (Attributes, Duration) {
+        let is_unannounced = self.is_unannounced();
+        let state = self.state.lock();
+        let is_final = !is_unannounced && !state.unsaved().has_changes();
+        let left = state.time_left_valid(*self.shared.removed.lock());
+        (state.visible_attributes(), if is_final { left } else { Duration::ZERO })
+    }
+    /// Whether the cached attributes are fresh enough to return from [`Inode::visible_attributes`].
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_unannounced() || !self.state.lock().time_left_valid(*self.shared.removed.lock()).is_zero()
+    }
+    pub(crate) async fn refresh_attributes(&self) -> Result<()> {
+        let asked = Instant::now();
+        let fetch = async {
+            let mut entry = self.file.attributes().await?;
+            if entry.length.is_none() {
+                entry.length = Some(self.file.len().await?);
+            }
+            Ok::<_, Error>(entry)
+        };
+        match fetch.await {
+            Ok(entry) => self.apply_report(&AttributeReport { entry, asked }),
+            Err(error) if is_not_found(&error) && self.is_open() => self.state.lock().mark_deleted(asked),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+    /// Saves changes before a `stat`, because the masters set the timestamps. Skips this if the last save failed:
+    /// programs then see the old times.
+    pub(crate) async fn save_before_stat(&self) {
+        let is_new = self.is_unannounced();
+        let unsaved = *self.state.lock().unsaved();
+        // Don't create a new, unwritten file at the masters just for a `stat`. Its times may therefore still
+        // change when it is saved.
+        let has_times = unsaved.has_changes() && (unsaved.is_written || !is_new);
+        if has_times && self.usage.lock().retry.is_none() {
+            self.save_or_retry_later().await;
+        }
+    }
+    /// Whether the masters don't know the file yet.
+    pub(crate) fn is_unannounced(&self) -> bool {
+        self.usage.lock().new_name.is_some()
+    }
+    pub(crate) fn is_unsaved(&self) -> bool {
+        self.is_unannounced() || self.state.lock().unsaved().has_changes()
+    }
+    pub(crate) fn has_set_id_bits(&self) -> bool {
+        self.state.lock().has_set_id_bits()
+    }
+    /// The length of the file, and a number that changes with its content.
+    pub(crate) fn length_and_epoch(&self) -> (u64, u64) {
+        let state = self.state.lock();
+        (state.length(), state.epoch())
+    }
+
+    // Handles.
+
+    /// Adds a handle. `change` is the file's change counter now, `cached` its value when the kernel cached the
+    /// pages. Returns whether these pages are still valid, and how often changes of the file were lost so far.
+    pub(crate) fn add_handle(&self, change: u64, cached: u64, access: Access) -> (bool, u64) {
+        let mut usage = self.usage.lock();
+        let state = self.state.lock();
+        if usage.handles == 0 {
+            usage.is_ours = access == Access::Write && state.length() == 0;
+            usage.is_written |= usage.is_ours;
+        }
+        if usage.pages == 0 {
+            usage.pages = cached;
+        }
+        usage.handles += 1;
+        let is_same = change != 0 && usage.pages == change && !state.unsaved().is_written;
+        if !is_same {
+            usage.pages = 0;
+        }
+        (is_same, usage.failure.map_or(0, |(number, _)| number))
+    }
+    /// Call this at the kernel's first use of a handle that was opened at change counter `change`. By then the kernel
+    /// has dropped older pages, so the next `open` may keep the cached ones.
+    pub(crate) fn mark_cached_pages_current(&self, change: u64) {
+        let mut usage = self.usage.lock();
+        if self.state.lock().change_counter() == change {
+            usage.pages = change;
+        }
+    }
+    /// Removes a handle. Returns whether it was the last one.
+    pub(crate) fn remove_handle(&self) -> bool {
+        let mut usage = self.usage.lock();
+        usage.handles = usage.handles.saturating_sub(1);
+        usage.closed = Some(Instant::now());
+        if usage.handles == 0 {
+            (usage.copy, usage.hold_at) = (None, None);
+        }
+        usage.handles == 0
+    }
+    pub(crate) fn is_open(&self) -> bool {
+        self.usage.lock().handles > 0
+    }
+    /// Reserves a slot in the queue of background saves. Returns false if the queue is full.
+    pub(crate) fn reserve_queue_slot(&self, queue: &Arc<Semaphore>) -> bool {
+        let mut usage = self.usage.lock();
+        if usage.queued.is_none() {
+            usage.queued = queue.clone().try_acquire_owned().ok();
+        }
+        usage.queued.is_some()
+    }
+    /// Whether the file is closed and saved, and was not changed by this mount within `period`.
+    pub(crate) fn is_idle(&self, period: Duration) -> bool {
+        let is_unsaved = self.is_unsaved();
+        let usage = self.usage.lock();
+        let is_recent =
+            usage.is_written && usage.held.is_none() && usage.closed.is_some_and(|at| at.elapsed() < period);
+        usage.handles == 0 && !is_unsaved && !is_recent
+    }
+    /// The file's change counter when the kernel cached its pages; 0 if it is not known.
+    pub(crate) fn change_counter_of_cached_pages(&self) -> u64 {
+        self.usage.lock().pages
+    }
+    /// The number of times that changes of this file were lost, and the last error.
+    pub(crate) fn last_failure(&self) -> Option<(u64, Errno)> {
+        self.usage.lock().failure
+    }
+
+    // Content.
+
+    /// Accepts a write. Without an offset, the data is appended. The cluster has the data only after a save.
+    pub(crate) async fn write(&self, offset: Option<u64>, data: Bytes) -> KernelResult<()> {
+        let present = self.state.lock().length();
+        check_hole(present, offset.unwrap_or(present))?;
+        let length = data.len() as u64;
+        self.writes_waiting.fetch_add(1, Ordering::SeqCst);
+        let mut content = self.content.lock().await;
+        let written = match offset {
+            Some(offset) => content.write(offset, data).await,
+            None => content.append(&data).await,
+        };
+        self.finish_announcement(&mut content);
+        let end = offset.filter(|_| written.is_ok()).map_or(0, |offset| offset + length);
+        {
+            let mut usage = self.usage.lock();
+            (usage.is_written, usage.pages) = (true, 0);
+        }
+        self.state.lock().record_write(end.max(content.take_appended_end()), content.appended_bytes());
+        self.writes_waiting.fetch_sub(1, Ordering::SeqCst);
+        written.map_err(into_errno)
+    }
+    /// Before a read: returns the range if it is buffered. Otherwise saves this mount's writes, and fails if that is
+    /// not possible, because the cluster would return old data.
+    pub(crate) async fn read_buffered_or_save(&self, range: Range<u64>) -> KernelResult<Option<Bytes>> {
+        // The kernel copies a write into its page cache before sending it to the mount. If the kernel evicted and
+        // reread that page meanwhile, it would cache the old content. So reads wait for writes that have arrived.
+        let is_writing = self.writes_waiting.load(Ordering::SeqCst) > 0;
+        if is_writing || self.is_unannounced() || self.state.lock().unsaved().has_data {
+            let mut content = self.content.lock().await;
+            let length = self.state.lock().length();
+            let within = range.start.min(length)..range.end.min(length);
+            if within.is_empty() {
+                return Ok(Some(Bytes::new()));
+            }
+            if let Some(data) = content.read(&within) {
+                return Ok(Some(data));
+            }
+            self.store(&mut content, SaveScope::Data).await.map_err(into_errno)?;
+        }
+        let is_old = self.state.lock().report_age() >= OLD;
+        if is_old && let Ok(Err(error)) = tokio::time::timeout(LOOK_PATIENCE, self.refresh_attributes()).await
+        {
+            tracing::debug!(id = %self.id, %error, "reading without asking for the length");
+        }
+        Ok(None)
+    }
+    /// Saves earlier writes, then changes the length as [`truncate`] does. Returns whether the length was different.
+    pub(crate) async fn truncate(&self, length: u64) -> KernelResult<bool> {
+        let mut content = self.content.lock().await;
+        self.store(&mut content, SaveScope::All).await.map_err(into_errno)?;
+        let truncated = truncate(&self.file, length).await?;
+        let mut usage = self.usage.lock();
+        (usage.is_written, usage.pages) = (true, 0);
+        usage.is_ours |= length == 0;
+        if let Some(report) = &truncated {
+            self.state.lock().mark_saved(report);
+            self.shared.directories.record_change(self.id);
+        }
+        Ok(truncated.is_some())
+    }
+
+    /// Buffers a change of attributes of a file that this mount has written, to save several in one request:
+    /// `cp -a` and `tar` set several in a row. Returns false if the caller must save the change at once.
+    pub(crate) async fn try_defer_update(self: &Arc<Self>, update: &AttributeUpdate) -> bool {
+        // Wait for a running save: at its end it would clear these attributes without having saved them.
+        let _content = self.content.lock().await;
+        let is_new = self.is_unannounced();
+        let is_written = self.usage.lock().is_written;
+        let mut state = self.state.lock();
+        let is_known = is_new || !state.time_left_valid(None).is_zero();
+        if !is_known || !is_written || state.has_set_id_bits() || !update.can_be_deferred(is_new) {
+            return false;
+        }
+        let is_first = !state.unsaved().has_changes();
+        state.record_update(update);
+        if is_first {
+            let file = self.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(SOON).await;
+                file.save_or_retry_later().await;
+            });
+        }
+        true
+    }
+
+    // Saving.
+
+    /// Creates the file at the masters if they don't know it yet. If it is closed, also stores its content.
+    pub(crate) async fn announce(&self) {
+        let mut content = self.content.lock().await;
+        if !content.is_unannounced() {
+            return;
+        }
+        let announced = match self.is_open() {
+            true => self.create_at_masters(&mut content, false).await.map(drop),
+            false => self.store(&mut content, SaveScope::All).await,
+        };
+        if let Err(error) = announced {
+            self.schedule_retry(&error);
+        }
+    }
+    async fn create_at_masters(
+        &self,
+        content: &mut WriteBuffer,
+        with_content: bool,
+    ) -> Result<Option<AttributeReport>> {
+        let update = self.state.lock().unsaved().update;
+        let announced = content.announce(&update, with_content).await;
+        let report = self.finish_announcement(content);
+        // If content is still unsaved, keep the attributes unsaved too: storing the content will change the times.
+        if let Some(report) = report.as_ref().filter(|_| content.unsaved_since().is_none()) {
+            self.state.lock().mark_saved(report);
+        }
+        announced.map(|()| report)
+    }
+    /// If the file was created at the masters since the last call, updates the caches and returns their answer.
+    fn finish_announcement(&self, content: &mut WriteBuffer) -> Option<AttributeReport> {
+        if content.is_unannounced() {
+            return None;
+        }
+        let (directory, name) = self.usage.lock().new_name.take()?;
+        let shared = &self.shared;
+        let report = content.take_announced();
+        // Record the new name again: listings fetched before now lack the file.
+        match &report {
+            Some(report) => {
+                shared.directories.record_creation((directory, &name), &report.entry, Instant::now());
+                self.state.lock().apply_report(report);
+            }
+            None => shared.directories.record_name_change((directory, &name), None),
+        }
+        shared.directories.record_change(self.id);
+        shared.unannounced.remove((directory, &name));
+        report
+    }
+
+    /// Saves the file for `fsync` or `close`. After a failure the changes are dropped, and the next write, sync and
+    /// close of each handle report the loss. With `--fast-close` the changes are kept for the next attempt instead.
+    pub(crate) async fn save(&self, what: SaveScope) -> KernelResult<()> {
+        let mut content = self.content.lock().await;
+        let Err(error) = self.store(&mut content, what).await else { return Ok(()) };
+        if self.shared.closes_fast {
+            self.retry_rescue_or_discard(&mut content, &error).await;
+            return Err(to_errno(&error));
+        }
+        Err(self.discard_unsaved(&mut content, &error))
+    }
+    /// Saves the file when no program waits for the result. Changes that can't be stored now are kept for the next attempt.
+    pub(crate) async fn save_or_retry_later(&self) {
+        let mut content = self.content.lock().await;
+        if let Err(error) = self.store(&mut content, SaveScope::All).await {
+            self.retry_rescue_or_discard(&mut content, &error).await;
+        }
+    }
+    async fn retry_rescue_or_discard(&self, content: &mut WriteBuffer, error: &Error) {
+        if is_not_found(error) {
+            tracing::debug!(id = %self.id, "a deleted file had unsaved changes");
+            self.discard_unsaved(content, error);
+        } else if !Self::is_permanent_failure(error, content) {
+            self.schedule_retry(error);
+        } else if self.is_open() && !self.shared.closes_fast {
+            self.discard_unsaved(content, error);
+        } else {
+            match self.store_beside_file(content).await {
+                Ok(()) => drop(self.discard_unsaved(content, error)),
+                Err(error) => self.schedule_retry(&error),
+            }
+        }
+    }
+    /// Saves the file when the mount ends. After a failure the changes stay buffered.
+    pub(crate) async fn save_now(&self) -> KernelResult<()> {
+        let mut content = self.content.lock().await;
+        self.store(&mut content, SaveScope::All).await.map_err(into_errno)
+    }
+    /// Whether changes are so old that they should be saved now. False while another call is using the file.
+    pub(crate) fn is_due_to_be_saved(&self) -> bool {
+        let Ok(content) = self.content.try_lock() else { return false };
+        match self.usage.lock().retry {
+            Some(retry) => retry.at <= Instant::now(),
+            None => content.unsaved_since().is_some_and(|since| since.elapsed() >= SAVE_AFTER),
+        }
+    }
+
+    /// Stores changes in the cluster. After a failure they stay buffered.
+    async fn store(&self, content: &mut WriteBuffer, what: SaveScope) -> Result<()> {
+        let version = self.state.lock().content_version();
+        let stored = self.try_store(content, what).await;
+        let mut usage = self.usage.lock();
+        match &stored {
+            Ok(()) => (usage.retry, usage.queued) = (None, None),
+            Err(_) => _ = usage.retry.get_or_insert(SaveRetry::first(version)),
+        }
+        stored
+    }
+    async fn try_store(&self, content: &mut WriteBuffer, what: SaveScope) -> Result<()> {
+        self.ensure_safe_to_repeat(content).await?;
+        if content.is_unannounced() {
+            self.create_at_masters(content, true).await?;
+        }
+        let unsaved = *self.state.lock().unsaved();
+        if !unsaved.has_changes() || (what == SaveScope::Data && !unsaved.has_data) {
+            return Ok(());
+        }
+        let saved = content.save().await?;
+        if unsaved.appended > 0 {
+            self.mark_changing();
+        }
+        self.state.lock().mark_data_stored(content.take_appended_end());
+        if what == SaveScope::Data && saved.is_none() {
+            return Ok(());
+        }
+        let asked = Instant::now();
+        let reported = self.file.report_length().await?;
+        let saved = reported.map(|entry| AttributeReport { entry, asked }).or(saved);
+        let report = match self.store_update(&unsaved, saved).await? {
+            Some(report) => report,
+            None => AttributeReport { asked: Instant::now(), entry: self.file.attributes().await? },
+        };
+        self.state.lock().mark_saved(&report);
+        self.shared.directories.record_change(self.id);
+        Ok(())
+    }
+    /// Saves attributes that programs have set. Returns the masters' newest answer.
+    async fn store_update(
+        &self,
+        unsaved: &UnsavedChanges,
+        saved: Option<AttributeReport>,
+    ) -> Result<Option<AttributeReport>> {
+        let update = match &saved {
+            Some(saved) if unsaved.is_written => unsaved.update.without_unchanged(&saved.entry),
+            // `chmod` to the same mode must still change the file's ctime. New content does that anyway.
+            Some(_) | None => unsaved.update,
+        };
+        let changes = update.to_changes(update.mode);
+        if changes.is_empty() {
+            return Ok(saved);
+        }
+        let asked = Instant::now();
+        match self.shared.fs.change(self.id, changes).await {
+            Ok(entry) => Ok(Some(AttributeReport { entry, asked })),
+            // The file was deleted meanwhile.
+            Err(error) if is_not_found(&error) => Ok(saved),
+            Err(error) => Err(error),
+        }
+    }
+    /// Before a failed save is retried: fails if another host may have changed the file since the first attempt,
+    /// because repeating writes at fixed offsets could overwrite that host's data.
+    async fn ensure_safe_to_repeat(&self, content: &WriteBuffer) -> Result<()> {
+        let (retry, is_ours) = {
+            let usage = self.usage.lock();
+            (usage.retry, usage.is_ours)
+        };
+        let Some(retry) = retry.filter(|_| content.has_positioned_writes() && !content.is_unannounced())
+        else {
+            return Ok(());
+        };
+        let entry = self.file.attributes().await?;
+        // Our failed attempt may itself have changed mtime or length. So if this mount made or emptied the
+        // file, also retry if the offsets to write hold only zeros or our own bytes.
+        if ContentVersion::from_attributes(&entry) == retry.version
+            || (is_ours && content.is_free_of_foreign_writes().await?)
+        {
+            return Ok(());
+        }
+        Err(Cause::Changed { what: self.id.to_string() }.into())
+    }
+
+    fn schedule_retry(&self, error: &Error) {
+        let mut usage = self.usage.lock();
+        let version = self.state.lock().content_version();
+        let retry = usage.retry.get_or_insert(SaveRetry::first(version));
+        retry.at = Instant::now() + retry.pause;
+        if retry.pause == PAUSE_MIN {
+            let file = self.shared.names.path(self.id, self.shared.view.root);
+            tracing::warn!(file, %error, "can't save a file now: trying again");
+        }
+        retry.pause = (2 * retry.pause).min(PAUSE_MAX);
+    }
+    /// Drops unsaved changes. The next write, sync and close of each handle report the loss.
+    fn discard_unsaved(&self, content: &mut WriteBuffer, error: &Error) -> Errno {
+        content.discard_all();
+        let is_final = Self::is_permanent_failure(error, content) || is_not_found(error);
+        if content.is_unannounced() && is_final {
+            // Another host has taken the name, or removed the directory.
+            content.cancel_announcement();
+            self.finish_announcement(content);
+        }
+        let error = to_errno(error);
+        let mut usage = self.usage.lock();
+        let number = usage.failure.map_or(0, |(number, _)| number) + 1;
+        (usage.failure, usage.queued) = (Some((number, error)), None);
+        // If the masters don't know the file yet, keep trying to create it there: a program may go on writing it.
+        let mut state = self.state.lock();
+        usage.retry = content.is_unannounced().then(|| SaveRetry::first(state.content_version()));
+        state.discard_unsaved();
+        error
+    }
+    pub(crate) async fn copy_unstored(&self) -> (Vec<(u64, Bytes)>, Bytes) {
+        self.content.lock().await.copy_unstored()
+    }
+}
+
+/// Fails with `EFBIG` if the gap between the file's `end` and the offset `next` exceeds `HOLE_BYTES_MAX`.
+fn check_hole(end: u64, next: u64) -> KernelResult<()> {
+    if next.saturating_sub(end) > HOLE_BYTES_MAX { Err(Errno::EFBIG) } else { Ok(()) }
+}
+
+/// Changes the length of a file. Returns `None` if the file already has this length: the caller then only has
+/// to set a new modification time.
+pub(crate) async fn truncate(file: &File, length: u64) -> KernelResult<Option<AttributeReport>> {
+    let before = file.len().await.map_err(into_errno)?;
+    if before == length {
+        return Ok(None);
+    }
+    check_hole(before, length)?;
+    let asked = Instant::now();
+    let truncated = file.truncate(length).await.map_err(into_errno)?;
+    let reported = file.report_length().await.map_err(into_errno)?;
+    let mut entry = reported.unwrap_or(truncated);
+    entry.length = Some(length);
+    Ok(Some(AttributeReport { entry, asked }))
+}

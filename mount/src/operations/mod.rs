@@ -1,0 +1,11 @@
+//! Carries out the calls of the kernel on names and attributes. `tree` has the state that they share.
+//!
+//! May use: `attributes`, `caches`, `errno`, `open_files`, `options`, `unsaved_on_disk`.
+
+mod directory_claims;
+pub(crate) mod free_space;
+mod open;
+pub(crate) mod readdir;
+mod stale_names;
+pub(crate) mod tree;
+mod xattr;

@@ -1,0 +1,182 @@
+//! Stores in the cluster the changes that an earlier mount had to keep on the local disk (see `format.rs`).
+//!
+//! If a file has changed since, its new content stays as it is, and the changes go to a file beside it.
+
+use std::fs::File as LocalFile;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use gfs_client::fs::{Attributes, Changes, EntryId, File, Gfs, New, Result};
+use rustix::fs::FlockOperation;
+use tokio::task::spawn_blocking;
+
+use crate::attributes::token_rights::Rights;
+use crate::errno::{is_conflict, is_not_found};
+use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo};
+
+/// Maximum number of bytes of the original name in the name of an `.unsaved` file.
+const NAME_BYTES: usize = 150;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum RestoreOutcome {
+    /// The changes were applied to the file that they were made for.
+    Stored,
+    /// The changes are in a new file with this name, because the original has changed meanwhile.
+    Beside(String),
+    /// Somebody has deleted the file meanwhile.
+    Deleted,
+}
+
+/// Stores the changes that earlier mounts of this cluster have kept on this machine for the same user.
+pub(crate) async fn store_and_remove_kept_changes(fs: &Gfs, rights: &Rights) {
+    let Some(of_cluster) = format::directory_for_cluster(fs.cluster_id()) else { return };
+    let of_user = format::directory_for_user(&of_cluster, rights.restricted_name());
+    if of_user != of_cluster {
+        // Older releases keep all changes here. Root may have mounted for many users.
+        let is_root = rustix::process::geteuid().is_root();
+        store_directory(fs, of_cluster, |about| !is_root || rights.is_user(about.owner.unwrap_or(0))).await;
+    }
+    store_directory(fs, of_user, |_| true).await;
+}
+
+async fn store_directory(fs: &Gfs, directory: PathBuf, is_ours: impl Fn(&KeptFileInfo) -> bool) {
+    let listed = spawn_blocking(move || format::list_files(&directory)).await.map_err(io::Error::other);
+    let files = match listed.and_then(|listed| listed) {
+        Ok(files) => files,
+        Err(error) => return tracing::error!(%error, "can't look for changes that an earlier mount has kept"),
+    };
+    for path in files {
+        let at = path.clone();
+        let Ok(Ok(Some((lock, content)))) = spawn_blocking(move || lock_and_read(&at)).await else {
+            tracing::debug!(path = %path.display(), "kept changes can't be read, or another mount stores them");
+            continue;
+        };
+        let Some(kept) = KeptChanges::parse(&content) else {
+            tracing::error!(path = %path.display(), "kept changes are damaged, or of a newer release: leaving them there");
+            continue;
+        };
+        let file = &kept.about.path;
+        if !is_ours(&kept.about) {
+            tracing::warn!(kept = %path.display(), "kept changes of another user's file wait for a mount of that user or an administrator");
+            continue;
+        }
+        match store_kept(fs, &kept).await {
+            Ok(RestoreOutcome::Stored) => {
+                tracing::warn!(%file, "stored changes that an earlier mount had kept")
+            }
+            Ok(RestoreOutcome::Beside(name)) => {
+                tracing::warn!(%file, %name, "a file was changed meanwhile: changes that an earlier mount had kept are beside it");
+            }
+            Ok(RestoreOutcome::Deleted) => {
+                tracing::warn!(%file, "dropped changes that an earlier mount had kept: the file was deleted meanwhile");
+            }
+            Err(error) => {
+                tracing::error!(%file, kept = %path.display(), %error, "can't store changes that an earlier mount has kept");
+                continue;
+            }
+        }
+        if let Err(error) = std::fs::remove_file(&path) {
+            tracing::error!(path = %path.display(), %error, "can't remove stored changes: the next mount stores them again");
+        }
+        drop(lock);
+    }
+}
+
+/// Locks and reads a file of kept changes; `None` if another mount has locked or removed it. The lock is held until
+/// the returned `LocalFile` is dropped.
+fn lock_and_read(path: &Path) -> io::Result<Option<(LocalFile, Bytes)>> {
+    let file = LocalFile::open(path)?;
+    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Err(rustix::io::Errno::WOULDBLOCK) => return Ok(None),
+        locked => locked?,
+    }
+    // Another mount may have stored and removed it just before.
+    Ok(path.exists().then_some((file, std::fs::read(path)?.into())))
+}
+
+async fn store_kept(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
+    let about = &kept.about;
+    let (file, entry) = match fs.open_with_attributes(EntryId::from_raw(about.file), &[]).await {
+        Ok((_, entry)) if entry.links == 0 => return Ok(RestoreOutcome::Deleted),
+        Ok(found) => found,
+        Err(error) if is_not_found(&error) && about.is_new => return create_and_store(fs, kept).await,
+        Err(error) if is_not_found(&error) => return Ok(RestoreOutcome::Deleted),
+        Err(error) => return Err(error),
+    };
+    let is_unchanged = about.change != 0 && entry.change == about.change;
+    if is_unchanged || (about.is_new && entry.length == Some(0)) {
+        write_kept(&file, kept).await?;
+        return Ok(RestoreOutcome::Stored);
+    }
+    store_beside_file(fs, kept, Some(&entry)).await
+}
+
+/// Creates a file that the masters never learnt of. If its name is taken, stores the changes under another name.
+async fn create_and_store(fs: &Gfs, kept: &KeptChanges) -> Result<RestoreOutcome> {
+    let Some((directory, name)) = &kept.about.place else { return store_beside_file(fs, kept, None).await };
+    let new = New::file().changes(mode_and_owner(&kept.about));
+    match fs.make((EntryId::from_raw(*directory), name.as_str()), new).await {
+        Ok(entry) => {
+            write_kept(&fs.file_from_attributes(&entry)?, kept).await?;
+            Ok(RestoreOutcome::Stored)
+        }
+        Err(error) if is_conflict(&error) => store_beside_file(fs, kept, None).await,
+        Err(error) => Err(error),
+    }
+}
+
+fn mode_and_owner(about: &KeptFileInfo) -> Changes {
+    let mut changes = Changes::new().mode(about.mode);
+    if let Some(owner) = about.owner {
+        changes = changes.owner(owner);
+    }
+    if let Some(group) = about.group {
+        changes = changes.group(group);
+    }
+    changes
+}
+
+/// The name of the file that takes changes which can't be stored in the file `name`.
+pub(crate) fn name_for_unsaved_copy(name: &str) -> String {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    format!("{}.unsaved-{host}-{now}", &name[..name.floor_char_boundary(NAME_BYTES)])
+}
+
+/// Stores the changes in a new file. Writes into an existing file are applied to a copy of that file.
+async fn store_beside_file(
+    fs: &Gfs,
+    kept: &KeptChanges,
+    entry: Option<&Attributes>,
+) -> Result<RestoreOutcome> {
+    let about = &kept.about;
+    let (directory, name) = match &about.place {
+        Some((directory, name)) => (EntryId::from_raw(*directory), name.as_str()),
+        None => (EntryId::ROOT, "file"),
+    };
+    let name = name_for_unsaved_copy(name);
+    let path = about.path.rsplit_once('/').map(|(above, _)| format!("{above}/{name}")).unwrap_or_default();
+    let present = fs.attributes(&about.path).await.ok().map(|entry| entry.id);
+    let file = if !kept.writes.is_empty() && entry.is_some_and(|entry| present == Some(entry.id)) {
+        fs.copy(&about.path, &path).await?;
+        fs.open(&path).await?
+    } else {
+        let new = New::file().changes(mode_and_owner(about));
+        fs.file_from_attributes(&fs.make((directory, name.as_str()), new).await?)?
+    };
+    write_kept(&file, kept).await?;
+    Ok(RestoreOutcome::Beside(name))
+}
+
+async fn write_kept(file: &File, kept: &KeptChanges) -> Result<()> {
+    for (offset, data) in kept.writes.iter().filter(|(_, data)| !data.is_empty()) {
+        file.write_at(*offset, data.clone()).await?;
+    }
+    let mut rest = kept.appended.clone();
+    while !rest.is_empty() {
+        file.append(rest.split_to(rest.len().min(file.append_bytes_max()))).await?;
+    }
+    file.report_length().await.map(drop)
+}
