@@ -8,7 +8,7 @@ use gfs_client::fs;
 use gfs_proto::{Error, Retry};
 
 use crate::cmd::escape_controls;
-use crate::telemetry::Verbosity;
+use crate::process::telemetry::Verbosity;
 
 pub(crate) const OK: u8 = 0;
 pub(crate) const OTHER: u8 = 1;

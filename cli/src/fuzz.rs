@@ -7,16 +7,18 @@ use gfs_client::{CheckChunksReply, ClusterStatusReply};
 use gfs_fuzz::{Dice, Target};
 use prost::Message;
 
-use crate::cmd::{cluster, dev, df, fsck};
-use crate::date::{parse_date, show_date_from_ms};
-use crate::mode::ModeChange;
-use crate::units::{parse_bytes, parse_duration, show_bytes, show_bytes_short};
-use crate::{address, config};
+use crate::cmd::cluster::{self, df, fsck};
+use crate::cmd::serve::dev;
+use crate::config;
+use crate::values::address;
+use crate::values::date::{parse_date, show_date_from_ms};
+use crate::values::mode::ModeChange;
+use crate::values::units::{parse_bytes, parse_duration, show_bytes, show_bytes_short};
 
 const TARGETS: &[Target] = &[
     Target::new("settings", settings),
     Target::new("clusters", clusters),
-    Target::new("age", crate::age::fuzz::backups),
+    Target::new("age", crate::cmd::backup::encryption::fuzz::backups),
 ];
 
 /// Maximum number of servers whose JSON is compared with the master's reply.
@@ -32,7 +34,7 @@ fn clusters(data: &[u8]) {
         1 => {
             let Ok(status) = ClusterStatusReply::decode(dice.rest()) else { return };
             let details = gfs_client::ClusterDetails::from(status.clone());
-            let (text, json) = (cluster::as_text(&details), cluster::as_json(&details));
+            let (text, json) = (cluster::status::as_text(&details), cluster::status::as_json(&details));
             assert!(
                 text.contains("chunkservers: ") && df::describe_totals(&status.servers).contains(" alive; ")
             );

@@ -1,28 +1,16 @@
 //! The commands of the program `gfs`: every server and every user command. The only crate that uses all others.
 #![allow(clippy::print_stdout, reason = "a command prints its result")]
 
-mod address;
-mod age;
 mod args;
 mod cmd;
 mod config;
-mod date;
+mod connection;
 mod exit;
+mod files;
 #[cfg(test)]
 mod fuzz;
-mod invitation;
-mod limits;
-mod local_path;
-mod mode;
-mod own_master;
-mod parent;
-mod secret;
-mod settings_file;
-mod signal;
-mod syslog;
-mod telemetry;
-mod units;
-mod users;
+mod process;
+mod values;
 
 use std::process::ExitCode;
 
@@ -30,13 +18,13 @@ use anyhow::Result;
 use clap::Parser;
 
 use crate::args::{Cli, Command};
-use crate::telemetry::Verbosity;
+use crate::process::telemetry::Verbosity;
 
 /// Runs the command line of this process. `commit` is appended to the version text: " (a1b2c3d)", or empty.
 pub fn main(commit: &str) -> ExitCode {
     args::set_version(commit);
     let arguments = args::normalize_arguments(std::env::args_os());
-    if let Err(error) = secret::refuse_secret_arguments(&arguments) {
+    if let Err(error) = process::secret_input::refuse_secret_arguments(&arguments) {
         return exit::report_error(&error, Verbosity::Command);
     }
     let cli = Cli::parse_from(arguments);
@@ -59,11 +47,11 @@ pub fn main(commit: &str) -> ExitCode {
 }
 
 fn run(cli: Cli, verbosity: Verbosity) -> Result<()> {
-    telemetry::start_logging(verbosity)?;
+    process::telemetry::start_logging(verbosity)?;
     gfs_proto::fault::start()?;
     if verbosity == Verbosity::Server {
-        parent::exit_with_parent()?;
-        limits::raise_open_file_limit();
+        process::exit_with_parent::exit_with_parent()?;
+        process::open_file_limit::raise_open_file_limit();
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if matches!(cli.command, Command::WatchChunkserver(_)) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::ClientSettings;
-use crate::users::find_group;
+use crate::values::owners::find_group;
 
 /// A command that has only the flags of all user commands.
 #[derive(Args, Debug)]

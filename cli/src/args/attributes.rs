@@ -3,12 +3,12 @@
 use clap::{ArgAction, Args};
 
 use super::ClientSettings;
-use super::setting::Setting;
-use crate::date::{TimeArgument, parse_date};
-use crate::mode::ModeChange;
+use crate::values::date::{TimeArgument, parse_date};
+use crate::values::entry_setting::Setting;
+use crate::values::mode::ModeChange;
 
-use crate::units::parse_bytes;
-use crate::users::Ownership;
+use crate::values::owners::Ownership;
+use crate::values::units::parse_bytes;
 
 const CHMOD_HELP: &str = "\
 The mode is stored and shown, and `get -p` restores it. A closed cluster enforces it for users; in an open one only `gfs mount` does.

@@ -3,8 +3,8 @@
 use clap::{ArgAction, Args, ValueEnum};
 
 use super::ClientSettings;
-use crate::date::{TimeArgument, parse_date_or_path};
-use crate::units::parse_bytes;
+use crate::values::date::{TimeArgument, parse_date_or_path};
+use crate::values::units::parse_bytes;
 
 const LS_HELP: &str = "\
 Dates are UTC. Owners and groups are shown by name if this machine knows them, and as - if nobody has set them.

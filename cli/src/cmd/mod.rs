@@ -1,54 +1,17 @@
-//! The commands, one file each, and their common code for connecting and printing.
+//! The commands, in a folder for each topic. A new command gets its flags in `args/`, a file here, and a line in
+//! [`run`].
+//!
+//! May use: `args`, `config`, `connection`, `exit`, `files`, `output`, `process`, `values`.
 
 mod access;
-mod append;
-mod aside;
-mod backup;
-mod backup_key;
-mod cat;
-mod change;
-mod chmod;
-mod chown;
-mod chunks;
+mod attributes;
+pub(crate) mod backup;
 pub(crate) mod cluster;
-pub(crate) mod dev;
-pub(crate) mod df;
-mod du;
-mod each;
-mod extended;
-mod find;
-pub(crate) mod fsck;
-mod gateway;
-mod generate;
-mod get;
-mod key;
-mod ln;
-mod login;
-mod ls;
-mod master;
-mod masters;
-mod mkdir;
-pub(crate) mod mount;
-mod mv;
-mod paths;
-mod preserve;
-mod put;
-mod reach;
-mod resume;
-mod rm;
-mod server;
-mod servers;
-mod set;
-mod snapshot;
-mod stat;
-mod table;
-mod touch;
+mod completions_and_man;
+mod listing;
+mod namespace;
+pub(crate) mod serve;
 mod transfer;
-mod trash;
-mod truncate;
-mod umask;
-mod user;
-mod widths;
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -60,21 +23,30 @@ use gfs_client::fs::{Cause, Connect, Durability, Error, Gfs};
 use gfs_proto::error::UNKNOWN_REQUEST;
 use serde::Serialize;
 
+use self::access::{closing, login, s3_keys, user_and_invite};
+use self::attributes::{chmod, chown, set, touch, truncate};
+use self::backup::{backup_and_restore, key_files};
+use self::cluster::{chunks, chunkservers, df, fsck, masters, status};
+use self::listing::{du, find, ls, stat};
+use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
+use self::serve::{dev, gateway, master_and_chunkserver, mount};
+use self::transfer::{append, cat, get, put};
 use crate::args::{self, Cli, ClientSettings, Command, TopSettings};
+use crate::config;
+use crate::connection::master_certificate;
 use crate::exit::usage_error;
-use crate::{config, own_master};
 
 pub(crate) async fn run(cli: Cli) -> Result<()> {
     let top = cli.settings;
     match cli.command {
         Command::Dev(args) => dev::run(args::Dev { json: args.json || top.json, ..args }).await,
-        Command::Master(args::Master { command: Some(command), .. }) => master::run(&top, command).await,
-        Command::Master(args) => server::run_master(&top, args).await,
-        Command::Chunkserver(args) => server::run_chunkserver(&top, args).await,
-        Command::DetachDisk(args) => server::detach_disk(&top, &args),
-        Command::WatchChunkserver(args) => server::watch_chunkserver(&args).await,
+        Command::Master(args::Master { command: Some(command), .. }) => masters::run(&top, command).await,
+        Command::Master(args) => master_and_chunkserver::run_master(&top, args).await,
+        Command::Chunkserver(args) => master_and_chunkserver::run_chunkserver(&top, args).await,
+        Command::DetachDisk(args) => master_and_chunkserver::detach_disk(&top, &args),
+        Command::WatchChunkserver(args) => master_and_chunkserver::watch_chunkserver(&args).await,
         Command::Gateway(args) => gateway::run(&top, args).await,
-        Command::Key(args) => key::run(&top, args).await,
+        Command::Key(args) => s3_keys::run(&top, args).await,
         Command::Ls(args) => run_allowing_stale_reads(&top, &args.settings, ls::run, &args).await,
         Command::Mount(args) => mount::run(&top, args).await,
         Command::Mkdir(args) => run_connected(&top, &args.settings, mkdir::run, &args).await,
@@ -114,27 +86,27 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Df(args) => run_connected(&top, &args.settings, df::run, &args).await,
-        Command::Backup(args) => run_connected(&top, &args.settings, backup::backup, &args).await,
-        Command::BackupKey(args) => backup_key::run(&top, &args).await,
-        Command::Restore(args) => backup::restore(&top, &args).await,
-        Command::Server(args) => servers::run(&top, args).await,
-        Command::OkToStop(args) => run_connected(&top, &args.settings, servers::ok_to_stop, &args).await,
+        Command::Backup(args) => run_connected(&top, &args.settings, backup_and_restore::backup, &args).await,
+        Command::BackupKey(args) => key_files::run(&top, &args).await,
+        Command::Restore(args) => backup_and_restore::restore(&top, &args).await,
+        Command::Server(args) => chunkservers::run(&top, args).await,
+        Command::OkToStop(args) => run_connected(&top, &args.settings, chunkservers::ok_to_stop, &args).await,
         Command::Cluster(args::Cluster::Status(args)) => {
-            run_connected(&top, &args.settings, cluster::print_status, &args).await
+            run_connected(&top, &args.settings, status::print_status, &args).await
         }
         Command::Login(args) => login::login(&top, &args).await,
         Command::Logout(args) => login::logout(&top, &args),
         Command::Whoami(args) => run_connected(&top, &args.settings, login::whoami, &args).await,
-        Command::User(args) => user::run(&top, args).await,
-        Command::Invite(args) => run_connected(&top, &args.settings, user::invite, &args).await,
-        Command::Access(args) => access::run(&top, args).await,
-        Command::Completions(args) => generate::print_completions(args.shell),
-        Command::Man(args) => generate::write_man_pages(&args.dir),
+        Command::User(args) => user_and_invite::run(&top, args).await,
+        Command::Invite(args) => run_connected(&top, &args.settings, user_and_invite::invite, &args).await,
+        Command::Access(args) => closing::run(&top, args).await,
+        Command::Completions(args) => completions_and_man::print_completions(args.shell),
+        Command::Man(args) => completions_and_man::write_man_pages(&args.dir),
         Command::Cluster(args::Cluster::Set(args)) => {
-            run_connected(&top, &args.settings, cluster::change_settings, &args).await
+            run_connected(&top, &args.settings, status::change_settings, &args).await
         }
         Command::Cluster(args::Cluster::Forget(args)) => {
-            run_connected(&top, &args.settings, cluster::forget_server, &args).await
+            run_connected(&top, &args.settings, status::forget_server, &args).await
         }
     }
 }
@@ -199,18 +171,20 @@ impl Session {
 
     /// Connects with the certificate of the master in `data` if it has one, and never with a token.
     async fn connect_as_master(settings: config::CommandSettings, data: &Path) -> Result<Self> {
-        let environment = own_master::environment(data)?.unwrap_or_else(gfs_proto::Environment::real);
+        let environment = master_certificate::environment(data)?.unwrap_or_else(gfs_proto::Environment::real);
         let connect = Gfs::connect(&settings.masters).patience(settings.timeout).environment(&environment);
         Self::start(settings, connect).await
     }
 
     async fn start(settings: config::CommandSettings, connect: Connect) -> Result<Self> {
-        match masters::warn_if_masters_silent(&settings, connect.into_future()).await {
+        match crate::connection::quorum_advice::warn_if_masters_silent(&settings, connect.into_future()).await
+        {
             Ok(fs) => Ok(Self { fs, json: settings.json, timeout: settings.timeout, settings }),
-            Err(error) => {
-                Err(masters::add_quorum_advice(&settings, explain_not_a_master(&settings.masters, error))
-                    .await)
-            }
+            Err(error) => Err(crate::connection::quorum_advice::add_quorum_advice(
+                &settings,
+                explain_not_a_master(&settings.masters, error),
+            )
+            .await),
         }
     }
 
@@ -222,7 +196,9 @@ impl Session {
         let outcome = command(&self, args).await;
         let explained = async {
             match outcome {
-                Err(error) => Err(masters::add_quorum_advice(&self.settings, error).await),
+                Err(error) => {
+                    Err(crate::connection::quorum_advice::add_quorum_advice(&self.settings, error).await)
+                }
                 done => done,
             }
         };

@@ -1,0 +1,227 @@
+//! The arguments of `gfs backup`, `gfs restore`, and the subcommands of `gfs master`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use crate::args::ClientSettings;
+use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
+
+/// The subcommands of `gfs master`. Without a subcommand, `gfs master` runs a master.
+#[derive(Subcommand, Debug)]
+pub(crate) enum MasterCommand {
+    /// Make a new cluster: the directory of its first master
+    Create(MasterCreate),
+    /// List the masters and shadows, and how many may fail
+    List(MasterList),
+    /// Give a shadow a vote
+    Promote(MasterPromote),
+    /// Remove a master or shadow from the cluster for good
+    Remove(MasterRemove),
+    /// Let another master lead
+    TransferLeader(MasterTransferLeader),
+    /// Let one master continue alone, after most masters were lost for good
+    Recover(MasterRecover),
+}
+
+const CREATE_HELP: &str = "\
+Run it once, on the machine of the first master, and then start that master. The command is refused if a cluster has a \
+master at this address already.
+
+Example:
+  gfs master create --data /srv/gfs-master --listen 10.0.0.1:7000 --closed
+  gfs master --data /srv/gfs-master --listen 10.0.0.1:7000";
+
+#[derive(Args, Debug)]
+#[command(after_help = CREATE_HELP)]
+pub(crate) struct MasterCreate {
+    /// Directory of the first master; it must be empty
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Address on which the first master will listen
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) listen: Option<String>,
+    /// Address that other servers connect to, if it differs from --listen
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) advertise: Option<String>,
+    /// Let in only servers with invitations and clients with tokens
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// Size of a chunk; can't change later [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) chunk_size: Option<u64>,
+    /// Replicas of each file, unless `put --replication` says otherwise [default: 3]
+    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
+    pub(crate) replication: Option<u32>,
+    /// How long deleted files stay in the trash [default: 3d]
+    #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
+    pub(crate) trash: Option<Duration>,
+    /// TOML file of the first master, with the same settings [env: GFS_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct MasterList {
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const PROMOTE_HELP: &str = "\
+A master that joins without --shadow gets its vote by itself. An odd number of votes is best: four masters survive the loss of \
+one, like three.
+
+Example:
+  gfs master promote m9";
+
+#[derive(Args, Debug)]
+#[command(after_help = PROMOTE_HELP)]
+pub(crate) struct MasterPromote {
+    /// The shadow, as `gfs master list` shows it
+    #[arg(value_parser = parse_master)]
+    pub(crate) master: u64,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const REMOVE_HELP: &str = "\
+The process of the master stops, and the other servers and the clients forget its address. Its directory can't be used again. \
+If this master leads, another one takes over first.
+
+The command is refused if too few of the other masters answer, and says which ones to start or remove first.
+
+Example:
+  gfs master remove m2";
+
+#[derive(Args, Debug)]
+#[command(after_help = REMOVE_HELP)]
+pub(crate) struct MasterRemove {
+    /// The master or shadow, as `gfs master list` shows it
+    #[arg(value_parser = parse_master)]
+    pub(crate) master: u64,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct MasterTransferLeader {
+    /// The new leader, as `gfs master list` shows it [default: the master with the smallest lag]
+    #[arg(value_parser = parse_master)]
+    pub(crate) master: Option<u64>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const RECOVER_HELP: &str = "\
+Only for a cluster that has lost most of its masters for good: the others can't elect a leader. Run it on the machine of a \
+master that is left, while no master runs. Without --give-up it only shows what this master knows and what may be lost. If \
+several are left, recover the one with the highest term and log entry.
+
+Afterwards start this master, and all others with empty directories and --join. The directories of the former masters must \
+never be used again.
+
+Examples:
+  gfs master recover --data /srv/gfs-master
+  gfs master recover --data /srv/gfs-master --give-up";
+
+#[derive(Args, Debug)]
+#[command(after_help = RECOVER_HELP)]
+pub(crate) struct MasterRecover {
+    /// Directory of the stopped master
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: PathBuf,
+    /// Give up the other masters, and the changes that only they have
+    #[arg(long)]
+    pub(crate) give_up: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const BACKUP_HELP: &str = "\
+Backs up what the masters know: names, attributes, and which chunks the files consist of. File data is on the chunkservers. \
+Everything that was acknowledged before the command is in the backup. Clients go on working meanwhile.
+
+The backup of a prepared or closed cluster contains its keys. It must be encrypted: `gfs backup-key` makes the key.
+
+Examples:
+  gfs backup /mnt/backup/gfs-$(date +%F)
+  gfs backup - | ssh backup 'cat > gfs-masters'";
+
+#[derive(Args, Debug)]
+#[command(after_help = BACKUP_HELP)]
+pub(crate) struct Backup {
+    /// The file to write, or - for the standard output
+    pub(crate) file: PathBuf,
+    /// Replace the file if it exists
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// Encrypt to this public key, or to the keys in this file [default: /etc/gfs/backup.pub, if it exists]
+    #[arg(long, value_name = "KEY")]
+    pub(crate) encrypt_to: Vec<String>,
+    /// Don't encrypt, even if the backup contains the keys of the cluster
+    #[arg(long, conflicts_with = "encrypt_to")]
+    pub(crate) unencrypted: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const BACKUP_KEY_HELP: &str = "\
+Writes a private key to FILE, and prints its public key. If FILE exists, it only prints the public key. Making a backup needs the \
+public key; restoring it needs the private one. Keep copies of FILE outside of the cluster, and not with the backups. The program \
+age uses the same keys.
+
+Example:
+  gfs backup-key gfs-backup.key | sudo tee /etc/gfs/backup.pub";
+
+#[derive(Args, Debug)]
+#[command(after_help = BACKUP_KEY_HELP)]
+pub(crate) struct BackupKey {
+    /// The file for the private key
+    pub(crate) file: PathBuf,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const RESTORE_HELP: &str = "\
+For a cluster whose masters are all lost. Checks the backup, and makes the directory of a first master from it. Start this \
+master, then others with empty directories and --join. Chunkservers and clients go on as before if they know its address.
+
+Chunks that were stored after the backup belong to no file any more. They are kept: `gfs fsck --orphans` lists them.
+
+Example:
+  gfs restore /mnt/backup/gfs-2026-12-31 --data /srv/gfs-master --listen 10.0.0.1:7000
+  gfs master --data /srv/gfs-master --listen 10.0.0.1:7000";
+
+#[derive(Args, Debug)]
+#[command(after_help = RESTORE_HELP)]
+pub(crate) struct Restore {
+    /// The backup, or - for the standard input
+    pub(crate) file: PathBuf,
+    /// Directory of the new master; it must be empty
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: PathBuf,
+    /// Address at which other servers will reach the new master
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) listen: String,
+    /// Close the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// File with the private key of an encrypted backup, from `gfs backup-key`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Reads `m2`.
+fn parse_master(text: &str) -> Result<u64, String> {
+    let number = text.strip_prefix('m').unwrap_or(text);
+    number.parse().map_err(|_| format!("{text:?} is not a master: write m2 or 2"))
+}

@@ -1,0 +1,172 @@
+//! The arguments of `gfs dev`, `gfs master` and `gfs chunkserver`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::args::{Directories, MasterCommand};
+use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
+
+const DEV_HELP: &str = "\
+If you start it again with the same --dir, the cluster has the same data, ports and number of servers.
+With one or two chunkservers, a new cluster stores one or two replicas of each file.
+DIR/cluster.json lists the masters and all processes; it is written when all of them are up.
+DIR/logs/ holds one log per process. DIR/s3.json holds the key for S3.
+
+Example:
+  gfs dev --dir ./gfs-dev --chunkservers 5 &
+  gfs --masters 127.0.0.1:7000 cluster status";
+
+#[derive(Args, Debug)]
+#[command(after_help = DEV_HELP)]
+pub(crate) struct Dev {
+    /// Directory for the data and logs of all servers
+    #[arg(long, value_name = "DIR", default_value = "gfs-dev")]
+    pub(crate) dir: PathBuf,
+    /// Number of masters: 1, 3 or 5 [default: 3]
+    #[arg(long, value_name = "N")]
+    pub(crate) masters: Option<u16>,
+    /// Number of shadow masters [default: 1]
+    #[arg(long, value_name = "N")]
+    pub(crate) shadows: Option<u16>,
+    /// Number of chunkservers [default: 4]
+    #[arg(long, value_name = "N")]
+    pub(crate) chunkservers: Option<u16>,
+    /// First port; the servers use this one and the next ones [default: 7000]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) port: Option<u16>,
+    /// Size of a chunk, for a new cluster [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) chunk_size: Option<u64>,
+    /// Port of the S3 gateway; 0 for none [default: the first free one from 9000 on]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) s3: Option<u16>,
+    /// Make a new cluster a closed one; DIR/token is the token of an administrator
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// Restart a server that dies
+    #[arg(long)]
+    pub(crate) restart: bool,
+    /// Print the contents of cluster.json when all servers are up
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const MASTER_HELP: &str = "\
+A closed group of three and a shadow:
+  gfs master create --data /srv/m1 --listen 10.0.0.1:7000 --closed
+  gfs master --data /srv/m1 --listen 10.0.0.1:7000
+  gfs login --data /srv/m1 && gfs invite master
+  gfs master --data /srv/m2 --listen 10.0.0.2:7000 --invited
+  gfs master --data /srv/m3 --listen 10.0.0.3:7000 --invited
+  gfs master --data /srv/s1 --listen 10.0.0.4:7000 --invited --shadow
+The same commands restart the masters later: each continues with the data in its directory. Masters join an open cluster
+with --join 10.0.0.1:7000 instead of --invited.";
+
+#[derive(Args, Debug)]
+#[command(after_help = MASTER_HELP, args_conflicts_with_subcommands = true)]
+pub(crate) struct Master {
+    #[command(subcommand)]
+    pub(crate) command: Option<MasterCommand>,
+    /// Directory of this master; no other server may use it
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Address to listen on; the other servers connect to it
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) listen: Option<String>,
+    /// Address that other servers connect to, if it differs from --listen
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) advertise: Option<String>,
+    /// Make a new cluster if the directory is empty, like `gfs master create`
+    #[arg(long, conflicts_with_all = ["join", "shadow"])]
+    pub(crate) bootstrap: bool,
+    /// Join the cluster of these masters
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
+    pub(crate) join: Vec<String>,
+    /// Let in only servers with invitations and clients with tokens (with --bootstrap)
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
+    /// first start, and after the masters have refused the server's certificate
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) invited: Option<PathBuf>,
+    /// Keep a fresh invitation for chunkservers in this file, and one for masters in FILE.master
+    #[arg(long, value_name = "FILE")]
+    pub(crate) invite_file: Option<PathBuf>,
+    /// Join as a shadow: it answers lookups but has no vote
+    #[arg(long)]
+    pub(crate) shadow: bool,
+    /// Also write lookups to the audit log, which a prepared or closed cluster keeps in DIR/audit
+    #[arg(long)]
+    pub(crate) audit_reads: bool,
+    /// Size of a chunk (with --bootstrap; can't change later) [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) chunk_size: Option<u64>,
+    /// Replicas of each file, unless `put --replication` says otherwise (with --bootstrap) [default: 3]
+    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
+    pub(crate) replication: Option<u32>,
+    /// How long deleted files stay in the trash (with --bootstrap) [default: 3d]
+    #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
+    pub(crate) trash: Option<Duration>,
+    /// TOML file with the same settings [env: GFS_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+}
+
+const DETACH_DISK_HELP: &str = "\
+For a disk of a dead or stopped chunkserver. Run it on the machine that has the disk; it needs no masters. Then add the \
+directory to the --data of any chunkserver of the same cluster, or start a new one with it. The directory loses the keys of \
+its former server, so a new server of a closed cluster needs an invitation.
+
+Example:
+  gfs detach-disk /disk2/gfs";
+
+#[derive(Args, Debug)]
+#[command(after_help = DETACH_DISK_HELP)]
+pub(crate) struct DetachDisk {
+    /// The directory, as it was given to --data
+    pub(crate) directory: PathBuf,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const CHUNKSERVER_HELP: &str = "\
+Example:
+  gfs chunkserver --data /disk1/gfs,/disk2/gfs --listen 10.0.0.5:7100 \\
+      --masters 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 --rack r1
+The first start in a closed cluster also needs --invited, and what `gfs invite chunkserver` prints.";
+
+#[derive(Args, Debug, Default)]
+#[command(after_help = CHUNKSERVER_HELP)]
+pub(crate) struct Chunkserver {
+    /// Directories for chunks, one per disk (`\,` is a comma in a name)
+    #[arg(long, value_name = "DIR,..", value_parser = crate::values::data_directories::directories_parser())]
+    pub(crate) data: Vec<Directories>,
+    /// Address to listen on; the other servers connect to it
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) listen: Option<String>,
+    /// Address that other servers connect to, if it differs from --listen
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) advertise: Option<String>,
+    /// Addresses of one or more masters, from which the server learns the others [env: GFS_MASTERS]
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
+    pub(crate) masters: Vec<String>,
+    /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
+    /// first start, and after the masters have refused the server's certificate
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) invited: Option<PathBuf>,
+    /// Rack of this server; the replicas of a chunk are spread over racks
+    #[arg(long, value_name = "NAME")]
+    pub(crate) rack: Option<String>,
+    /// Memory for data that was received but not written yet [default: 128MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) buffer: Option<u64>,
+    /// Accept empty --data directories beside those with data: they are new disks of this server
+    #[arg(long)]
+    pub(crate) add_disks: bool,
+    /// TOML file with the same settings [env: GFS_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+}

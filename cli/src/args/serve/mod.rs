@@ -1,0 +1,7 @@
+//! The arguments of the commands in `cmd/serve/`.
+//!
+//! May use: `cluster`.
+
+pub(crate) mod gateway;
+pub(crate) mod master_and_chunkserver;
+pub(crate) mod mount;

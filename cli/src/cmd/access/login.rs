@@ -1,0 +1,149 @@
+//! `gfs login`, `gfs logout` and `gfs whoami`
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use gfs_client::fs::{AccessMode, Gfs, Identity, Token, User, UserKind};
+use gfs_client::tokens;
+use serde_json::{Value, json};
+
+use crate::args::{Login, Logout, Plain, TopSettings};
+use crate::cmd::access::user_and_invite;
+use crate::cmd::{Session, print_value};
+use crate::config::CommandSettings;
+use crate::connection::master_certificate;
+use crate::exit::{self, ErrorWithAdvice, usage_error};
+use crate::process::secret_input;
+use crate::values::local_path;
+use crate::values::owners::NameCache;
+
+/// How long to wait for a newly started master to get its certificate. In an open cluster, it never gets one.
+const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(2);
+
+pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
+    let settings = CommandSettings::merge_without_login(top, &args.settings)?;
+    let file = file_to_save_in(&settings)?;
+    let token = match &args.data {
+        Some(data) => {
+            let data = local_path::resolve_directory(data)?;
+            let name = args.name.clone().unwrap_or_else(name_of_this_login);
+            let masters = master_certificate::addresses(&data, &settings.masters)?;
+            master_certificate::wait_for_certificate(&data, CERTIFICATE_PATIENCE).await?;
+            make_administrator(&data, &masters, &name, settings.timeout).await?
+        }
+        None => {
+            let text = secret_input::ask_without_echo("Paste your token").await?;
+            Token::parse(&text).map_err(|error| ErrorWithAdvice {
+                what: error.to_string(),
+                step: "an administrator makes a token with `gfs user add NAME`".to_owned(),
+                code: exit::USAGE,
+            })?
+        }
+    };
+    // Check a pasted token before it replaces one that works.
+    let masters = if settings.masters.is_empty() { &token.masters } else { &settings.masters };
+    let fs = Gfs::connect(masters).patience(settings.timeout).token(token.clone()).await?;
+    let identity = fs.identity().await;
+    fs.close().await;
+    let identity = identity?;
+    save_token(&file, &token)?;
+    let mut value = identity_as_json(&identity);
+    value["file"] = json!(file.display().to_string());
+    print_value(settings.json, &value, || {
+        format!("{}\nthe token is in {}", describe(&identity), file.display())
+    })
+}
+
+pub(crate) fn file_to_save_in(settings: &CommandSettings) -> Result<PathBuf> {
+    let file = settings.token_file.clone().or_else(tokens::user_file);
+    file.ok_or_else(|| usage_error("this user has no home directory for a token: add --token-file FILE"))
+}
+
+pub(crate) fn save_token(file: &Path, token: &Token) -> Result<()> {
+    tokens::save(file, token).with_context(|| format!("can't save the token in {}", file.display()))
+}
+
+/// The user name under which this login is registered: `USER@MACHINE`. Each operator and machine thus has its own
+/// name, so a login does not replace others' tokens, and the audit log tells them apart.
+pub(crate) fn name_of_this_login() -> String {
+    let user = NameCache::default().user_name(Some(rustix::process::getuid().as_raw())).to_owned();
+    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let plain = |name: &str| -> String {
+        let letters = name.chars().take_while(|letter| *letter != '.').take(30);
+        letters.map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect()
+    };
+    format!("{}@{}", plain(&user), plain(&machine))
+}
+
+/// Creates or replaces an administrator, and returns its token. Authenticates with the certificate of the master in
+/// `data`.
+pub(crate) async fn make_administrator(
+    data: &Path,
+    masters: &[String],
+    name: &str,
+    patience: Duration,
+) -> Result<Token> {
+    let environment = master_certificate::wait_for_certificate(data, patience).await?;
+    let fs = Gfs::connect(masters).patience(patience).environment(&environment).await?;
+    let token = replace_administrator(&fs, name).await;
+    fs.close().await;
+    token
+}
+
+async fn replace_administrator(fs: &Gfs, name: &str) -> Result<Token> {
+    let administrator = match user_and_invite::find(fs, name).await? {
+        Some(other) if other.kind != UserKind::Admin => {
+            let what = format!(
+                "{name} exists, and is no administrator: {}",
+                user_and_invite::describe_rights(&other)
+            );
+            let step =
+                format!("choose another --name; `gfs user add {name} --replace` gives this user a new token");
+            return Err(ErrorWithAdvice { what, step, code: exit::EXISTS }.into());
+        }
+        Some(administrator) => administrator,
+        None => User::new(name, UserKind::Admin, 0, 0),
+    };
+    Ok(fs.admin().replace_user(&administrator).await?)
+}
+
+pub(crate) fn logout(top: &TopSettings, args: &Logout) -> Result<()> {
+    let settings = CommandSettings::merge_without_login(top, &args.settings)?;
+    let file = file_to_save_in(&settings)?;
+    let saved = tokens::TokenSource::Saved(vec![file.clone()]).candidates(&settings.masters)?;
+    let meant = saved.tokens.first().filter(|_| saved.are_required || settings.masters.is_empty());
+    let is_unwanted =
+        |token: &Token| args.all || meant.is_some_and(|meant| meant.token.hash() == token.hash());
+    let removed = tokens::remove(&file, is_unwanted).with_context(|| file.display().to_string())?;
+    let shown = file.display();
+    print_value(settings.json, &json!({"file": shown.to_string(), "removed": removed}), || match removed {
+        0 if saved.tokens.is_empty() => format!("{shown} has no token"),
+        0 => format!("no token in {shown} names these masters: --all removes all tokens"),
+        1 => format!("removed the token from {shown}; copies of it stay valid until `gfs user remove`"),
+        _ => format!(
+            "removed {removed} tokens from {shown}; copies of them stay valid until `gfs user remove`"
+        ),
+    })
+}
+
+pub(crate) async fn whoami(session: &Session, _: &Plain) -> Result<()> {
+    let identity = session.fs.identity().await?;
+    session.print(&identity_as_json(&identity), || describe(&identity))
+}
+
+fn identity_as_json(identity: &Identity) -> Value {
+    let mut value = identity.user.as_ref().map_or_else(|| json!({"user": null}), user_and_invite::as_json);
+    value["access"] = json!(identity.mode.name());
+    value
+}
+
+fn describe(identity: &Identity) -> String {
+    match (&identity.user, identity.mode) {
+        (Some(user), _) => format!("you are {}: {}", user.name, user_and_invite::describe_rights(user)),
+        (None, AccessMode::Open) => "you have no token, and need none: the cluster is open".to_owned(),
+        (None, _) => {
+            "you have no token, and will need one when the cluster is closed: `gfs login`".to_owned()
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The commands that decide who may use the cluster: tokens, users, invitations, keys for S3, and `gfs access`.
+//!
+//! May use: nothing beside it.
+
+pub(crate) mod closing;
+pub(crate) mod login;
+pub(crate) mod s3_keys;
+pub(crate) mod user_and_invite;

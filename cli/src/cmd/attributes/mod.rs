@@ -1,0 +1,10 @@
+//! The commands that change the attributes and settings of files and directories.
+//!
+//! May use: nothing beside it.
+
+pub(crate) mod chmod;
+pub(crate) mod chown;
+pub(crate) mod recursive_change;
+pub(crate) mod set;
+pub(crate) mod touch;
+pub(crate) mod truncate;

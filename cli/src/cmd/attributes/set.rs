@@ -1,0 +1,99 @@
+//! `gfs set`: replication, time in the trash, and the limits of a directory.
+
+use anyhow::Result;
+use gfs_client::fs::{At, Attributes, Changes, Usage};
+use serde_json::{Value, json};
+
+use crate::args::{Set, Setting};
+use crate::cmd::attributes::recursive_change::change;
+use crate::cmd::{Session, escape_controls};
+use crate::connection::reachability::leader_probe;
+use crate::exit::usage_error;
+use crate::files::for_each_path::for_each_path;
+use crate::files::patterns::{PathUse, expand_patterns};
+use crate::values::units::{show_bytes, show_duration};
+
+pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
+    let fs = &session.fs;
+    if args.recursive && args.changes.is_empty() {
+        return Err(usage_error("-R needs something to change, such as replication=2"));
+    }
+    if args.recursive && args.changes.iter().any(|setting| setting.is_limit()) {
+        return Err(usage_error("a limit already covers everything below the directory: leave out -R"));
+    }
+    let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
+    let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
+    for_each_path(paths, leader_probe(fs), async |path| {
+        if args.changes.is_empty() {
+            let entry = fs.attributes(path).await?;
+            let usage = fs.usage(path).await?;
+            return session.print(&as_json(path, &entry, &usage), || as_text(path, &entry, &usage));
+        }
+        let top = fs.attributes(path).await?;
+        if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
+            return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
+        }
+        change(session, At::from(path), args.recursive, |entry| {
+            let changes = args.changes.iter().fold(Changes::new(), |changes, setting| {
+                add_setting(changes, *setting, entry, entry.id == top.id)
+            });
+            (!changes.is_empty()).then(|| changes.into())
+        })
+        .await
+    })
+    .await
+}
+
+/// Adds a setting to the changes of an entry, unless the entry has that value already. With `-R`, entries
+/// below the named directory lose their own setting and inherit the directory's. Replication is the
+/// exception: each file gets the number as its own.
+fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: bool) -> Changes {
+    match setting {
+        Setting::Replication(count) => {
+            let own = count.filter(|_| is_top || entry.is_file());
+            if own == entry.replication { changes } else { changes.replication(own) }
+        }
+        Setting::Trash(time) => {
+            let own = time.filter(|_| is_top);
+            if own == entry.trash { changes } else { changes.trash(own) }
+        }
+        Setting::MaxBytes(bytes) => changes.bytes_max(bytes),
+        Setting::MaxEntries(entries) => changes.entries_max(entries),
+    }
+}
+
+fn as_json(path: &str, entry: &Attributes, usage: &Usage) -> Value {
+    json!({
+        "path": path,
+        "replication": entry.replication,
+        "trash_ms": entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        "max_bytes": usage.bytes_max,
+        "max_entries": usage.entries_max,
+        "bytes": usage.bytes,
+        "entries": usage.files + usage.directories,
+        "trash_bytes": usage.trash_bytes,
+        "trash_entries": usage.trash_entries,
+    })
+}
+
+fn as_text(path: &str, entry: &Attributes, usage: &Usage) -> String {
+    let or = |value: Option<String>, nothing: &str| value.unwrap_or_else(|| nothing.to_owned());
+    let mut lines = vec![
+        format!("{}:", escape_controls(path)),
+        format!("  replication  {}", or(entry.replication.map(|count| count.to_string()), "default")),
+        format!("  trash        {}", or(entry.trash.map(show_duration), "default")),
+    ];
+    if entry.is_directory() {
+        let bytes = or(usage.bytes_max.map(show_bytes), "none");
+        let entries = or(usage.entries_max.map(|entries| entries.to_string()), "none");
+        lines.push(format!("  max-bytes    {bytes}, {} used", show_bytes(usage.bytes)));
+        lines.push(format!("  max-entries  {entries}, {} used", usage.files + usage.directories));
+    }
+    if usage.trash_entries > 0 {
+        let (bytes, entries) = (show_bytes(usage.trash_bytes), usage.trash_entries);
+        lines.push(format!(
+            "  deleted      {bytes} in {entries} entries; they count for users until `gfs trash empty`"
+        ));
+    }
+    lines.join("\n")
+}

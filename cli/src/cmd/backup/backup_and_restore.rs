@@ -1,0 +1,192 @@
+//! `gfs backup` and `gfs restore`
+
+use std::io::{BufRead, BufReader, Cursor, Read};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use gfs_client::fs::AccessMode;
+use gfs_master::raft;
+use gfs_proto::retry::Backoff;
+use gfs_proto::{Environment, Error, Retry};
+use serde_json::json;
+use tokio::io::{AsyncSeekExt, AsyncWrite, AsyncWriteExt};
+
+use crate::args::{Backup, Restore, TopSettings};
+use crate::cmd::backup::encryption::{self, Decryptor, Encryptor, PublicKey};
+use crate::cmd::backup::key_files::{PUBLIC_KEYS_FILE, find_public_keys, read_private_keys};
+use crate::cmd::{Session, print_json, print_line, shell_quote};
+use crate::exit::usage_error;
+use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
+use crate::values::date::show_date_from_ms;
+use crate::values::units::show_bytes;
+use crate::values::{address, local_path};
+
+/// So much of a backup shows whether it is encrypted.
+const BEGINNING_BYTES: u64 = 256;
+
+const RESTORED_AS_IT_WAS: &str = "\
+users and servers that were removed or revoked since the backup are valid again; a backup from before the closing \
+brings back an open cluster, unless you add --closed";
+const RESTORED_CLOSED: &str = "\
+the cluster is closed; users and servers that were removed or revoked since the backup are valid again
+if the backup had no keys: `gfs login --data`, then a new invitation for the chunkservers, and new tokens for all users";
+const RESTORED_AUTHORITY: &str = "\
+if the authority was renewed since the backup, the old one is back, and chunkservers and tokens refuse it: `gfs login --data`, \
+`gfs access renew-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
+(`gfs user add NAME --replace`)";
+
+pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
+    let keys = choose_public_keys(session, args).await?;
+    if args.file == Path::new("-") {
+        write_backup(session, &keys, &mut tokio::io::stdout()).await?;
+        return Ok(());
+    }
+    let file = &args.file;
+    if !args.force && tokio::fs::try_exists(file).await? {
+        return Err(already_exists_error(file));
+    }
+    let written = async {
+        // Only this user may read a backup: it contains all file names, and the secrets of access keys.
+        let (temporary, mut sink) = TemporaryFile::create(file, PRIVATE_MODE)?;
+        let bytes = write_backup_with_retries(session, &keys, &mut sink).await?;
+        temporary.sync_and_rename(&sink, file, args.force).await?;
+        Ok::<_, anyhow::Error>(bytes)
+    };
+    let bytes = written.await.with_context(|| file.display().to_string())?;
+    let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
+    session.print(&json!({"file": file, "bytes": bytes, "encrypted_to": keys}), || {
+        let encrypted =
+            if keys.is_empty() { String::new() } else { format!(", encrypted to {}", keys.join(", ")) };
+        format!("{}: {}{encrypted}", file.display(), show_bytes(bytes))
+    })
+}
+
+/// The keys to which a backup is encrypted; none if it is written in clear.
+async fn choose_public_keys(session: &Session, args: &Backup) -> Result<Vec<PublicKey>> {
+    if args.unencrypted {
+        return Ok(Vec::new());
+    }
+    let keys = find_public_keys(&args.encrypt_to, Path::new(PUBLIC_KEYS_FILE))?;
+    if keys.is_empty() && has_keys(session).await? {
+        return Err(usage_error(format!(
+            "a backup of this cluster contains its keys, and must be encrypted: run `gfs backup-key gfs-backup.key | \
+             sudo tee {PUBLIC_KEYS_FILE}` once, and keep gfs-backup.key elsewhere; or add --encrypt-to KEY, or \
+             --unencrypted"
+        )));
+    }
+    Ok(keys)
+}
+
+/// Writes a backup to a new file. If the leader fails meanwhile, starts over with the next leader. Gives up when
+/// `--timeout` has passed since the first failure.
+async fn write_backup_with_retries(
+    session: &Session,
+    keys: &[PublicKey],
+    sink: &mut tokio::fs::File,
+) -> Result<u64> {
+    let mut deadline = None;
+    loop {
+        let failed = match write_backup(session, keys, sink).await {
+            Ok(bytes) => return Ok(bytes),
+            Err(failed) => failed,
+        };
+        let Some(error) = failed.downcast_ref::<Error>().filter(|error| error.retry() != Retry::Never) else {
+            return Err(failed);
+        };
+        let new = || Backoff::new(&Environment::real(), session.timeout);
+        deadline.get_or_insert_with(new).pause(error).await?;
+        sink.set_len(0).await?;
+        sink.rewind().await?;
+    }
+}
+
+async fn write_backup(
+    session: &Session,
+    keys: &[PublicKey],
+    sink: &mut (impl AsyncWrite + Unpin),
+) -> Result<u64> {
+    let mut encryptor = (!keys.is_empty()).then(|| Encryptor::new(keys)).transpose()?;
+    let mut backup = session.fs.admin().backup().await.map_err(Error::from)?;
+    let mut count = 0;
+    while let Some(mut bytes) = backup.next().await? {
+        if let Some(encryptor) = &mut encryptor {
+            bytes = encryptor.encrypt(&bytes)?.into();
+        }
+        sink.write_all(&bytes).await?;
+        count += bytes.len() as u64;
+    }
+    let end = encryptor.map(Encryptor::finish).transpose()?.unwrap_or_default();
+    sink.write_all(&end).await?;
+    sink.flush().await?;
+    Ok(count + end.len() as u64)
+}
+
+/// The content of a backup, which may be encrypted.
+fn open_backup(
+    mut source: impl BufRead + Send + 'static,
+    key: Option<&Path>,
+) -> Result<Box<dyn Read + Send>> {
+    let mut beginning = Vec::new();
+    let read = source.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning);
+    read.map_err(|error| raft::backup_read_error(&error))?;
+    let is_armored = encryption::is_armored(&beginning);
+    let is_encrypted = is_armored || beginning.starts_with(encryption::MAGIC.as_bytes());
+    let mut source: Box<dyn BufRead + Send> = Box::new(Cursor::new(beginning).chain(source));
+    if is_armored {
+        source = Box::new(BufReader::new(encryption::Dearmored::new(source)));
+    }
+    let key = match (key, is_encrypted) {
+        (None, false) => return Ok(Box::new(source)),
+        (Some(_), false) => {
+            tracing::warn!("--key is not needed: this file is not encrypted");
+            return Ok(Box::new(source));
+        }
+        (None, true) => {
+            return Err(usage_error(
+                "this backup is encrypted: add --key FILE, with the private key that `gfs backup-key` has made",
+            ));
+        }
+        (Some(key), true) => key,
+    };
+    match Decryptor::open(source, &read_private_keys(key)?) {
+        Ok(Some(decryptor)) => Ok(Box::new(decryptor)),
+        Ok(None) => Err(usage_error(format!(
+            "{} does not open this backup: it needs the private key whose public key was in {PUBLIC_KEYS_FILE} or \
+             --encrypt-to when it was made; `gfs backup-key FILE` shows the public key of a file",
+            key.display()
+        ))),
+        Err(error) => Err(raft::backup_read_error(&error).into()),
+    }
+}
+
+/// Makes the data directory of a new group's first master from a backup.
+pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
+    let listen = address::parse_reachable("--listen", &args.listen)?;
+    let data = local_path::resolve_directory(&args.data)?;
+    let source: Box<dyn Read + Send> = if args.file == Path::new("-") {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(std::fs::File::open(&args.file).with_context(|| args.file.display().to_string())?)
+    };
+    let source = open_backup(BufReader::new(source), args.key.as_deref())?;
+    let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };
+    let founded = raft::restore_with_access(source, &data, &listen, access, &Environment::real()).await?;
+    if args.json || top.json {
+        return print_json(&json!({
+            "cluster": founded.cluster.to_string(), "master": founded.master.raw(), "date_ms": founded.date.raw(),
+        }));
+    }
+    print_line(&format!(
+        "restored: cluster {}, as it was at {}\nstart its first master: gfs master --data {} --listen {}\n{}\n\
+         {RESTORED_AUTHORITY}",
+        founded.cluster,
+        show_date_from_ms(founded.date.raw()),
+        shell_quote(&data.display().to_string()),
+        listen,
+        if args.closed { RESTORED_CLOSED } else { RESTORED_AS_IT_WAS }
+    ))
+}
+
+async fn has_keys(session: &Session) -> Result<bool> {
+    Ok(session.fs.identity().await?.mode != AccessMode::Open)
+}

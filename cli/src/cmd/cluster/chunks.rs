@@ -1,0 +1,114 @@
+//! `gfs chunks`
+
+use anyhow::Result;
+use gfs_client::fs::File;
+use gfs_client::{Chunk, Comparison, ReplicaSums, Server};
+use serde_json::{Value, json};
+
+use crate::args::Chunks;
+use crate::cmd::Session;
+use crate::exit::{self, PartialFailure};
+use crate::files::patterns::{PathUse, expand_to_one_path};
+
+/// Maximum number of differing blocks that a line of text lists; JSON has all.
+const BLOCKS_SHOWN: usize = 16;
+
+pub(crate) async fn run(session: &Session, args: &Chunks) -> Result<()> {
+    let path = &*expand_to_one_path(&session.fs, &args.path, PathUse::Look).await?;
+    let admin = session.fs.admin();
+    let file = session.fs.open(path).await?;
+    let chunks = admin.chunks(&file).await?;
+    if args.verify {
+        return verify_replicas(session, &file, &chunks).await;
+    }
+    for chunk in chunks {
+        session.print(&as_json(&chunk), || as_text(&chunk))?;
+    }
+    Ok(())
+}
+
+async fn verify_replicas(session: &Session, file: &File, chunks: &[Chunk]) -> Result<()> {
+    let mut corrupt = 0;
+    let mut incomplete = 0;
+    for chunk in chunks {
+        let compared = session.fs.admin().compare_replicas(file, chunk.index).await?;
+        corrupt += u64::from(compared.is_corrupt());
+        incomplete += u64::from(!compared.is_complete());
+        session.print(&comparison_as_json(&compared), || comparison_as_text(&compared))?;
+    }
+    let all = chunks.len() as u64;
+    match (corrupt, incomplete) {
+        (0, 0) => Ok(()),
+        (0, failed) => Err(PartialFailure { failed, all, given_up: false, code: exit::UNAVAILABLE }.into()),
+        (failed, _) => Err(PartialFailure { failed, all, given_up: false, code: exit::CORRUPTION }.into()),
+    }
+}
+
+fn comparison_as_json(compared: &Comparison) -> Value {
+    let replicas = compared.replicas.iter().map(|replica| {
+        json!({"server": replica.server.id.raw(), "address": replica.server.address,
+               "length": replica.length, "sealed": replica.sealed,
+               "error": replica.error.as_ref().map(ToString::to_string)})
+    });
+    json!({
+        "index": compared.chunk.index.raw(),
+        "handle": compared.chunk.handle.raw(),
+        "version": compared.chunk.version.raw(),
+        "goal": compared.chunk.goal,
+        "verdict": describe_comparison(compared),
+        "differing_blocks": compared.differing_blocks(),
+        "replicas": replicas.collect::<Vec<_>>(),
+    })
+}
+
+fn describe_comparison(compared: &Comparison) -> &'static str {
+    match (compared.is_corrupt(), compared.is_complete()) {
+        (true, _) => "corrupt",
+        (false, false) => "incomplete",
+        (false, true) => "alike",
+    }
+}
+
+fn comparison_as_text(compared: &Comparison) -> String {
+    let replica = |replica: &ReplicaSums| {
+        let error = replica.error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+        format!("{} {} bytes{error}", replica.server.id, replica.length)
+    };
+    let replicas: Vec<String> = compared.replicas.iter().map(replica).collect();
+    let differing: Vec<String> =
+        compared.differing_blocks().iter().take(BLOCKS_SHOWN).map(ToString::to_string).collect();
+    let label = if differing.is_empty() { "" } else { "; blocks that differ: " };
+    let blocks = differing.join(" ");
+    let Chunk { index, handle, version, .. } = compared.chunk;
+    format!(
+        "{index} {handle} {version}  {}: {}{label}{blocks}",
+        describe_comparison(compared),
+        replicas.join(", ")
+    )
+}
+
+fn as_json(chunk: &Chunk) -> Value {
+    let replicas = chunk.replicas.iter().map(|server| {
+        json!({"server": server.id.raw(), "address": server.address, "rack": server.rack,
+               "primary": Some(server.id) == chunk.primary})
+    });
+    json!({
+        "index": chunk.index.raw(),
+        "handle": chunk.handle.raw(),
+        "version": chunk.version.raw(),
+        "goal": chunk.goal,
+        "replicas": replicas.collect::<Vec<_>>(),
+    })
+}
+
+fn as_text(chunk: &Chunk) -> String {
+    let name = |server: &Server| {
+        let star = if Some(server.id) == chunk.primary { "*" } else { "" };
+        format!("{}@{}{star}", server.id, server.address)
+    };
+    let replicas: Vec<String> = chunk.replicas.iter().map(name).collect();
+    let here = chunk.replicas.len();
+    let goal = chunk.goal as usize;
+    let below = if here < goal { format!("  ({here} of {goal} replicas)") } else { String::new() };
+    format!("{} {} {}  {}{below}", chunk.index, chunk.handle, chunk.version, replicas.join(" "))
+}

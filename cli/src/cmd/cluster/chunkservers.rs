@@ -1,0 +1,216 @@
+//! `gfs server ..` and `gfs ok-to-stop`
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use gfs_client::fs::Error;
+use gfs_client::{AffectedFile, Drain, ListedServer, StopCheck};
+use gfs_proto::id::ServerId;
+use serde_json::{Value, json};
+
+use crate::args::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke, TopSettings};
+use crate::cmd::cluster::column_widths::ColumnWidths;
+use crate::cmd::cluster::{df, status};
+use crate::cmd::{Session, escape_controls, print_line, run_connected};
+use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::values::units::show_bytes;
+
+/// How often the progress of a drain is looked up.
+const POLL_PERIOD: Duration = Duration::from_secs(1);
+/// Minimum time between two messages about the progress of a drain.
+const PRINT_PERIOD: Duration = Duration::from_secs(10);
+
+pub(crate) async fn run(top: &TopSettings, args: Server) -> Result<()> {
+    match args {
+        Server::List(args) => run_connected(top, &args.settings, list, &args).await,
+        Server::Drain(args) => run_connected(top, &args.settings, drain, &args).await,
+        Server::Maintenance(args) => run_connected(top, &args.settings, set_maintenance, &args).await,
+        Server::Forget(args) => run_connected(top, &args.settings, status::forget_server, &args).await,
+        Server::Revoke(args) => run_connected(top, &args.settings, revoke, &args).await,
+    }
+}
+
+async fn revoke(session: &Session, args: &ServerRevoke) -> Result<()> {
+    let server = ServerId::from_raw(args.server);
+    session.fs.admin().revoke_server(server).await.map_err(explain_unknown_server)?;
+    session.print(&json!({"revoked": args.server}), || {
+        format!("the key of {server} is refused; when `gfs fsck` finds nothing missing: `gfs server forget {server}`")
+    })
+}
+
+pub(crate) fn explain_unknown_server(error: Error) -> anyhow::Error {
+    match failed_with!(error, NotFound) {
+        true => exit::with_advice(error, "`gfs server list` shows the chunkservers"),
+        false => error.into(),
+    }
+}
+
+async fn list(session: &Session, _: &ServerList) -> Result<()> {
+    let servers = session.fs.admin().list_servers().await?;
+    let widths = ColumnWidths::fitting(
+        servers.iter().map(|server| (server.status.id, server.status.address.as_str())),
+    );
+    let ColumnWidths { name, address } = widths;
+    if !session.json {
+        print_line(&format!(
+            "{:<name$} {:<address$} {:<8} {:>8} {:>10} {:>10}  state",
+            "server", "address", "rack", "chunks", "used", "free"
+        ))?;
+    }
+    for server in &servers {
+        session.print(&as_json(server), || as_text(server, widths))?;
+    }
+    Ok(())
+}
+
+fn as_json(server: &ListedServer) -> Value {
+    let ListedServer { status, release, drain, maintenance, lost_after, .. } = server;
+    json!({
+        "server": status.id, "address": status.address, "rack": status.rack, "alive": status.alive,
+        "last_heartbeat_ms": df::ms_since_heartbeat(status), "chunks": status.chunks, "used_bytes": status.used_bytes,
+        "free_bytes": status.free_bytes, "total_bytes": status.total_bytes, "release": release,
+        "draining": drain.is_some(),
+        "chunks_left": drain.and_then(|drain| drain.chunks_left),
+        "safe_to_remove": drain.is_some_and(|drain| drain.is_safe_to_remove()),
+        "drain_waits_for": server.drain_waits_for,
+        "lost_after_ms": u64::try_from(lost_after.as_millis()).ok(),
+        "maintenance_ms": maintenance.and_then(|left| u64::try_from(left.as_millis()).ok()),
+    })
+}
+
+fn as_text(server: &ListedServer, widths: ColumnWidths) -> String {
+    let status = &server.status;
+    let state = match (df::ms_since_heartbeat(status), server.drain) {
+        _ if status.alive && server.drain.is_none() => "alive".to_owned(),
+        (_, Some(drain)) if status.alive || drain.is_safe_to_remove() => {
+            show_drain(drain, server.drain_waits_for.as_deref())
+        }
+        (Some(silent_ms), _) => format!("silent for {} s", silent_ms / 1000),
+        (None, _) => "not heard from".to_owned(),
+    };
+    let maintenance =
+        server.maintenance.map(|left| format!(", in maintenance for {}", show_rough_duration(left)));
+    let ColumnWidths { name, address } = widths;
+    format!(
+        "{:<name$} {:<address$} {:<8} {:>8} {:>10} {:>10}  {state}{}",
+        format!("s{}", status.id),
+        status.address,
+        escape_controls(&status.rack),
+        status.chunks,
+        show_bytes(status.used_bytes),
+        show_bytes(status.free_bytes),
+        maintenance.unwrap_or_default(),
+    )
+}
+
+/// A time in minutes, or in seconds if it is short.
+pub(crate) fn show_rough_duration(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds / 60),
+    }
+}
+
+async fn set_maintenance(session: &Session, args: &ServerMaintenance) -> Result<()> {
+    let server = ServerId::from_raw(args.server);
+    let time = if args.end { Duration::ZERO } else { args.time };
+    session.fs.admin().maintain_server(server, time).await.map_err(explain_unknown_server)?;
+    let maintenance_ms = (!time.is_zero()).then(|| u64::try_from(time.as_millis()).ok()).flatten();
+    session.print(&json!({"server": args.server, "maintenance_ms": maintenance_ms}), || {
+        match time.is_zero() {
+            true => format!("{server} is not in maintenance any more"),
+            false => format!("{server} is in maintenance for {}", show_rough_duration(time)),
+        }
+    })
+}
+
+/// The progress of a drain. `awaited` is the reason why it is blocked, if it is.
+pub(crate) fn show_drain(drain: Drain, awaited: Option<&str>) -> String {
+    let waits =
+        awaited.map(|awaited| format!(", waits for {}", escape_controls(awaited))).unwrap_or_default();
+    match drain.chunks_left {
+        None => "draining, still counting its chunks".to_owned(),
+        Some(0) => "drained: safe to remove".to_owned(),
+        Some(left) => format!("draining, {left} chunks left{waits}"),
+    }
+}
+
+async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
+    let server = ServerId::from_raw(args.server);
+    session.fs.admin().drain_server(server, args.cancel).await.map_err(explain_unknown_server)?;
+    if args.cancel {
+        return session.print(&json!({"server": args.server, "draining": false}), || {
+            format!("{server} gets new replicas again")
+        });
+    }
+    let mut last_printed: Option<(Drain, Option<String>, Instant)> = None;
+    loop {
+        let servers = session.fs.admin().list_servers().await?;
+        let listed = servers.into_iter().find(|listed| listed.status.id == args.server);
+        let drain = listed.and_then(|listed| Some((listed.drain?, listed.drain_waits_for)));
+        let Some((drain, awaited)) = drain else {
+            let what = format!("the drain of {server} was cancelled");
+            let step = "run the command again to restart it".to_owned();
+            return Err(ErrorWithAdvice { what, step, code: exit::OTHER }.into());
+        };
+        let is_over = drain.is_safe_to_remove() || args.no_wait;
+        let is_news = last_printed.as_ref().is_none_or(|(last, waited, at)| {
+            (*last, waited) != (drain, &awaited) && at.elapsed() >= PRINT_PERIOD
+        });
+        if is_over || is_news {
+            last_printed = Some((drain, awaited.clone(), Instant::now()));
+            let value = json!({"server": args.server, "draining": true, "chunks_left": drain.chunks_left,
+                               "safe_to_remove": drain.is_safe_to_remove(), "waits_for": awaited});
+            session.print(&value, || format!("{server}: {}", show_drain(drain, awaited.as_deref())))?;
+        }
+        if is_over {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_PERIOD).await;
+    }
+}
+
+pub(crate) async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
+    session.fs.admin().set_lost_after(time).await?;
+    session.print(&json!({"lost_after_ms": u64::try_from(time.as_millis()).ok()}), || {
+        format!("replicas of a silent chunkserver are replaced after {}", show_rough_duration(time))
+    })
+}
+
+pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()> {
+    let servers: Vec<ServerId> = args.servers.iter().copied().map(ServerId::from_raw).collect();
+    let check = session.fs.admin().check_stop(&servers, args.enough).await.map_err(explain_unknown_server)?;
+    let files = check.files.iter().map(|file| {
+        json!({"path": file.path, "id": file.id.to_string(), "unreadable": file.unreadable, "below": file.below})
+    });
+    let value = json!({"ok": check.is_ok(), "unreadable": check.unreadable, "below": check.below,
+                       "files": files.collect::<Vec<_>>(), "more": check.more});
+    session.print(&value, || show_stop_check(&check))?;
+    if check.is_ok() {
+        return Ok(());
+    }
+    let what = format!(
+        "no: {} chunks could not be read, {} would have too few replicas",
+        check.unreadable, check.below
+    );
+    let step = "for a short stop, --enough 1 asks only whether all files can still be read; `gfs server drain SERVER` moves the \
+                replicas to other servers first"
+        .to_owned();
+    Err(ErrorWithAdvice { what, step, code: exit::UNAVAILABLE }.into())
+}
+
+fn show_stop_check(check: &StopCheck) -> String {
+    if check.is_ok() {
+        return "yes".to_owned();
+    }
+    let line = |file: &AffectedFile| {
+        let state = if file.unreadable > 0 { "unreadable" } else { "too few replicas" };
+        let path = file.path.as_deref().map_or_else(|| format!("{} in the trash", file.id), escape_controls);
+        format!("{state:<17} {path}")
+    };
+    let mut lines: Vec<String> = check.files.iter().map(line).collect();
+    if check.more {
+        lines.push("and more files".to_owned());
+    }
+    lines.join("\n")
+}

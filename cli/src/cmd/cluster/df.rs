@@ -1,0 +1,134 @@
+//! `gfs df`
+
+use anyhow::Result;
+use gfs_client::{Disk, ServerStatus};
+use serde_json::{Value, json};
+
+use crate::args::Df;
+use crate::cmd::cluster::column_widths::ColumnWidths;
+use crate::cmd::{Session, escape_controls, print_line};
+use crate::values::units::show_bytes;
+
+pub(crate) async fn run(session: &Session, _: &Df) -> Result<()> {
+    let details = session.fs.admin().cluster_details().await?;
+    let servers = &details.status.servers;
+    let widths = ColumnWidths::fitting(servers.iter().map(|server| (server.id, server.address.as_str())));
+    let ColumnWidths { name, address } = widths;
+    if !session.json {
+        print_line(&format!(
+            "{:<name$} {:<address$} {:<8} {:<6} {:>8} {:>10} {:>10} {:>10} {:>10}",
+            "server", "address", "rack", "alive", "chunks", "used", "free", "reserved", "size"
+        ))?;
+    }
+    for server in servers {
+        let disks = details.disks_of(server.id);
+        session.print(&as_json(server, disks), || as_text(server, disks, widths))?;
+    }
+    if !session.json {
+        print_line(&describe_totals(servers))?;
+    }
+    Ok(())
+}
+
+/// The total of all live chunkservers.
+pub(crate) fn describe_totals(servers: &[ServerStatus]) -> String {
+    let alive = || servers.iter().filter(|server| server.alive);
+    // Add without overflow: a disk of unknown size counts as u64::MAX.
+    let all = |bytes: fn(&ServerStatus) -> u64| alive().map(bytes).fold(0, u64::saturating_add);
+    let used = all(|server| server.used_bytes);
+    let free = all(|server| server.free_bytes);
+    format!(
+        "{} of {} alive; {} used, {} free (counting every replica)",
+        alive().count(),
+        servers.len(),
+        show_bytes(used),
+        show_bytes(free)
+    )
+}
+
+/// Time since the last heartbeat; `None` if there was none since the leader started.
+pub(crate) fn ms_since_heartbeat(server: &ServerStatus) -> Option<u64> {
+    (server.last_heartbeat_ms != u64::MAX).then_some(server.last_heartbeat_ms)
+}
+
+/// Free bytes that chunks may not use; `None` if the server does not report its disks.
+fn reserved_bytes(disks: &[Disk]) -> Option<u64> {
+    (!disks.is_empty()).then(|| disks.iter().map(|disk| disk.reserved_bytes).fold(0, u64::saturating_add))
+}
+
+pub(crate) fn as_json(server: &ServerStatus, disks: &[Disk]) -> Value {
+    let disk = |disk: &Disk| {
+        json!({
+            "directory": disk.directory,
+            "failure": disk.failure,
+            "chunks": disk.chunks,
+            "used_bytes": disk.used_bytes,
+            "free_bytes": disk.free_bytes,
+            "reserved_bytes": disk.reserved_bytes,
+            "total_bytes": disk.total_bytes,
+        })
+    };
+    json!({
+        "server": server.id,
+        "address": server.address,
+        "rack": server.rack,
+        "alive": server.alive,
+        "last_heartbeat_ms": ms_since_heartbeat(server),
+        "chunks": server.chunks,
+        "used_bytes": server.used_bytes,
+        "free_bytes": server.free_bytes,
+        "reserved_bytes": reserved_bytes(disks),
+        "total_bytes": server.total_bytes,
+        "disks": disks.iter().map(disk).collect::<Vec<_>>(),
+    })
+}
+
+pub(crate) fn describe_failed_disks(disks: &[Disk]) -> impl Iterator<Item = String> {
+    disks.iter().filter_map(|disk| {
+        let failure = disk.failure.as_ref()?;
+let directory = escape_controls(&disk.directory);
+let failure = escape_controls(failure);
+        Some(format!(
+            "         disk {directory} has failed ({failure}): replace it; other servers copy its chunks meanwhile"
+        ))
+    })
+}
+
+fn as_text(server: &ServerStatus, disks: &[Disk], widths: ColumnWidths) -> String {
+    let ColumnWidths { name, address } = widths;
+    let line = format!(
+        "{:<name$} {:<address$} {:<8} {:<6} {:>8} {:>10} {:>10} {:>10} {:>10}",
+        format!("s{}", server.id),
+        server.address,
+        if server.rack.is_empty() { "-" } else { &server.rack },
+        if server.alive { "yes" } else { "no" },
+        server.chunks,
+        show_bytes(server.used_bytes),
+        show_bytes(server.free_bytes),
+        reserved_bytes(disks).map_or_else(|| "-".to_owned(), show_bytes),
+        show_bytes(server.total_bytes),
+    );
+    std::iter::once(line).chain(describe_failed_disks(disks)).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_of_unknown_size_can_be_summed() {
+        let server = ServerStatus { alive: true, free_bytes: u64::MAX, ..ServerStatus::default() };
+        assert!(describe_totals(&[server.clone(), server]).starts_with("2 of 2 alive; 0 B used, "));
+    }
+
+    #[test]
+    fn failed_disk_is_named() {
+        let mut disks = vec![Disk::default(), Disk::default()];
+        (disks[1].directory, disks[1].failure) = ("/disk2".to_owned(), Some("input/output error".to_owned()));
+        let text = as_text(&ServerStatus::default(), &disks, ColumnWidths::fitting([].into_iter()));
+        assert!(
+            text.lines().count() == 2 && text.contains("disk /disk2 has failed (input/output error)"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,238 @@
+//! `gfs master create|list|promote|remove|transfer-leader|recover`
+
+use anyhow::Result;
+use gfs_client::fs::Error;
+use gfs_client::{ClusterDetails, MasterMember, MasterStatus};
+use gfs_master::raft::{self, StoppedMaster};
+use gfs_proto::Environment;
+use gfs_proto::id::MasterId;
+use serde_json::{Value, json};
+
+use crate::args::{
+    Master, MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove,
+    MasterTransferLeader, TopSettings,
+};
+use crate::cmd::cluster::column_widths::ColumnWidths;
+use crate::cmd::serve::master_and_chunkserver;
+use crate::cmd::{Session, print_json, print_line, run_connected};
+use crate::config;
+use crate::connection::master_certificate;
+use crate::connection::quorum_advice;
+use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::values::date::show_date_from_ms;
+use crate::values::local_path;
+use crate::values::units::show_bytes;
+
+pub(crate) async fn run(top: &TopSettings, command: MasterCommand) -> Result<()> {
+    match command {
+        MasterCommand::Create(args) => create(top, args).await,
+        MasterCommand::List(args) => run_connected(top, &args.settings, list, &args).await,
+        MasterCommand::Promote(args) => run_connected(top, &args.settings, promote, &args).await,
+        MasterCommand::Remove(args) => run_connected(top, &args.settings, remove, &args).await,
+        MasterCommand::TransferLeader(args) => {
+            run_connected(top, &args.settings, transfer_leader, &args).await
+        }
+        MasterCommand::Recover(args) => recover(top, &args).await,
+    }
+}
+
+/// Makes the directory of the first master of a new cluster.
+async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
+    let MasterCreate { data, listen, advertise, closed, chunk_size, replication, trash, config, json } = args;
+    let flags = Master {
+        command: None,
+        data,
+        listen,
+        advertise,
+        bootstrap: true,
+        join: Vec::new(),
+        closed,
+        invited: None,
+        invite_file: None,
+        shadow: false,
+        audit_reads: false,
+        chunk_size,
+        replication,
+        trash,
+        config,
+    };
+    let (config, listen) = config::master_settings(top, flags)?;
+    let (data, is_closed) = (config.data.clone(), config.access.closed);
+    let environment = Environment::real();
+    let listener =
+        master_and_chunkserver::bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
+    let cluster = gfs_master::create(config, environment, listener).await?;
+    if json || top.json {
+        return print_json(&json!({"cluster": cluster.to_string()}));
+    }
+    let data = data.display();
+    let next = match is_closed {
+        true => format!("then become its administrator: gfs login --data {data}"),
+        false => "it is open: whoever reaches a server can do everything (--closed makes a closed cluster)"
+            .to_owned(),
+    };
+    print_line(&format!(
+        "created cluster {cluster}\nstart its first master: gfs master --data {data} --listen {listen}\n{next}"
+    ))
+}
+
+async fn list(session: &Session, _: &MasterList) -> Result<()> {
+    let details = session.fs.admin().cluster_details().await?;
+    let masters = details.status.masters.iter().map(|master| (master.id, master.address.as_str()));
+    let widths = ColumnWidths::fitting(masters);
+    for master in &details.status.masters {
+        session.print(&as_json(&details, master), || as_text(&details, master, widths))?;
+    }
+    if !session.json {
+        print_line(&describe_fault_tolerance(&details))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn role_name(details: &ClusterDetails, master: &MasterStatus) -> &'static str {
+    match (master.address == details.status.leader, master.voter) {
+        (true, _) => "leader",
+        (false, true) => "follower",
+        (false, false) => "shadow",
+    }
+}
+
+/// How far a master is behind the leader, or for how long it has been silent; empty for the leader.
+pub(crate) fn describe_lag(details: &ClusterDetails, master: &MasterStatus) -> String {
+    match (master.lag, details.silence_of(master.id)) {
+        _ if master.address == details.status.leader => String::new(),
+        (Some(lag), _) => format!("{lag} entries behind"),
+        (None, Some(silence)) => format!("silent for {} s", silence.as_secs()),
+        (None, None) => "not heard from".to_owned(),
+    }
+}
+
+fn as_json(details: &ClusterDetails, master: &MasterStatus) -> Value {
+    let silent_ms = details.silence_of(master.id).and_then(|silence| u64::try_from(silence.as_millis()).ok());
+    json!({
+        "master": master.id, "address": master.address, "role": role_name(details, master), "votes": master.voter,
+        "lag": master.lag, "silent_ms": silent_ms, "free_bytes": master.free_bytes,
+        "release": details.release_of_master(master.id),
+    })
+}
+
+fn as_text(details: &ClusterDetails, master: &MasterStatus, widths: ColumnWidths) -> String {
+    let role = role_name(details, master);
+    let state = describe_lag(details, master);
+    let free = master.free_bytes.map_or_else(String::new, |bytes| format!("{} free", show_bytes(bytes)));
+    let id = MasterId::from_raw(master.id).to_string();
+    let ColumnWidths { name, address } = widths;
+    format!("{id:<name$} {:<address$} {role:<9} {state:<20} {free:>15}", master.address)
+}
+
+/// How many more masters may fail before none can lead.
+fn describe_fault_tolerance(details: &ClusterDetails) -> String {
+    let voters: Vec<_> = details.status.masters.iter().filter(|master| master.voter).collect();
+    let answering = voters
+        .iter()
+        .filter(|master| master.lag.is_some() || master.address == details.status.leader)
+        .count();
+    let spare = answering.saturating_sub(voters.len() / 2 + 1);
+    let more = if answering < voters.len() { "more " } else { "" };
+    match spare {
+        0 => format!("{}: no {more}master may fail", describe_voter_count(voters.len())),
+        spare => format!("{}: {spare} {more}may fail", describe_voter_count(voters.len())),
+    }
+}
+
+fn describe_voter_count(count: usize) -> String {
+    if count == 1 { "1 master votes".to_owned() } else { format!("{count} masters vote") }
+}
+
+/// Prints what was done, and how many masters vote now.
+fn print_group_change(session: &Session, what: &str, master: u64, group: &[MasterMember]) -> Result<()> {
+    let count = group.iter().filter(|member| member.voter).count();
+    session.print(&json!({what: master, "voters": count}), || {
+        let spare = count.saturating_sub(count / 2 + 1);
+        let may_fail = if spare == 0 { "none may fail".to_owned() } else { format!("{spare} may fail") };
+        format!("{} is {what}; {}: {may_fail}", MasterId::from_raw(master), describe_voter_count(count))
+    })
+}
+
+fn explain_unknown_master(error: Error) -> anyhow::Error {
+    match failed_with!(error, NotFound) {
+        true => exit::with_advice(error, "`gfs master list` shows the masters"),
+        false => error.into(),
+    }
+}
+
+async fn promote(session: &Session, args: &MasterPromote) -> Result<()> {
+    let group = session.fs.admin().promote_master(MasterId::from_raw(args.master)).await;
+    print_group_change(session, "promoted", args.master, &group.map_err(explain_unknown_master)?)
+}
+
+async fn remove(session: &Session, args: &MasterRemove) -> Result<()> {
+    let group = session.fs.admin().remove_master(MasterId::from_raw(args.master)).await;
+    print_group_change(session, "removed", args.master, &group.map_err(explain_unknown_master)?)
+}
+
+async fn transfer_leader(session: &Session, args: &MasterTransferLeader) -> Result<()> {
+    let leader = session.fs.admin().transfer_leader(args.master.map(MasterId::from_raw)).await;
+    let leader = leader.map_err(explain_unknown_master)?;
+    session.print(&json!({"leader": leader}), || format!("{leader} leads"))
+}
+
+/// Makes a stopped master the only one of its cluster.
+async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
+    let environment = Environment::real();
+    let data = local_path::resolve_directory(&args.data)?;
+    let survivor = raft::inspect_directory(&data, &environment).await?;
+    let others = survivor.members.iter().filter(|member| member.id != survivor.id);
+    let others: Vec<String> = others.map(|member| member.address.clone()).collect();
+    let net = master_certificate::environment(&data)?.map_or_else(|| environment.net.clone(), |own| own.net);
+    if let Some(running) = quorum_advice::find_running_master(net, &others, survivor.cluster).await {
+        let what = format!("another master of this cluster runs at {running}");
+        let step = format!(
+            "start the missing masters if you can; if too few are left, stop {running}, too, and recover the master with the \
+             highest term and log entry"
+        );
+        return Err(ErrorWithAdvice { what, step, code: exit::OTHER }.into());
+    }
+    if args.json || top.json {
+        print_json(&survivor_as_json(&survivor, args.give_up))?;
+    } else {
+        print_line(&survivor_as_text(&survivor))?;
+    }
+    if !args.give_up {
+        if !(args.json || top.json) {
+            print_line("nothing was changed: --give-up makes this master the only one")?;
+        }
+        return Ok(());
+    }
+    let founded = raft::recover_from_directory(&data, &environment).await?;
+    if !(args.json || top.json) {
+        print_line(&format!(
+            "this master is {} now, and the only one: start it, then the others with empty directories and --join",
+            founded.master
+        ))?;
+    }
+    Ok(())
+}
+
+fn survivor_as_json(survivor: &StoppedMaster, recovered: bool) -> Value {
+    let (term, entry) = survivor.last;
+    let members = survivor.members.iter().filter(|member| member.id != survivor.id);
+    let others = members.map(|member| json!({"master": member.id.raw(), "address": member.address}));
+    json!({
+        "cluster": survivor.cluster.to_string(), "master": survivor.id.raw(), "term": term, "entry": entry.raw(),
+        "date_ms": survivor.date.raw(), "given_up": others.collect::<Vec<_>>(), "recovered": recovered,
+    })
+}
+
+fn survivor_as_text(survivor: &StoppedMaster) -> String {
+    let (term, entry) = survivor.last;
+    let date = show_date_from_ms(survivor.date.raw());
+    let mut lines = vec![
+        format!("{} of cluster {}", survivor.id, survivor.cluster),
+        format!("knows everything up to term {term}, log entry {}, of {date}", entry.raw()),
+    ];
+    let others = survivor.members.iter().filter(|member| member.id != survivor.id);
+    lines.extend(others.map(|member| format!("given up: {} at {}", member.id, member.address)));
+    lines.push("may be lost: changes that the other masters acknowledged after this log entry".to_owned());
+    lines.join("\n")
+}

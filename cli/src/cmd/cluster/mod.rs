@@ -1,0 +1,11 @@
+//! The commands with which operators inspect and change a running cluster.
+//!
+//! May use: `access`, `serve`, `transfer`.
+
+pub(crate) mod chunks;
+pub(crate) mod chunkservers;
+pub(crate) mod column_widths;
+pub(crate) mod df;
+pub(crate) mod fsck;
+pub(crate) mod masters;
+pub(crate) mod status;

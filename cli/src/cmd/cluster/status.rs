@@ -1,0 +1,448 @@
+//! `gfs cluster status`, `gfs cluster forget` and `gfs cluster set`
+
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_client::{ClusterDetails, ClusterStatusReply};
+use gfs_proto::id::{MasterId, ServerId};
+use serde_json::{Value, json};
+
+use crate::args::{ClusterForget, ClusterSet, ClusterStatus};
+use crate::cmd::access::closing;
+use crate::cmd::cluster::column_widths::ColumnWidths;
+use crate::cmd::cluster::masters::{describe_lag, role_name};
+use crate::cmd::cluster::{chunkservers, df};
+use crate::cmd::{Session, escape_controls};
+use crate::values::units::show_bytes;
+
+/// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
+/// clocks.
+const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) async fn print_status(session: &Session, _: &ClusterStatus) -> Result<()> {
+    let details = session.fs.admin().cluster_details().await?;
+    let mode = session.fs.identity().await?.mode;
+    let mut value = as_json(&details);
+    value["access"] = json!(mode.name());
+    session
+        .print(&value, || format!("{}\nthe cluster is {}", as_text(&details), closing::describe_mode(mode)))
+}
+
+pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {
+    if let Some(replicas) = args.min_replicas {
+        session.fs.admin().set_min_replicas(replicas).await?;
+        session.print(&json!({"min_replicas": replicas}), || {
+            format!("chunks can be written with {replicas} live replicas, or with all if fewer are wanted")
+        })?;
+    }
+    if let Some(time) = args.lost_after {
+        chunkservers::set_lost_after(session, time).await?;
+    }
+    if let Some(rate) = args.repair_rate {
+        session.fs.admin().set_repair_rate(rate).await?;
+        session.print(&json!({"repair_bytes_per_second": rate}), || {
+            format!("each chunkserver copies up to {} per second for repairs", show_bytes(rate))
+        })?;
+    }
+    if let Some(hold) = args.hold_version {
+        let version = session.fs.admin().hold_version(hold).await?;
+        session.print(&json!({"version": version, "version_held": hold}), || {
+            if hold {
+                format!("the cluster stays at version {version}")
+            } else {
+                "the cluster version rises when all masters and shadows know the next one".to_owned()
+            }
+        })?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn forget_server(session: &Session, args: &ClusterForget) -> Result<()> {
+    let server = ServerId::from_raw(args.server);
+    session
+        .fs
+        .admin()
+        .forget_server(server, args.give_up)
+        .await
+        .map_err(chunkservers::explain_unknown_server)?;
+    session.print(&json!({"forgotten": args.server}), || format!("{server} is forgotten"))
+}
+
+fn to_millis(time: Duration) -> Option<u64> {
+    u64::try_from(time.as_millis()).ok()
+}
+
+/// Says how much data still has to move until the chunkservers are equally full.
+fn describe_balancing(details: &ClusterDetails) -> Option<String> {
+    let uneven = details.uneven?;
+    let time = uneven.left_time.map(|time| format!(", about {}", chunkservers::show_rough_duration(time)));
+    let bytes = show_bytes(uneven.left_bytes);
+    Some(format!("{bytes} move to emptier chunkservers{}", time.unwrap_or_default()))
+}
+
+pub(crate) fn as_json(details: &ClusterDetails) -> Value {
+    let status = &details.status;
+    let masters = status.masters.iter().map(|master| {
+        let silent_ms = details.silence_of(master.id).map(|silence| silence.as_millis());
+        json!({"id": master.id, "address": master.address, "role": if master.voter { "master" } else { "shadow" },
+               "leader": master.address == status.leader, "lag": master.lag, "free_bytes": master.free_bytes,
+               "silent_ms": silent_ms.and_then(|silent_ms| u64::try_from(silent_ms).ok()),
+               "release": details.release_of_master(master.id)})
+    });
+    let servers = status.servers.iter().map(|server| {
+        let mut json = df::as_json(server, details.disks_of(server.id));
+        json["release"] = json!(details.release_of_server(server.id));
+        json["draining"] = json!(details.drain_of(server.id).is_some());
+        json["chunks_left"] = json!(details.drain_of(server.id).and_then(|drain| drain.chunks_left));
+        json["drain_waits_for"] = json!(details.drain_waits_for(server.id));
+        json["unreachable"] = json!(details.unreachable(server.id));
+        json["maintenance_ms"] = json!(details.maintenance_of(server.id).and_then(to_millis));
+        json["slow"] = json!(details.slowness_of(server.id).map(|slow| {
+            let [own, others] = [slow.own, slow.others].map(|time| u64::try_from(time.as_millis()).ok());
+            json!({"write_ms": own, "others_ms": others})
+        }));
+        json
+    });
+    json!({
+        "cluster": status.cluster,
+        "leader": status.leader,
+        "term": status.term,
+        "rev": status.rev,
+        "chunk_bytes": status.chunk_bytes,
+        "masters": masters.collect::<Vec<_>>(),
+        "chunkservers": servers.collect::<Vec<_>>(),
+        "files": status.files,
+        "directories": status.directories,
+        "trash_entries": details.trash_entries,
+        // Null until the leader has added up the sizes of the entries in the trash.
+        "trash_bytes": details.trash_bytes,
+        "date_ahead_ms": to_millis(details.date_ahead),
+        "chunks": status.chunks,
+        // Null until the leader has counted the chunks: a zero would mean "all is well".
+        "chunks_below_goal": status.counted.then_some(status.chunks_below_goal),
+        "chunks_without_replica": status.counted.then_some(status.chunks_without_replica),
+        "chunks_misplaced": status.counted.then_some(details.chunks_misplaced),
+        "chunks_without_place": status.counted.then_some(details.chunks_without_place),
+        "version": details.version,
+        "version_known": details.version_known,
+        "version_held": details.version_held,
+        "min_replicas": details.min_replicas,
+        "repair_bytes_per_second": details.repair_rate,
+        // Null if the chunkservers are equally full.
+        "uneven_bytes": details.uneven.map(|uneven| uneven.left_bytes),
+        "uneven_ms": details.uneven.and_then(|uneven| uneven.left_time).and_then(to_millis),
+    })
+}
+
+/// The cluster version, and what keeps it from rising.
+fn describe_version(details: &ClusterDetails) -> Option<String> {
+    let version = details.version?;
+    let known = details.version_known?;
+    let next = match details.version_held {
+        Some(true) => " (held: `gfs cluster set --hold-version false` lets it rise)".to_owned(),
+        _ if version < known => format!(" ({known} when all masters and shadows are upgraded)"),
+        _ => String::new(),
+    };
+    Some(format!("cluster version {version}{next}"))
+}
+
+/// Advice to add space, if chunks lack replicas that no chunkserver can take.
+pub(crate) fn describe_lack_of_room(details: &ClusterDetails) -> Option<String> {
+    let chunks = details.chunks_without_place;
+    if chunks == 0 || !details.status.counted {
+        return None;
+    }
+    Some(match details.servers_full {
+        0 => format!("{chunks} chunks lack replicas, and no chunkserver can take them: add a chunkserver"),
+        full => format!(
+            "{chunks} chunks lack replicas, and no chunkserver has room for them ({full} are full): add disks or \
+             chunkservers, or delete files"
+        ),
+    })
+}
+
+fn show_release(release: Option<&str>) -> String {
+    release.map_or_else(|| "older release".to_owned(), escape_controls)
+}
+
+/// How many chunks lack replicas, if the leader has counted them (promise P9).
+fn describe_redundancy(details: &ClusterDetails) -> String {
+    let ClusterStatusReply { chunks_below_goal, chunks_without_replica, counted, .. } = &details.status;
+    if !counted {
+        return "still counting their replicas".to_owned();
+    }
+    let misplaced = match details.chunks_misplaced {
+        0 => String::new(),
+        misplaced => format!(", {misplaced} in too few racks"),
+    };
+    format!(
+        "{chunks_below_goal} with too few replicas, {chunks_without_replica} without a live replica{misplaced}"
+    )
+}
+
+pub(crate) fn as_text(details: &ClusterDetails) -> String {
+    let status = &details.status;
+    let alive = status.servers.iter().filter(|server| server.alive).count();
+    let mut lines = vec![
+        format!("cluster {}, chunks of {}", status.cluster, show_bytes(status.chunk_bytes)),
+        format!("leader {}, term {}, log index {}", status.leader, status.term, status.rev),
+        format!(
+            "{} files and {} directories, including the trash; {} chunks: {}",
+            status.files,
+            status.directories,
+            status.chunks,
+            describe_redundancy(details)
+        ),
+    ];
+    lines.extend(describe_lack_of_room(details));
+    lines.extend(describe_version(details));
+    lines.extend(details.min_replicas.map(|replicas| {
+        format!("chunks can be written with {replicas} live replicas, or with all if fewer are wanted")
+    }));
+    if details.trash_entries > 0 {
+        let more = if details.trash_more { "more than " } else { "" };
+        let bytes = details.trash_bytes.map(show_bytes);
+        let bytes = bytes.map(|bytes| format!(" with {bytes}, not counting replicas")).unwrap_or_default();
+        lines.push(format!(
+            "in the trash: {more}{} deleted entries{bytes} (`gfs trash list`, `gfs trash empty`)",
+            details.trash_entries
+        ));
+    }
+    if details.date_ahead > DATE_AHEAD_MAX {
+        lines.push(format!(
+            "the date that ends trash and sessions is {:.1} hours ahead of the masters' clocks, and stands still until then: \
+             deleted files are kept longer",
+            details.date_ahead.as_secs_f64() / 3600.0
+        ));
+    }
+    lines.extend(describe_balancing(details));
+    lines.push("masters:".to_owned());
+    let masters = status.masters.iter().map(|master| (master.id, master.address.as_str()));
+    let ColumnWidths { name, address } = ColumnWidths::fitting(masters);
+    lines.extend(status.masters.iter().map(|master| {
+        let role = role_name(details, master);
+        let lag = describe_lag(details, master);
+        let free =
+            master.free_bytes.map_or_else(String::new, |bytes| format!("{:>10} free", show_bytes(bytes)));
+        let release = match details.release_of_master(master.id) {
+            None if lag == "not heard from" => "release unknown".to_owned(),
+            known => show_release(known),
+        };
+        let id = MasterId::from_raw(master.id).to_string();
+        format!("  {id:<name$} {:<address$} {role:<9} {lag:<20} {free:>15}  {release}", master.address)
+    }));
+    lines.push(format!("chunkservers: {alive} of {} alive", status.servers.len()));
+    let chunkservers = status.servers.iter().map(|server| (server.id, server.address.as_str()));
+    let ColumnWidths { name, address } = ColumnWidths::fitting(chunkservers);
+    for server in &status.servers {
+        let state = match df::ms_since_heartbeat(server) {
+            _ if server.alive => "alive".to_owned(),
+            Some(silent_ms) => format!("silent for {} s", silent_ms / 1000),
+            None => "not heard from".to_owned(),
+        };
+        lines.push(format!(
+            "  {:<name$} {:<address$} {state:<15} {:>7} chunks  {:>10} free  {}",
+            ServerId::from_raw(server.id).to_string(),
+            server.address,
+            server.chunks,
+            show_bytes(server.free_bytes),
+            show_release(details.release_of_server(server.id))
+        ));
+        lines.extend(details.slowness_of(server.id).map(|slow| {
+            format!(
+                "         far slower than its peers ({} ms for a write, the others {} ms), so it gets no new chunks: check its \
+                 disk and network",
+                slow.own.as_millis(),
+                slow.others.as_millis()
+            )
+        }));
+        lines.extend(details.unreachable(server.id).map(|why| {
+            format!(
+                "         can't be reached at {} ({}), so it gets no chunks: check its --advertise",
+                server.address,
+                escape_controls(why)
+            )
+        }));
+        lines.extend(details.drain_of(server.id).map(|drain| {
+            format!("         {}", chunkservers::show_drain(drain, details.drain_waits_for(server.id)))
+        }));
+        let maintenance = details.maintenance_of(server.id);
+        lines.extend(
+            maintenance.map(|left| {
+                format!("         in maintenance for {}", chunkservers::show_rough_duration(left))
+            }),
+        );
+        lines.extend(df::describe_failed_disks(details.disks_of(server.id)));
+    }
+    if alive < status.servers.len() {
+        lines.push("  `gfs server forget SERVER` removes a server that won't come back".to_owned());
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use gfs_client::{Disk, Drain, MasterStatus, ServerStatus, Slowness, Uneven};
+
+    use super::*;
+
+    #[test]
+    fn server_without_heartbeats_has_no_heartbeat_age() {
+        let server = |last_heartbeat_ms| ServerStatus { id: 1, last_heartbeat_ms, ..Default::default() };
+        let status =
+            ClusterStatusReply { servers: vec![server(u64::MAX), server(7000)], ..Default::default() };
+        let details = ClusterDetails::from(status);
+        let text = as_text(&details);
+        assert!(text.contains(" not heard from ") && text.contains(" silent for 7 s "), "{text}");
+        let json = as_json(&details);
+        let silent = |at: usize| json["chunkservers"][at]["last_heartbeat_ms"].clone();
+        assert_eq!((silent(0), silent(1)), (Value::Null, 7000.into()));
+    }
+
+    #[test]
+    fn silent_master_is_shown_without_a_lag() {
+        let masters = vec![MasterStatus { id: 2, voter: true, ..Default::default() }];
+        let mut details = ClusterDetails::from(ClusterStatusReply { masters, ..Default::default() });
+        details.status.leader = "m1".to_owned();
+        details.silences = vec![(MasterId::from_raw(2), Duration::from_secs(30))];
+        let text = as_text(&details);
+        assert!(text.contains("silent for 30 s") && !text.contains("behind"), "{text}");
+    }
+
+    #[test]
+    fn version_and_releases_are_shown() {
+        let masters =
+            vec![MasterStatus { id: 1, ..Default::default() }, MasterStatus { id: 2, ..Default::default() }];
+        let mut details = ClusterDetails::from(ClusterStatusReply { masters, ..Default::default() });
+        let text = as_text(&details);
+        assert!(!text.contains("cluster version") && text.contains("older release"), "{text}");
+        assert_eq!(as_json(&details)["version"], Value::Null);
+
+        details.master_releases = vec![(MasterId::from_raw(1), "0.3.0 (a1b2c3d)".to_owned())];
+        (details.version, details.version_known, details.version_held) = (Some(1), Some(2), Some(false));
+        let text = as_text(&details);
+        assert!(text.contains("cluster version 1 (2 when all masters and shadows are upgraded)"), "{text}");
+        assert!(text.contains("0.3.0 (a1b2c3d)"), "{text}");
+        assert_eq!(as_json(&details)["masters"][0]["release"], "0.3.0 (a1b2c3d)");
+        assert_eq!(as_json(&details)["masters"][1]["release"], Value::Null);
+        details.version_held = Some(true);
+        assert!(as_text(&details).contains("--hold-version false"));
+    }
+
+    /// A cluster without problems: a leader, a follower, and a chunkserver.
+    fn healthy() -> ClusterDetails {
+        let master = |id, address: &str| MasterStatus {
+            id,
+            address: address.to_owned(),
+            voter: true,
+            lag: Some(0),
+            ..Default::default()
+        };
+        let servers = vec![ServerStatus { id: 1, alive: true, ..Default::default() }];
+        let masters = vec![master(1, "a:1"), master(2, "b:2")];
+        let leader = "a:1".to_owned();
+        let status = ClusterStatusReply { counted: true, leader, masters, servers, ..Default::default() };
+        ClusterDetails::from(status)
+    }
+
+    fn failed_disk() -> Disk {
+        let mut disk = Disk::default();
+        (disk.directory, disk.failure) = ("/disk2".to_owned(), Some("input/output error".to_owned()));
+        disk
+    }
+
+    #[test]
+    fn cluster_status_shows_each_problem() {
+        fn slowness() -> Slowness {
+            let mut slowness = Slowness::default();
+            slowness.own = Duration::from_millis(900);
+            slowness
+        }
+        fn uneven() -> Uneven {
+            let mut uneven = Uneven::default();
+            (uneven.left_bytes, uneven.left_time) = (5 << 30, Some(Duration::from_secs(600)));
+            uneven
+        }
+        let server = ServerId::from_raw(1);
+        type Problem<'a> = (&'a str, &'a dyn Fn(&mut ClusterDetails));
+        let problems: [Problem<'_>; 20] = [
+            (" chunks: still counting their replicas", &|details| details.status.counted = false),
+            (" 3 with too few replicas", &|details| details.status.chunks_below_goal = 3),
+            (" 2 without a live replica", &|details| details.status.chunks_without_replica = 2),
+            (" 4 in too few racks", &|details| details.chunks_misplaced = 4),
+            ("cluster version 1 (2 when all", &|details| {
+                (details.version, details.version_known) = (Some(1), Some(2));
+            }),
+            ("5.0 GiB move to emptier chunkservers, about 10 min", &|details| {
+                details.uneven = Some(uneven())
+            }),
+            (" follower  77 entries behind", &|details| details.status.masters[1].lag = Some(77)),
+            (" follower  not heard from", &|details| details.status.masters[1].lag = None),
+            (" shadow ", &|details| details.status.masters[1].voter = false),
+            ("chunkservers: 0 of 1 alive", &|details| details.status.servers[0].alive = false),
+            ("`gfs server forget SERVER`", &|details| details.status.servers[0].alive = false),
+            ("far slower than its peers (900 ms", &|details| details.slow = vec![(server, slowness())]),
+            ("draining, still counting", &|details| details.drains = vec![(server, Drain::default())]),
+            ("in maintenance for 60 s", &|details| {
+                details.maintained = vec![(server, Duration::from_secs(60))];
+            }),
+            ("disk /disk2 has failed", &|details| details.disks = vec![(server, vec![failed_disk()])]),
+            (" older release", &|details| details.server_releases.clear()),
+            ("is 240.0 hours ahead of the masters' clocks", &|details| {
+                details.date_ahead = Duration::from_secs(10 * 24 * 3600);
+            }),
+            ("no chunkserver has room for them (2 are full)", &|details| {
+                (details.chunks_without_place, details.servers_full) = (7, 2);
+            }),
+            ("can't be reached at  (refused)", &|details| {
+                details.unreachable = vec![(server, "refused".to_owned())];
+            }),
+            ("draining, 5 chunks left, waits for s4", &|details| {
+                let mut drain = Drain::default();
+                drain.chunks_left = Some(5);
+                details.drains = vec![(server, drain)];
+                details.waiting_drains = vec![(server, "s4".to_owned())];
+            }),
+        ];
+        let releases = |details: &mut ClusterDetails| {
+            let release = || "0.2.0".to_owned();
+            details.server_releases = vec![(server, release())];
+            details.master_releases = [1, 2].map(|id| (MasterId::from_raw(id), release())).to_vec();
+        };
+        let mut well = healthy();
+        releases(&mut well);
+        let before = as_text(&well);
+        for (json, happens) in problems {
+            let mut details = healthy();
+            releases(&mut details);
+            happens(&mut details);
+            let text = as_text(&details);
+            assert!(text.contains(json) && !before.contains(json), "{json}: {text}");
+        }
+    }
+
+    #[test]
+    fn long_ids_and_addresses_keep_the_columns_aligned() {
+        let mut details = healthy();
+        details.status.masters[1].id = 1_963_621_713_475;
+        details.status.masters[1].address = "a-machine.with-a-long-name.example:7000".to_owned();
+        let text = as_text(&details);
+        let columns: Vec<Option<usize>> = ["leader  ", "follower"]
+            .iter()
+            .map(|role| text.lines().find_map(|line| line.find(role)))
+            .collect();
+        assert!(columns[0].is_some() && columns[0] == columns[1], "{text}");
+    }
+
+    #[test]
+    fn files_in_the_trash_are_counted_separately() {
+        let mut details = ClusterDetails::from(ClusterStatusReply { files: 7, ..Default::default() });
+        assert!(!as_text(&details).contains("in the trash:"));
+        details.trash_entries = 2;
+        assert!(as_text(&details).contains("in the trash: 2 deleted entries (`gfs"));
+        details.trash_bytes = Some(5 << 20);
+        assert!(as_text(&details).contains("2 deleted entries with 5.0 MiB, not counting replicas"));
+    }
+}

@@ -1,0 +1,27 @@
+//! `gfs mkdir`
+
+use anyhow::Result;
+use serde_json::json;
+
+use crate::args::Mkdir;
+use crate::cmd::Session;
+use crate::connection::reachability::leader_probe;
+use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
+use crate::files::patterns::literal_paths;
+use crate::files::umask::NewModes;
+
+pub(crate) async fn run(session: &Session, args: &Mkdir) -> Result<()> {
+    let fs = &session.fs;
+    let modes = NewModes::new(fs);
+    for_each_path_concurrently(
+        literal_paths(&args.paths),
+        REQUESTS_AT_A_TIME,
+        leader_probe(fs),
+        async |path| match args.parents {
+            true => Ok(modes.create_directory_and_parents(path).await?),
+            false => Ok(modes.create_directory(path).await?),
+        },
+        |path, entry| session.print(&json!({"path": path, "id": entry.id.raw()}), String::new),
+    )
+    .await
+}

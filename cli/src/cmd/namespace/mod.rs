@@ -1,0 +1,10 @@
+//! The commands that make, rename, remove and restore names.
+//!
+//! May use: nothing beside it.
+
+pub(crate) mod ln;
+pub(crate) mod mkdir;
+pub(crate) mod mv;
+pub(crate) mod rm;
+pub(crate) mod snapshot;
+pub(crate) mod trash;

@@ -1,0 +1,33 @@
+//! `gfs rm`
+
+use anyhow::Result;
+
+use serde_json::json;
+
+use crate::args::Rm;
+use crate::cmd::Session;
+use crate::connection::reachability::leader_probe;
+use crate::exit::{self, failed_with};
+use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
+use crate::files::patterns::{PathUse, expand_patterns};
+
+pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
+    let fs = &session.fs;
+    let mut paths = expand_patterns(fs, &args.paths, PathUse::Change).await?;
+    if args.force {
+        paths.retain(|path| !path.as_ref().is_err_and(|error| exit::code_of(error) == exit::NOT_FOUND));
+    }
+    let remove = |path: &str| if args.recursive { fs.remove(path).recursive() } else { fs.remove(path) };
+    for_each_path_concurrently(
+        paths,
+        REQUESTS_AT_A_TIME,
+        leader_probe(fs),
+        async |path| match remove(path).await {
+            Ok(()) => Ok(true),
+            Err(error) if failed_with!(error, NotFound) && args.force => Ok(false),
+            Err(error) => Err(error.into()),
+        },
+        |path, removed| session.print(&json!({"path": path, "removed": removed}), String::new),
+    )
+    .await
+}

@@ -1,0 +1,50 @@
+//! `gfs snapshot`
+
+use anyhow::Result;
+use gfs_client::fs::Error;
+use indicatif::ProgressBar;
+use serde_json::json;
+
+use crate::args::Snapshot;
+use crate::cmd::{Session, normalize_path};
+use crate::exit::{self, failed_with};
+use crate::files::patterns::{PathUse, expand_to_one_path};
+
+/// Copies a file or directory. The copy shares chunks with the original until either is changed.
+pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
+    let source = &*expand_to_one_path(&session.fs, &args.source, PathUse::Look).await?;
+    let target = &*normalize_path(&args.target);
+    let bar = match session.json {
+        true => ProgressBar::hidden(),
+        // The spinner hides itself if stderr is not a terminal.
+        false => ProgressBar::new_spinner(),
+    };
+    let shown = bar.clone();
+    let progress = move |copied: u64| shown.set_message(format!("{copied} names and chunks copied"));
+    let id = session.fs.copy(source, target).progress(progress).returning_id().await;
+    bar.finish_and_clear();
+    let id = id.map_err(explain_existing_target)?;
+    session.print(&json!({"source": source, "target": target, "id": id.raw()}), String::new)
+}
+
+/// Replaces the usual advice after "exists already", because `gfs snapshot` has no `--force`.
+fn explain_existing_target(error: Error) -> anyhow::Error {
+    if !failed_with!(error, AlreadyExists) {
+        return error.into();
+    }
+    exit::with_advice(error, "choose a new path, or move the existing one away with `gfs mv`")
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_client::fs::Cause;
+
+    use super::*;
+
+    #[test]
+    fn snapshot_error_does_not_suggest_force() {
+        let error = explain_existing_target(Cause::AlreadyExists { path: "/b".into() }.into());
+        assert_eq!((exit::code_of(&error), error.to_string().as_str()), (exit::EXISTS, "/b: exists already"));
+        assert!(exit::advice_for(&error).unwrap().contains("gfs mv"));
+    }
+}

@@ -1,0 +1,127 @@
+//! `gfs master` and `gfs chunkserver`: run one server until a stop signal.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::Result;
+use gfs_proto::Environment;
+use gfs_proto::net::Listener;
+use rustix::fs::Access;
+use tokio_util::sync::CancellationToken;
+
+use crate::cmd::{print_json, print_line, shell_quote};
+use crate::exit::usage_error;
+use crate::process::stop_signal::StopSignal;
+use crate::process::telemetry::publish_metrics;
+use crate::values::local_path;
+use crate::values::owners::NameCache;
+use crate::{args, config};
+
+pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> Result<()> {
+    let (config, listen) = config::master_settings(top, flags)?;
+    create_data_directory(&config.data)?;
+    check_directory_access(&config.data)?;
+    let environment = Environment::real();
+    let listener = bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
+    publish_metrics()?;
+    gfs_master::run(config, environment, listener, stop_on_signal()?).await?;
+    tracing::info!("stopped");
+    Ok(())
+}
+
+pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunkserver) -> Result<()> {
+    // Don't create the data directories here: the chunkserver does, and starts without a directory whose disk is
+    // broken.
+    let (mut config, listen) = config::chunkserver_settings(top, flags)?;
+    let program = std::env::current_exe().unwrap_or_else(|_| "/proc/self/exe".into());
+    config.watcher = vec![program.into(), "watch-chunkserver".into(), "--".into()];
+    config.watcher.extend(config.data.iter().map(Into::into));
+    let environment = Environment::real();
+    let listener = bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
+    publish_metrics()?;
+    gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
+    tracing::info!("stopped");
+    Ok(())
+}
+
+pub(crate) fn detach_disk(top: &args::TopSettings, flags: &args::DetachDisk) -> Result<()> {
+    let directory = local_path::resolve(&flags.directory)?;
+    tokio::task::block_in_place(|| gfs_chunkserver::detach_directory(&directory))?;
+    let directory = directory.display().to_string();
+    if flags.json || top.json {
+        return print_json(&serde_json::json!({"directory": directory}));
+    }
+    print_line(&format!("{directory} is detached: add it to the --data of a chunkserver of its cluster"))
+}
+
+pub(crate) async fn watch_chunkserver(flags: &args::WatchChunkserver) -> Result<()> {
+    // When a server has crashed, systemd sends SIGTERM to its other processes. This one has to report first.
+    let _ignored = StopSignal::listen()?;
+    let input = tokio::io::BufReader::new(tokio::io::stdin());
+    Ok(gfs_chunkserver::report_end_of_chunkserver(input, &flags.data, &Environment::real()).await?)
+}
+
+pub(crate) fn create_data_directory(dir: &Path) -> Result<()> {
+    gfs_proto::files::create_private_directory(dir).map_err(|error| {
+        let step = if error.kind() == ErrorKind::PermissionDenied {
+            ": make it as root, and give it to the user who runs this server"
+        } else {
+            ""
+        };
+        anyhow::Error::from(error).context(format!("can't make the directory {}{step}", dir.display()))
+    })
+}
+
+/// Checks that this process may write in a directory. Otherwise the server would only report that it can't open
+/// some file in it.
+fn check_directory_access(directory: &Path) -> Result<()> {
+    if rustix::fs::access(directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).is_ok() {
+        return Ok(());
+    }
+    let mut names = NameCache::default();
+    let user = names.user_name(Some(rustix::process::getuid().as_raw())).to_owned();
+    let owner = names.user_name(std::fs::metadata(directory).ok().map(|found| found.uid()));
+    let path = directory.display().to_string();
+    Err(usage_error(format!(
+        "the user {user}, who runs this server, can't write in {path}, which belongs to {owner}: `chown -R {user} {}` changes that",
+        shell_quote(&path)
+    )))
+}
+
+pub(crate) async fn bind_listener(
+    environment: &Environment,
+    listen: &str,
+    advertise: Option<&str>,
+) -> Result<Box<dyn Listener>> {
+    let listener = environment.net.listen(listen).await.map_err(|error| {
+        let why = if error.kind() == ErrorKind::AddrInUse {
+            ": this server runs already, or another program uses the port"
+        } else if error.kind() == ErrorKind::AddrNotAvailable {
+            ": this machine does not have the address; if other servers reach this machine at that address, \
+             pass it as --advertise"
+        } else {
+            ""
+        };
+        anyhow::Error::from(error).context(format!("can't listen on {listen}{why}"))
+    })?;
+    let bound = listener.local_address()?;
+    if advertise.is_none() {
+        // A name, too, can stand for the wildcard.
+        crate::values::address::require_advertise_if_wildcard(listen, &bound.to_string())?;
+    }
+    tracing::info!(address = %bound, version = args::version(), "listening");
+    Ok(listener)
+}
+
+pub(crate) fn stop_on_signal() -> Result<CancellationToken> {
+    let stop = CancellationToken::new();
+    let mut signal = StopSignal::listen()?;
+    let token = stop.clone();
+    tokio::spawn(async move {
+        signal.wait().await;
+        tracing::info!("stopping on a signal");
+        token.cancel();
+    });
+    Ok(stop)
+}

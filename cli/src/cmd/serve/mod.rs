@@ -1,0 +1,9 @@
+//! The commands that run until they are stopped: servers, the S3 gateway, a mount, and a whole cluster for
+//! development.
+//!
+//! May use: `access`.
+
+pub(crate) mod dev;
+pub(crate) mod gateway;
+pub(crate) mod master_and_chunkserver;
+pub(crate) mod mount;

@@ -1,0 +1,168 @@
+//! `gfs cat`
+
+use std::io::{Read, Write};
+
+use anyhow::Result;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use gfs_client::fs::{Admin, Cause, File};
+use gfs_client::record::Record;
+use gfs_client::{Chunk, Server};
+use serde_json::{Value, json};
+
+use crate::args::Cat;
+use crate::cmd::namespace::trash;
+use crate::cmd::{Session, print_json};
+use crate::connection::reachability::servers_probe;
+use crate::exit::print_to_stderr;
+use crate::files::for_each_path::for_each_path;
+use crate::files::patterns::{PathUse, expand_patterns, literal_paths};
+
+/// Bytes to read from a replica at a time.
+const PIECE_BYTES: u32 = 1 << 20;
+
+/// How many times the replicas of a chunk are looked up, in case they have moved.
+const LOOKUPS: usize = 4;
+
+pub(crate) async fn run(session: &Session, args: &Cat) -> Result<()> {
+    let fs = &session.fs;
+    let paths = match args.trash {
+        // Patterns match only existing files, so the paths of deleted files are taken as typed.
+        true => literal_paths(&args.paths),
+        false => expand_patterns(fs, &args.paths, PathUse::Look).await?,
+    };
+    for_each_path(paths, servers_probe(fs), async |path| {
+        let (file, length) = match args.trash {
+            true => (trash::open_deleted_file(session, path, args.id).await?, None),
+            false if args.records || args.replica.is_some() => (fs.open(path).await?, None),
+            false => fs.open_to_read(path).await.map(|(file, seen)| (file, seen.length))?,
+        };
+        if args.records {
+            print_records(session, &file, args.from).await
+        } else if let Some(server) = &args.replica {
+            print_from_one_server(&fs.admin(), &file, server).await
+        } else {
+            print_without_padding(&fs.admin(), &file, length).await
+        }
+    })
+    .await
+}
+
+/// Prints a file without the space that appended records leave unused at the end of a chunk.
+async fn print_without_padding(admin: &Admin, file: &File, length: Option<u64>) -> Result<()> {
+    let chunk_bytes = u64::from(file.chunk_bytes().raw());
+    let length = match length {
+        Some(length) => length,
+        None => file.len().await?,
+    };
+    let mut reader = file.reader_within(0..length);
+    let last = length.saturating_sub(1) / chunk_bytes;
+    // The chunk being read, and where its content ends, if that is known.
+    let mut known = None;
+    let mut chunks = Vec::new();
+    loop {
+        // A piece never spans two chunks.
+        let start = reader.position();
+        let Some(piece) = reader.next().await? else { break };
+        let (index, within) = (start / chunk_bytes, start % chunk_bytes);
+        let mut length = piece.len();
+        // Padding reads as zeros, so ask where the chunk's content ends only if this piece ends with a zero.
+        if index < last && piece.last() == Some(&0) {
+            let end = match known {
+                Some((chunk, end)) if chunk == index => end,
+                _ => chunk_content_length(admin, file, &mut chunks, index).await?,
+            };
+            known = Some((index, end));
+            length = length.min(usize::try_from(end.saturating_sub(within)).unwrap_or(length));
+        }
+        std::io::stdout().lock().write_all(&piece[..length])?;
+    }
+    Ok(std::io::stdout().lock().flush()?)
+}
+
+/// The end of a chunk's content. A chunk that was sealed because a record didn't fit has unused space at its end.
+async fn chunk_content_length(
+    admin: &Admin,
+    file: &File,
+    chunks: &mut Vec<Chunk>,
+    index: u64,
+) -> Result<u64> {
+    let mut failed = None;
+    for _ in 0..LOOKUPS {
+        let known = usize::try_from(index).ok().and_then(|index| chunks.get(index));
+        for (chunk, server) in known.iter().flat_map(|chunk| chunk.replicas.iter().map(move |it| (chunk, it)))
+        {
+            match admin.read_replica(chunk, server, 0, 0).await {
+                Ok(reply) if reply.sealed => return Ok(reply.committed_length.into()),
+                Ok(_) => return Ok(file.chunk_bytes().raw().into()),
+                Err(error) => failed = Some(error),
+            }
+        }
+        *chunks = admin.chunks(file).await?;
+    }
+    let silent = || Cause::unavailable(format!("no replica of chunk {index} of {} answers", file.path()));
+    Err(failed.unwrap_or_else(|| silent().into()).into())
+}
+
+async fn print_from_one_server(admin: &Admin, file: &File, wanted: &str) -> Result<()> {
+    let chunk_bytes = u64::from(file.chunk_bytes().raw());
+    let mut written = 0;
+    for chunk in admin.chunks(file).await? {
+        let named = |server: &&Server| {
+            let id = server.id;
+            [id.to_string(), id.raw().to_string(), server.address.clone()].iter().any(|name| name == wanted)
+        };
+        let Some(server) = chunk.replicas.iter().find(named) else {
+            let what = format!("a live replica of chunk {} on {wanted}", chunk.index);
+            return Err(Cause::NotFound { what }.into());
+        };
+        let start = u64::from(chunk.index.raw()) * chunk_bytes;
+        let mut offset = 0;
+        loop {
+            let reply = admin.read_replica(&chunk, server, offset, PIECE_BYTES).await?;
+            if reply.bytes.is_empty() {
+                break;
+            }
+            // Print zeros for the unused space at the end of the previous chunk.
+            let gap = start.saturating_sub(written);
+            let mut out = std::io::stdout().lock();
+            std::io::copy(&mut std::io::repeat(0).take(gap), &mut out)?;
+            out.write_all(&reply.bytes)?;
+            written += gap + reply.bytes.len() as u64;
+            offset = offset.saturating_add(u32::try_from(reply.bytes.len())?);
+            if offset >= reply.committed_length {
+                break;
+            }
+        }
+    }
+    std::io::stdout().lock().flush()?;
+    Ok(())
+}
+
+/// Prints the payload of each record on a line of its own.
+async fn print_records(session: &Session, file: &File, from: u64) -> Result<()> {
+    let mut reader = file.record_reader(from);
+    while let Some(record) = reader.next().await? {
+        if session.json {
+            print_json(&record_as_json(&record))?;
+        } else {
+            let mut out = std::io::stdout().lock();
+            out.write_all(&record.payload)?;
+            out.write_all(b"\n")?;
+        }
+    }
+    let damaged = reader.damaged_bytes();
+    if damaged > 0 {
+        print_to_stderr(&format!("gfs: {}: skipped {damaged} bytes that are not records", file.path()));
+    }
+    Ok(())
+}
+
+/// A record as JSON. Its payload is text if it is UTF-8, else base64.
+fn record_as_json(record: &Record) -> Value {
+    let (name, payload) = match std::str::from_utf8(&record.payload) {
+        Ok(text) => ("payload", text.to_owned()),
+        Err(_) => ("payload_base64", STANDARD.encode(&record.payload)),
+    };
+    json!({"position": record.position, "next": record.next, "id": record.id.to_string(), name: payload})
+}

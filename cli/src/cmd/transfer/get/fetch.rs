@@ -1,0 +1,241 @@
+//! Fetches one file.
+
+use std::fs::{Metadata, Permissions};
+use std::io::{self, SeekFrom};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
+use std::sync::Arc;
+
+use super::{FetchContext, FetchJob};
+use crate::cmd::listing::stat::fill_in_length;
+use crate::cmd::transfer::jobs_and_progress::{FileOutcome, Progress};
+use crate::cmd::transfer::preserve::{
+    apply_attributes, change_time, is_same_special, make_special, modification_time,
+};
+use crate::cmd::transfer::xattrs;
+use crate::exit::{self, Interrupted, usage_error};
+use crate::files::local_temp_file::{
+    PRIVATE_MODE, TemporaryFile, already_exists_error, temporary_path_beside,
+};
+use crate::files::umask::COPIED_BITS;
+use anyhow::{Context, Result};
+use gfs_client::fs::{File, Gfs};
+use tokio::io::{AsyncSeekExt, AsyncWriteExt};
+
+/// Blocks of zeros of this size become holes of the local file.
+const HOLE_BYTES: usize = 64 << 10;
+
+pub(super) async fn fetch_until_stopped(context: Arc<FetchContext>, job: FetchJob) -> Result<FileOutcome> {
+    let fetched = tokio::select! {
+        fetched = fetch_old_or_new(&context, &job) => fetched,
+        () = context.stop.cancelled() => Err(Interrupted.into()),
+    };
+    fetched.map_err(|error| exit::named(error, &job.remote)).with_context(|| job.local.display().to_string())
+}
+
+/// Fetches the entry that the search has found, or else the file that has replaced it since.
+async fn fetch_old_or_new(context: &FetchContext, job: &FetchJob) -> Result<FileOutcome> {
+    if !job.entry.is_file() {
+        return fetch_special(context, job).await;
+    }
+    let fetched = fetch_file(context, job, context.fs.file_from_attributes(&job.entry)?).await;
+    let error = fetched.as_ref().err().and_then(|error| error.downcast_ref::<gfs_client::fs::Error>());
+    // A pipe or a device may have a part of the old file already.
+    if !error.is_some_and(gfs_client::fs::Error::is_replaced) || (job.local.exists() && !job.local.is_file())
+    {
+        return fetched;
+    }
+    let (file, mut entry) = context.fs.open_to_read(&job.remote).await?;
+    // The length covers all acknowledged writes.
+    entry.settled = true;
+    let job = FetchJob { remote: job.remote.clone(), local: job.local.clone(), entry, ..*job };
+    fetch_file(context, &job, file).await
+}
+
+/// Fetches a file. An existing local file is replaced only with --force, and only once all bytes are here. If
+/// the local path is a pipe or a device, the bytes are written into it. If the local path is a link, the file
+/// that it leads to is replaced.
+async fn fetch_file(context: &FetchContext, job: &FetchJob, file: File) -> Result<FileOutcome> {
+    let FetchContext { ref fs, ref progress, force, preserve, .. } = *context;
+    let local = tokio::fs::canonicalize(&job.local).await.unwrap_or_else(|_| job.local.clone());
+    let existing = tokio::fs::metadata(&local).await.ok();
+    match &existing {
+        Some(existing) if !existing.is_file() && !existing.is_dir() => {
+            let mut sink = tokio::fs::File::options().write(true).open(&local).await?;
+            let bytes = copy_content(&file, job, &mut sink, progress, Zeros::Written).await?;
+            // Pipes and terminals can't be synced.
+            if existing.file_type().is_block_device() {
+                sink.sync_data().await?;
+            }
+            return Ok(FileOutcome::Transferred(bytes));
+        }
+        Some(existing) if is_up_to_date(fs, job, existing, preserve).await? => {
+            if context.archive && xattrs::may_differ(&job.entry, existing) {
+                xattrs::mirror_xattrs_to_local(fs, &job.entry, &local).await?;
+            }
+            if preserve {
+                apply_attributes(&local, &job.entry)?;
+            }
+            return Ok(FileOutcome::Unchanged);
+        }
+        Some(_) if !force => return Err(already_exists_error(&local)),
+        Some(_) | None => {}
+    }
+    // The new content stays private until it gets its owner and mode from its source, or from the file that it replaces.
+    let mode = if existing.is_some() || preserve { PRIVATE_MODE } else { job.entry.mode & COPIED_BITS };
+    let (temporary, mut sink) = TemporaryFile::create(&local, mode)?;
+    let bytes = copy_content(&file, job, &mut sink, progress, Zeros::AsHoles).await?;
+    if context.archive {
+        xattrs::mirror_xattrs_to_local(fs, &job.entry, &temporary.0).await?;
+    }
+    if preserve {
+        sink.flush().await?;
+        apply_attributes(&temporary.0, &job.entry)?;
+    } else if let Some(existing) = existing.filter(Metadata::is_file) {
+        sink = keep_owner_and_mode(sink, existing).await?;
+    }
+    temporary.sync_and_rename(&sink, &local, force).await?;
+    Ok(FileOutcome::Transferred(bytes))
+}
+
+/// Makes a link, FIFO, socket or device.
+async fn fetch_special(context: &FetchContext, job: &FetchJob) -> Result<FileOutcome> {
+    if !context.archive {
+        return Err(usage_error("neither a file nor a directory: -a copies it"));
+    }
+    let existing = tokio::fs::symlink_metadata(&job.local).await.ok();
+    match existing {
+        Some(existing) if is_same_special(&job.local, &existing, &job.entry) => {
+            return Ok(FileOutcome::Unchanged);
+        }
+        Some(_) if !context.force => return Err(already_exists_error(&job.local)),
+        Some(_) | None => {}
+    }
+    let temporary = temporary_path_beside(&job.local);
+    make_special(&temporary, &job.entry)?;
+    let temporary = TemporaryFile(temporary);
+    apply_attributes(&temporary.0, &job.entry)?;
+    temporary.rename_into_place(&job.local, context.force).await?;
+    Ok(FileOutcome::Transferred(0))
+}
+
+/// Whether the local file is up to date and has the right length. Without `preserve`, an earlier run of this
+/// command must have written it after the last change of the original. With `preserve`, the modification
+/// times must be equal, as for `rsync`.
+async fn is_up_to_date(fs: &Gfs, job: &FetchJob, existing: &Metadata, preserve: bool) -> Result<bool> {
+    let has_time = preserve && job.entry.modified == modification_time(existing);
+    let continues = job.begun.is_some_and(|begun| change_time(existing) >= begun)
+        && job.entry.modified < change_time(existing);
+    if !existing.is_file() || !(has_time || (continues && !preserve)) {
+        return Ok(false);
+    }
+    let mut entry = job.entry.clone();
+    fill_in_length(fs, &mut entry).await?;
+    Ok(entry.length == Some(existing.len()))
+}
+
+async fn keep_owner_and_mode(sink: tokio::fs::File, old: Metadata) -> Result<tokio::fs::File> {
+    let file = sink.into_std().await;
+    let kept = tokio::task::spawn_blocking(move || {
+        // Only root can change the owner. If the owner stays different, the set-id bits are dropped, so that
+        // the file does not run with the rights of this user.
+        let is_kept = fchown(&file, Some(old.uid()), Some(old.gid())).is_ok();
+        let mode = if is_kept { old.mode() & 0o7777 } else { old.mode() & 0o777 };
+        file.set_permissions(Permissions::from_mode(mode))?;
+        io::Result::Ok(file)
+    });
+    Ok(tokio::fs::File::from_std(kept.await??))
+}
+
+/// How blocks of zeros are stored. Only regular files can have holes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Zeros {
+    AsHoles,
+    Written,
+}
+
+async fn copy_content(
+    file: &File,
+    job: &FetchJob,
+    sink: &mut tokio::fs::File,
+    progress: &Progress,
+    zeros: Zeros,
+) -> Result<u64> {
+    let length = match job.entry.length.filter(|_| job.entry.settled) {
+        Some(length) => length,
+        None => file.len().await?,
+    };
+    let mut reader = file.reader_within(0..length);
+    progress.add_to_total(length);
+    let mut report_position = progress.file_callback(&job.remote);
+    let mut position = 0;
+    while let Some(bytes) = reader.next().await? {
+        if zeros == Zeros::AsHoles {
+            write_with_holes(sink, &bytes).await?;
+        } else {
+            sink.write_all(&bytes).await?;
+        }
+        position += bytes.len() as u64;
+        report_position(position);
+    }
+    sink.flush().await?;
+    if zeros == Zeros::AsHoles {
+        // The file can end with a hole.
+        sink.set_len(position).await?;
+    }
+    Ok(position)
+}
+
+/// Writes bytes, but skips whole blocks of zeros.
+async fn write_with_holes(sink: &mut tokio::fs::File, bytes: &[u8]) -> io::Result<()> {
+    let is_hole = |block: &[u8]| block.len() == HOLE_BYTES && block.iter().all(|byte| *byte == 0);
+    let mut rest = bytes;
+    while !rest.is_empty() {
+        let count = |holes: bool| {
+            rest.chunks(HOLE_BYTES).take_while(|block| is_hole(block) == holes).map(<[u8]>::len).sum()
+        };
+        let hole: usize = count(true);
+        if hole > 0 {
+            sink.seek(SeekFrom::Current(i64::try_from(hole).map_err(io::Error::other)?)).await?;
+            rest = &rest[hole..];
+        } else {
+            let data: usize = count(false);
+            sink.write_all(&rest[..data]).await?;
+            rest = &rest[data..];
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn replaced_file_keeps_its_mode() {
+        let dir = tempfile::tempdir().unwrap();
+        let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+        std::fs::write(&old, "old").unwrap();
+        std::fs::set_permissions(&old, Permissions::from_mode(0o750)).unwrap();
+        let (temporary, sink) = TemporaryFile::create(&new, PRIVATE_MODE).unwrap();
+        assert_eq!(sink.metadata().await.unwrap().mode() & 0o7777, 0o600);
+        let sink = keep_owner_and_mode(sink, old.metadata().unwrap()).await.unwrap();
+        temporary.sync_and_rename(&sink, &old, true).await.unwrap();
+        assert_eq!(old.metadata().unwrap().mode() & 0o7777, 0o750);
+    }
+
+    #[tokio::test]
+    async fn blocks_of_zeros_become_holes() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("sparse");
+        let mut sink = tokio::fs::File::create(&path).await.unwrap();
+        let bytes = [vec![0; 4 * HOLE_BYTES], vec![7; 10], vec![0; 8 * HOLE_BYTES]].concat();
+        for piece in bytes.chunks(1 << 20) {
+            write_with_holes(&mut sink, piece).await.unwrap();
+        }
+        sink.flush().await.unwrap();
+        sink.set_len(bytes.len() as u64).await.unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
+        let stored = path.metadata().unwrap().blocks() * 512;
+        assert!(stored < 4 * HOLE_BYTES as u64, "{stored} bytes on the disk");
+    }
+}

@@ -1,0 +1,12 @@
+//! The commands that copy the data of files to and from the cluster.
+//!
+//! May use: `namespace`.
+
+pub(crate) mod append;
+pub(crate) mod cat;
+pub(crate) mod get;
+pub(crate) mod jobs_and_progress;
+pub(crate) mod preserve;
+pub(crate) mod put;
+pub(crate) mod resume;
+pub(crate) mod xattrs;

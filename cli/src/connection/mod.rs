@@ -1,0 +1,7 @@
+//! How a command connects to the cluster, and what it tells the user if the cluster doesn't answer.
+//!
+//! May use: `args`, `config`, `exit`, `output`.
+
+pub(crate) mod master_certificate;
+pub(crate) mod quorum_advice;
+pub(crate) mod reachability;

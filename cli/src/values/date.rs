@@ -1,0 +1,241 @@
+//! Dates, all in UTC: as commands print them, and as people type them.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rustix::fs::Timespec;
+
+use crate::values::units::{is_digits, parse_unambiguous_duration};
+
+const DAY_SECONDS: i64 = 86_400;
+/// Masters can store dates up to this many seconds before or after 1970: from 1678 to 2262.
+const SECONDS_MAX: i64 = i64::MAX / 1_000_000_000;
+
+/// A point in time as a user types it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum TimeArgument {
+    /// This long before now.
+    Ago(Duration),
+    At(SystemTime),
+    /// The modification time of the entry at this path in the cluster.
+    Of(String),
+}
+
+impl TimeArgument {
+    /// The date; `None` if it has to be read from an entry of the cluster.
+    pub(crate) fn to_time(&self, now: SystemTime) -> Option<SystemTime> {
+        match self {
+            Self::Ago(time) => now.checked_sub(*time),
+            Self::At(date) => Some(*date),
+            Self::Of(_) => None,
+        }
+    }
+}
+
+/// Parses a date, a time before now such as `3d`, or the path of an entry.
+pub(crate) fn parse_date_or_path(text: &str) -> Result<TimeArgument, String> {
+    if text.starts_with('/') { Ok(TimeArgument::Of(text.to_owned())) } else { parse_date(text) }
+}
+
+pub(crate) fn parse_date(text: &str) -> Result<TimeArgument, String> {
+    if text == "now" {
+        return Ok(TimeArgument::Ago(Duration::ZERO));
+    }
+    if let Ok(ago) = parse_unambiguous_duration(text) {
+        return Ok(TimeArgument::Ago(ago));
+    }
+    let date = match text.strip_prefix('@') {
+        Some(seconds) => parse_seconds(seconds),
+        None => parse_calendar(text),
+    };
+    date.map(TimeArgument::At).ok_or_else(|| {
+        format!(
+            "{text:?} is not a date from 1678 to 2262: write 2026-12-31, '2026-12-31 23:59:59', \
+             2026-12-31T23:59:59+01:00, @ and seconds since 1970, or 3d for three days ago"
+        )
+    })
+}
+
+/// Reads `1798761599.5`.
+fn parse_seconds(text: &str) -> Option<SystemTime> {
+    let (text, is_before) = text.strip_prefix('-').map_or((text, false), |text| (text, true));
+    let (whole, nanos) = split_fraction(text)?;
+    let distance = Duration::new(u64::try_from(parse_digits(whole, 1..=12)?).ok()?, nanos);
+    if distance.as_secs() >= SECONDS_MAX.unsigned_abs() {
+        return None;
+    }
+    Some(if is_before { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance })
+}
+
+/// Reads `2026-12-31`, with a time and an offset if there are any.
+fn parse_calendar(text: &str) -> Option<SystemTime> {
+    let text = text.trim_end_matches(" UTC");
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let (time, offset) = split_offset(time)?;
+    let mut date = date.split('-');
+    let year = parse_digits(date.next()?, 4..=4)?;
+    let (month, day) = (parse_digits(date.next()?, 1..=2)?, parse_digits(date.next()?, 1..=2)?);
+    let days = days_since_1970(year, month, day);
+    // A day that does not exist, such as February 30th, would be converted to a later one.
+    if date.next().is_some() || to_year_month_day(days) != (year, month, day) {
+        return None;
+    }
+    let (time, nanos) = split_fraction(time)?;
+    let mut time = time.split(':').map(|part| parse_digits(part, 1..=2));
+    let (hour, minute, second) = (time.next()??, time.next()??, time.next().unwrap_or(Some(0))?);
+    if time.next().is_some() || hour > 23 || minute > 59 || second > 59 {
+        return None;
+    }
+    let seconds = days * DAY_SECONDS + hour * 3600 + minute * 60 + second - offset;
+    if seconds.abs() >= SECONDS_MAX {
+        return None;
+    }
+    let distance = Duration::from_secs(seconds.unsigned_abs());
+    let whole = if seconds < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance };
+    Some(whole + Duration::from_nanos(nanos.into()))
+}
+
+/// Parses a number without a sign that has this many digits.
+fn parse_digits(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i64> {
+    (digits.contains(&text.len()) && is_digits(text)).then(|| text.parse().ok())?
+}
+
+/// Splits `59.25` into the whole part and nanoseconds.
+fn split_fraction(text: &str) -> Option<(&str, u32)> {
+    let Some((whole, fraction)) = text.split_once('.') else { return Some((text, 0)) };
+    let nanos = parse_digits(&format!("{fraction:0<9}"), 9..=9)?;
+    Some((whole, u32::try_from(nanos).ok().filter(|_| !fraction.is_empty())?))
+}
+
+/// Splits `23:59+01:00` into the time and the offset from UTC in seconds.
+fn split_offset(time: &str) -> Option<(&str, i64)> {
+    if let Some(time) = time.strip_suffix(['Z', 'z']) {
+        return Some((time, 0));
+    }
+    let Some(at) = time.rfind(['+', '-']) else { return Some((time, 0)) };
+    let (time, offset) = time.split_at(at);
+    let digits = offset[1..].replace(':', "");
+    let (hours, minutes) = match digits.len() {
+        2 => (parse_digits(&digits, 2..=2)?, 0),
+        _ => (parse_digits(digits.get(..2)?, 2..=2)?, parse_digits(digits.get(2..)?, 2..=2)?),
+    };
+    let ahead = hours * 3600 + minutes * 60;
+    Some((time.trim_end(), if offset.starts_with('-') { -ahead } else { ahead }))
+}
+
+/// Days from 1970 to a date. Howard Hinnant's algorithms: years start in March, so that leap days come last.
+fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
+    let year = if month <= 2 { year - 1 } else { year };
+    let (era, era_year) = (year.div_euclid(400), year.rem_euclid(400));
+    let year_day = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
+    era * 146_097 + era_year * 365 + era_year / 4 - era_year / 100 + year_day - 719_468
+}
+
+/// The year, month and day this many days after the start of 1970.
+fn to_year_month_day(days: i64) -> (i64, i64, i64) {
+    let days = days + 719_468;
+    let (era, era_day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+    let era_year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
+    let year_day = era_day - (365 * era_year + era_year / 4 - era_year / 100);
+    let shifted_month = (5 * year_day + 2) / 153;
+    let day = year_day - (153 * shifted_month + 2) / 5 + 1;
+    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
+    (era_year + era * 400 + i64::from(month <= 2), month, day)
+}
+
+pub(crate) fn to_timespec(time: SystemTime) -> Timespec {
+    let (seconds, nanos) = match time.duration_since(UNIX_EPOCH) {
+        Ok(after) => (i64::try_from(after.as_secs()).unwrap_or(i64::MAX), after.subsec_nanos()),
+        Err(before) => {
+            // Before 1970 the seconds are negative, but the nanoseconds still count forwards.
+            let (whole, nanos) = (before.duration().as_secs(), before.duration().subsec_nanos());
+            let whole = -i64::try_from(whole).unwrap_or(i64::MAX);
+            if nanos == 0 { (whole, 0) } else { (whole - 1, 1_000_000_000 - nanos) }
+        }
+    };
+    Timespec { tv_sec: seconds, tv_nsec: nanos.into() }
+}
+
+/// Formats a date without its fraction of a second: `2026-11-22 11:07:13`.
+pub(crate) fn show_date(time: SystemTime) -> String {
+    let seconds = to_timespec(time).tv_sec;
+    let (year, month, day) = to_year_month_day(seconds.div_euclid(DAY_SECONDS));
+    let second = seconds.rem_euclid(DAY_SECONDS);
+    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+}
+
+pub(crate) fn show_date_from_ms(ms: u64) -> String {
+    show_date(UNIX_EPOCH + Duration::from_millis(ms))
+}
+
+/// Milliseconds since 1970, rounded down; 0 for earlier dates.
+pub(crate) fn to_unix_ms(time: SystemTime) -> u64 {
+    let after = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(after.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The date, and its nanoseconds.
+    fn parsed(text: &str) -> Option<(String, u32)> {
+        let TimeArgument::At(time) = parse_date(text).ok()? else { panic!("{text}") };
+        let nanos = time.duration_since(UNIX_EPOCH).map_or(0, |after| after.subsec_nanos());
+        Some((show_date(time), nanos))
+    }
+
+    #[test]
+    fn dates_are_formatted() {
+        assert_eq!(show_date_from_ms(0), "1970-01-01 00:00:00");
+        assert_eq!(show_date_from_ms(951_827_696_000), "2000-02-29 12:34:56");
+        assert_eq!(show_date_from_ms(1_795_345_633_000), "2026-11-22 11:07:13");
+        assert_eq!(show_date(UNIX_EPOCH - Duration::from_millis(1)), "1969-12-31 23:59:59");
+        assert!(show_date_from_ms(u64::MAX).len() > 19);
+    }
+
+    #[test]
+    fn dates_can_be_typed_in_usual_forms() {
+        for (text, date) in [
+            ("2026-12-31", "2026-12-31 00:00:00"),
+            ("2026-12-31 23:59", "2026-12-31 23:59:00"),
+            ("2026-12-31T23:59:58Z", "2026-12-31 23:59:58"),
+            ("2026-12-31T23:59:58+01:00", "2026-12-31 22:59:58"),
+            ("2026-12-31 23:59:58 -0530", "2027-01-01 05:29:58"),
+            ("2000-02-29", "2000-02-29 00:00:00"),
+            ("1914-07-28", "1914-07-28 00:00:00"),
+            ("@1795345633", "2026-11-22 11:07:13"),
+            ("@-1", "1969-12-31 23:59:59"),
+        ] {
+            assert_eq!(parsed(text), Some((date.to_owned(), 0)), "{text}");
+            // Printed dates can be typed in again.
+            assert_eq!(parsed(&format!("{date} UTC")), Some((date.to_owned(), 0)), "{date}");
+        }
+        assert_eq!(parsed("@5.25"), Some(("1970-01-01 00:00:05".to_owned(), 250_000_000)));
+        assert_eq!(parse_date("3d"), Ok(TimeArgument::Ago(Duration::from_secs(3 * 86_400))));
+        assert_eq!(parse_date_or_path("/a"), Ok(TimeArgument::Of("/a".to_owned())));
+    }
+
+    #[test]
+    fn dates_that_do_not_exist_are_refused() {
+        for text in [
+            "",
+            "2026",
+            "2026-02-29",
+            "2026-13-01",
+            "2026-1-32",
+            "2026-01-01 24:00",
+            "2026-01-01 1",
+            "2026-01-01 \u{e4}+1",
+            "1500-01-01",
+            "9999-01-01",
+            "@",
+            "@1.",
+            "@99999999999",
+            "+26-01-01",
+            "tomorrow",
+        ] {
+            assert!(parse_date(text).is_err(), "{text}");
+        }
+    }
+}

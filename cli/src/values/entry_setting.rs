@@ -1,0 +1,137 @@
+//! Parses the settings of `gfs set`, such as `replication=2`, and the value of `--read-from`.
+
+use std::time::Duration;
+
+use crate::values::units::{parse_bytes, parse_duration, parse_number, parse_unambiguous_duration};
+
+/// Maximum age of answers with `--read-from shadow`, if no age is given.
+const MAX_AGE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Which masters answer commands that only read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct ReadFrom {
+    /// How old an answer may be. Zero: only the leader answers.
+    pub(crate) max_age: Duration,
+}
+
+/// Reads `leader`, `shadow` or `shadow:30s`.
+pub(crate) fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let max_age = match text.split_once(':') {
+        None if text == "leader" => Duration::ZERO,
+        None if text == "shadow" => MAX_AGE_DEFAULT,
+        Some(("shadow", age)) => parse_duration(age)?,
+        None | Some(_) => return Err("write leader, shadow or shadow:MAX_AGE, such as shadow:30s".to_owned()),
+    };
+    Ok(ReadFrom { max_age })
+}
+
+/// One setting with its new value; `None` removes the setting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Setting {
+    Replication(Option<u32>),
+    Trash(Option<Duration>),
+    MaxBytes(Option<u64>),
+    MaxEntries(Option<u64>),
+}
+
+impl Setting {
+    pub(crate) fn is_limit(self) -> bool {
+        matches!(self, Self::MaxBytes(_) | Self::MaxEntries(_))
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let Some((name, value)) = text.split_once('=') else {
+            return Err(
+                "write SETTING=VALUE, such as replication=2; `gfs set PATH` shows all settings".to_owned()
+            );
+        };
+        match name.trim().to_ascii_lowercase().replace('_', "-").as_str() {
+            "replication" => parse_value(value, "default", |value| parse_positive_number(value, "replicas"))
+                .map(Self::Replication),
+            "trash" => parse_value(value, "default", parse_unambiguous_duration).map(Self::Trash),
+            "max-bytes" => parse_value(value, "none", |value| require_above_zero(parse_bytes(value)?))
+                .map(Self::MaxBytes),
+            "max-entries" => parse_value(value, "none", |value| parse_positive_number(value, "entries"))
+                .map(Self::MaxEntries),
+            _ => Err(format!(
+                "there is no setting {name:?}: write replication=N, trash=TIME, max-bytes=SIZE or max-entries=N"
+            )),
+        }
+    }
+}
+
+/// Returns `None` if `value` is the word `nothing`, which removes the setting.
+fn parse_value<T>(
+    value: &str,
+    nothing: &str,
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, String> {
+    if value.trim().eq_ignore_ascii_case(nothing) {
+        Ok(None)
+    } else {
+        parse(value).map(Some).map_err(|error| format!("{error}, or {nothing}"))
+    }
+}
+
+fn parse_positive_number<T: TryFrom<u64> + Default + PartialEq>(
+    value: &str,
+    what: &str,
+) -> Result<T, String> {
+    parse_number(value)
+        .ok()
+        .filter(|number| *number != T::default())
+        .ok_or_else(|| format!("{value:?} is not valid: write a number of {what} above 0"))
+}
+
+fn require_above_zero(limit: u64) -> Result<u64, String> {
+    if limit == 0 {
+        Err("a limit of 0 would refuse everything: write a larger one".to_owned())
+    } else {
+        Ok(limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_from_accepts_a_maximum_age() {
+        let seconds = |text| parse_read_from(text).map(|from| from.max_age.as_secs());
+        assert_eq!((seconds("leader"), seconds("shadow"), seconds("shadow:1min")), (Ok(0), Ok(10), Ok(60)));
+        assert_eq!((seconds(" LEADER"), seconds("Shadow: 1m")), (Ok(0), Ok(60)));
+        for bad in ["", "follower", "shadow:", "shadow:5", "leader:5s"] {
+            assert!(seconds(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn settings_can_be_set_or_removed() {
+        for (text, setting) in [
+            ("replication=2", Setting::Replication(Some(2))),
+            ("replication=default", Setting::Replication(None)),
+            ("trash=1d", Setting::Trash(Some(Duration::from_secs(86_400)))),
+            ("trash=0s", Setting::Trash(Some(Duration::ZERO))),
+            ("max-bytes=10TiB", Setting::MaxBytes(Some(10 << 40))),
+            ("max-entries=1000", Setting::MaxEntries(Some(1000))),
+            ("max-entries=none", Setting::MaxEntries(None)),
+            ("max_bytes=1.5 GiB", Setting::MaxBytes(Some(3 << 29))),
+            ("Trash= Default", Setting::Trash(None)),
+        ] {
+            assert_eq!(Setting::parse(text), Ok(setting));
+        }
+        for bad in [
+            "",
+            "replication",
+            "replication=",
+            "replication=0",
+            "trash=1",
+            "trash=1m",
+            "max-bytes=0",
+            "color=red",
+        ] {
+            assert!(Setting::parse(bad).is_err(), "{bad}");
+        }
+    }
+}
