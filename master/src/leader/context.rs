@@ -10,17 +10,17 @@ use super::chunkservers::Chunkservers;
 use super::seams::{Log, SoftState};
 use crate::state::{Chunk, Rejected, read};
 
-pub(super) struct Context {
-    pub(super) log: Arc<dyn Log>,
-    pub(super) soft: Arc<SoftState>,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) servers: Arc<Chunkservers>,
+pub(crate) struct Context {
+    pub(crate) log: Arc<dyn Log>,
+    pub(crate) soft: Arc<SoftState>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) servers: Arc<Chunkservers>,
     /// Tracks the spawned tasks, which continue even if their callers are cancelled.
-    pub(super) tasks: TaskTracker,
+    pub(crate) tasks: TaskTracker,
 }
 
 impl Context {
-    pub(super) fn chunk(&self, handle: ChunkHandle) -> Result<Chunk, Rejected> {
+    pub(crate) fn chunk(&self, handle: ChunkHandle) -> Result<Chunk, Rejected> {
         read::chunk(&*self.log.view(), handle)
     }
 }
