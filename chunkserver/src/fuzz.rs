@@ -14,13 +14,14 @@ use gfs_proto::size::{CHUNK_BYTES_MIN, ChunkBytes};
 use gfs_proto::time::Moment;
 use prost::Message;
 
+use crate::data;
 use crate::replica::{
     ApplyTurn, ChangeNumber, ChunkPosition, ChunkValidation, CommitState, Decision, Fence, Grant,
     HeartbeatAnswer, OrderedMutation, Participation, Replica, ReplicaSummary, Request, Step, StoredRequest,
 };
+use crate::requests::grant;
 use crate::store::Content;
 use crate::store::fuzz as store;
-use crate::{data, grant};
 
 /// Memory limit of the target `disk`, which holds the undamaged disk images and a recovered disk.
 const DISK_BYTES_HELD: usize = 48 << 20;

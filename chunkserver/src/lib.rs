@@ -7,39 +7,18 @@
 //!                                                              └─────┴─ store/    LOCAL: does it on disk
 //! ```
 
-mod chunk;
 mod config;
-mod credentials;
 pub mod data;
 mod detach;
-mod draft;
-mod expiry;
-mod farewell;
+mod disk_calls;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-mod garbage;
-mod grant;
-mod handler;
-mod heartbeat;
 mod masters;
 mod monitor;
-mod pace;
-mod quick;
-mod read;
-mod reconcile;
 mod replica;
-mod report;
-mod server;
-mod service;
-mod stamps;
+mod requests;
+mod state;
 pub mod store;
-mod stuck;
-mod throttle;
-mod trace;
-mod upkeep;
-mod watcher;
-mod welcome;
-mod write;
 
 #[cfg(test)]
 mod tests;
@@ -62,20 +41,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::credentials::CredentialKeeper;
 use crate::data::{DataPlane, DataPlaneSettings};
-use crate::handler::ReplicaHandler;
-use crate::heartbeat::ServerInfo;
-use crate::server::Chunkserver;
-use crate::service::ControlService;
+use crate::masters::credentials::CredentialKeeper;
+use crate::masters::exit_watcher::Watcher;
+use crate::masters::heartbeat::ServerInfo;
+use crate::masters::registration::RegistrationStatus;
+use crate::requests::data_handler::ReplicaHandler;
+use crate::requests::grpc_service::ControlService;
+use crate::state::server::Chunkserver;
 use crate::store::files::RealFiles;
 use crate::store::{Options, Store};
-use crate::watcher::Watcher;
-use crate::welcome::RegistrationStatus;
 
 pub use config::{BUFFER_BYTES_DEFAULT, ChunkserverConfig};
 pub use detach::detach_directory;
-pub use watcher::report_end_of_chunkserver;
+pub use masters::exit_watcher::report_end_of_chunkserver;
 
 /// Maximum number of connections, data plane and gRPC together.
 const CONNECTIONS_MAX: usize = 4096;
@@ -149,7 +128,7 @@ async fn serve(
 ) -> Result<()> {
     let address = listener.local_address().map_err(Error::unavailable)?;
     let gate = Gate::open(&config.data, &environment)?;
-    credentials::close_until_enrolled(&gate, &config.invitation).await?;
+    masters::credentials::close_until_enrolled(&gate, &config.invitation).await?;
     let server = Chunkserver::new(store, &environment, gate);
     let settings =
         DataPlaneSettings { buffer_bytes: usize::try_from(config.buffer_bytes).unwrap_or(usize::MAX) };
@@ -188,19 +167,24 @@ async fn serve(
     };
     let keeping = stop.clone().run_until_cancelled_owned(Box::pin(keeper.keep_credentials()));
     tasks.spawn(async move { keeping.await.unwrap_or_default() });
-    tasks.spawn(heartbeat::run_master_connections(server.clone(), info, config.masters, stop.clone()));
+    tasks.spawn(masters::heartbeat::run_master_connections(
+        server.clone(),
+        info,
+        config.masters,
+        stop.clone(),
+    ));
     tasks.spawn(run_cleanup(server.clone(), data.clone(), stop.clone()));
     tasks.spawn(run_commit_tracking(server.clone(), stop.clone()));
-    tasks.spawn(stuck::watch_disks(server.clone(), stop.clone()));
+    tasks.spawn(state::hanging_disks::watch_disks(server.clone(), stop.clone()));
     tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
     if let Some(watcher) = &watcher {
-        tasks.spawn(watcher::keep_watcher_running(watcher.clone(), stop.clone()));
+        tasks.spawn(masters::exit_watcher::keep_watcher_running(watcher.clone(), stop.clone()));
     }
     tasks.spawn(run_compaction(server.clone(), stop.clone()));
     tasks.spawn(run_scrubber(server.clone(), stop.clone()));
     tasks.spawn(run_disk_balancer(server.clone(), stop.clone()));
-    tasks.spawn(expiry::run_request_id_expiry(server.clone(), stop.clone()));
-    tasks.spawn(stamps::run_stamp_renewal(server.clone(), stop.clone()));
+    tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
+    tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
     accept_connections(listener, &server, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {

@@ -7,7 +7,7 @@ use gfs_proto::monitor::{Monitored, REQUEST_ERRORS, REQUEST_SECONDS, gauge_value
 use gfs_proto::net::blocking;
 use metrics::gauge;
 
-use crate::server::Chunkserver;
+use crate::state::server::Chunkserver;
 
 impl Chunkserver {
     pub(crate) async fn run_with_request_metrics<T>(

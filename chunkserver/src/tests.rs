@@ -1,11 +1,11 @@
 //! Chunkservers in one process with real sockets and files in memory, a fake master controlled by the test,
 //! and orders as a leader sends them.
 
-mod copies;
-mod decision;
+mod closed_cluster;
 mod exactly_once;
-mod members;
+mod fsck_accept;
 mod refusals;
+mod restored_directories;
 mod stories;
 pub(crate) mod upkeep;
 

@@ -14,24 +14,24 @@
 //! - `send`: writes the answers of a connection
 //! - `server`: reads the frames of a connection, and calls all of the above
 
-mod admission;
-mod buffer;
-mod guard;
+mod authorization;
+mod connection;
 mod handler;
 mod push;
+mod push_buffer;
+mod push_limit;
 pub mod read;
 mod request;
 mod send;
-mod server;
-mod signs;
+mod signs_of_life;
 #[cfg(test)]
 mod tests;
 
-pub use buffer::PushBuffer;
+pub use connection::{DataPlane, DataPlaneSettings};
 pub use handler::Handler;
+pub use push_buffer::PushBuffer;
 pub use read::{FileRange, ReadPart, ReadPlan};
 pub use request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
-pub use server::{DataPlane, DataPlaneSettings};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use request::fuzz_parse;

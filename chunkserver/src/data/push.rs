@@ -12,7 +12,7 @@ use gfs_proto::{Error, Result, fault, pb};
 use tokio::io::AsyncRead;
 use tokio::time::Instant;
 
-use super::buffer::Reservation;
+use super::push_buffer::Reservation;
 
 /// Data is received, checked and forwarded in pieces of this size (chosen by measurement).
 const PIECE_BYTES: u32 = 256 * 1024;

@@ -20,8 +20,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::handler::Handler;
 use super::read::{FileRange, ReadPart, ReadPlan};
 use super::request::ReadRequest;
-use super::signs::{self, RequestTracker};
-use crate::quick::AdaptiveDiskCalls;
+use super::signs_of_life::{self, RequestTracker};
+use crate::disk_calls::AdaptiveDiskCalls;
 
 /// A connection whose peer reads nothing for this long is closed, since its answers hold memory.
 const STALL_MAX: Duration = Duration::from_secs(20);
@@ -82,7 +82,7 @@ pub(super) async fn send_answers<H: Handler>(
 ) -> io::Result<()> {
     let mut sender =
         AnswerWriter { writer, gathered: BytesMut::with_capacity(GATHER_BYTES), ahead: BTreeMap::new() };
-    let mut sign = interval(signs::PERIOD);
+    let mut sign = interval(signs_of_life::PERIOD);
     sign.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let first = tokio::select! {
@@ -107,7 +107,7 @@ pub(super) async fn send_answers<H: Handler>(
             first = answers.recv() => first,
         };
         let Some(first) = first else { return Ok(()) };
-        if signs.requests.available_permits() + 2 < signs::REQUESTS_MAX {
+        if signs.requests.available_permits() + 2 < signs_of_life::REQUESTS_MAX {
             // More requests are in progress than this one and the one that is being read. Let those that are ready
             // queue their answers, too: one write costs much less than several.
             tokio::task::yield_now().await;

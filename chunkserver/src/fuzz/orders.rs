@@ -21,10 +21,10 @@ use prost::Message;
 use tokio::time::timeout;
 
 use crate::data::WriteRequest;
-use crate::expiry;
-use crate::heartbeat::fuzz::FakeMasterConnection;
-use crate::reconcile::parse_collect_reply;
-use crate::server::Chunkserver;
+use crate::masters::heartbeat::fuzz::FakeMasterConnection;
+use crate::requests::reconcile::parse_collect_reply;
+use crate::state::server::Chunkserver;
+use crate::state::session_expiry;
 use crate::store::files::memory::MemoryFiles;
 use crate::store::{Content, Options, Store};
 
@@ -320,7 +320,8 @@ impl Stage {
                 let asked = self.server.store.clients_with_requests(ClientId::default(), 10);
                 let ended = (0..dice.below(3)).map(|_| number(dice, 5)).collect();
                 let keep = Duration::from_millis(number(dice, 200));
-                let over = expiry::note_expired_and_list_due(&self.server, asked.clone(), ended, keep);
+                let over =
+                    session_expiry::note_expired_and_list_due(&self.server, asked.clone(), ended, keep);
                 assert!(
                     over.iter().all(|client| asked.contains(client)),
                     "forgets clients that the master was not asked about"
@@ -343,7 +344,7 @@ impl Stage {
         });
         let stored = self.server.store.list();
         assert!(
-            held.eq(stored.iter().map(|state| (state.handle, crate::chunk::summary_of(state)))),
+            held.eq(stored.iter().map(|state| (state.handle, crate::state::chunk::summary_of(state)))),
             "{stored:?}"
         );
         let epoch = self.server.fence.lock().epoch();

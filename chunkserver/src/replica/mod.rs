@@ -1,13 +1,13 @@
 //! One chunk's replica: what it holds, its role, and what it may do and answer (docs/develop/protocol.md).
 //!
-//! Pure: no disk, network, clock or randomness. The caller (`crate::chunk`) asks this module first, does what it says,
+//! Pure: no disk, network, clock or randomness. The caller (`crate::state::chunk`) asks this module first, does what it says,
 //! and reports the result, all under the chunk's lock. `Guard NAME` marks the line that keeps a rule of protocol.md.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod commit_progress;
+mod fence;
 mod grant;
 mod primary;
-mod progress;
-mod validation;
 
 #[cfg(test)]
 mod tests;
@@ -20,10 +20,10 @@ use gfs_proto::link::Peer;
 use gfs_proto::pb::MutationKind;
 use gfs_proto::time::{Moment, VALIDITY};
 
+pub(crate) use commit_progress::{AppliedMutation, ChunkPosition, CommitProgress, CommitState};
+pub(crate) use fence::{ChangeNumber, ChunkValidation, Fence, HeartbeatAnswer};
 pub(crate) use grant::{Candidate, Grant, Participation, ReplicaSummary, Step, most_advanced_member};
 pub(crate) use primary::{Decision, FailedMember, OrderedMutation, Outcome, Primary, Request, StoredRequest};
-pub(crate) use progress::{AppliedMutation, ChunkPosition, CommitProgress, CommitState};
-pub(crate) use validation::{ChangeNumber, ChunkValidation, Fence, HeartbeatAnswer};
 
 /// Maximum number of mutations that wait at a member for earlier ones. A member also applies at most this
 /// many mutations before it learns that some of them are committed.

@@ -2,8 +2,8 @@
 //! (docs/develop/protocol.md) has a test that fails without it.
 #![allow(clippy::cast_possible_truncation, reason = "the numbers of the scripts are small")]
 
-mod decision;
-mod order;
+mod fsck_accept;
+mod mutations;
 mod reading;
 
 use std::collections::BTreeSet;

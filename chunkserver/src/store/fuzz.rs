@@ -9,14 +9,16 @@ use std::sync::Arc;
 use gfs_fuzz::Dice;
 use gfs_proto::size::BLOCK_BYTES;
 
-use super::block;
+use super::directories::chunk_file_names::{chunk_directory, chunk_file_name};
+use super::directories::recover::{RecoveredDisk, Recovery};
 use super::files::memory::MemoryFiles;
 use super::files::{Files, Open};
-use super::format::{PartHead, Record, TABLE_HEADER_BYTES, TableEntry, TableHeader, parse_part, put_part};
-use super::identity::IdentityFile;
-use super::names::{chunk_directory, chunk_file_name};
-use super::recover::{RecoveredDisk, Recovery};
-use super::segment::{Replay, Segment, segment_path};
+use super::formats::checksums;
+use super::formats::identity::IdentityFile;
+use super::formats::records::{
+    PartHead, Record, TABLE_HEADER_BYTES, TableEntry, TableHeader, parse_part, put_part,
+};
+use super::log::segment::{Replay, Segment, segment_path};
 use image::{Image, images, repaired};
 
 /// Size of the simulated disk on which a damaged image is recovered.
@@ -51,7 +53,7 @@ pub(crate) fn log_record(data: &[u8]) {
         }
     }
     if let Some(head) = parse_part(data) {
-        let payload = &data[super::format::HEAD_BYTES..][..head.length as usize];
+        let payload = &data[super::formats::records::HEAD_BYTES..][..head.length as usize];
         let mut again = Vec::new();
         put_part(&mut again, head, [payload, &[]]);
         assert_eq!(parse_part(&again), Some(head));
@@ -62,7 +64,7 @@ pub(crate) fn log_record(data: &[u8]) {
         // Parsing returns an identity or an error, and never panics.
         drop(IdentityFile::parse(place, bytes));
     }
-    super::history::fuzz_history(data);
+    super::formats::stamp_history::fuzz_history(data);
 }
 
 /// The parts that the test has written to this log, by the record's sequence and the part's index. Each has
@@ -123,7 +125,7 @@ fn some_part(dice: &mut Dice<'_>, bytes: &mut Vec<u8>, put: &mut Put) {
         ),
         1 => {
             bytes.extend_from_slice(&payload);
-            bytes.resize(bytes.len().next_multiple_of(super::format::ALIGN), 0);
+            bytes.resize(bytes.len().next_multiple_of(super::formats::records::ALIGN), 0);
             return;
         }
         _ => {}
@@ -231,8 +233,8 @@ fn examine(image: &Image, machine: &MemoryFiles, recovered: &RecoveredDisk, repa
         let path = chunk_directory(Path::new("/disk")).join(chunk_file_name(*handle, state.meta.generation));
         let bytes = machine.file_content(&path).unwrap_or_default();
         let verified = (0..blocks).zip(&content.block_crcs).all(|(index, crc)| {
-            let start = block::start_of(index) as usize;
-            let end = start + block::block_length(index, content.length) as usize;
+            let start = checksums::start_of(index) as usize;
+            let end = start + checksums::block_length(index, content.length) as usize;
             bytes.get(start..end).is_some_and(|bytes| crc32fast::hash(bytes) == *crc)
         });
         let bytes = &bytes[..bytes.len().min(content.length as usize)];

@@ -6,9 +6,10 @@
 //! a chunk's lock. Otherwise a checkpoint, which frees space but has to lock every chunk, could wait for
 //! ever. The keeper thread, which makes checkpoints, reserves without waiting ([`Log::try_reserve`]).
 
-mod inline;
 mod options;
-mod room;
+mod reservation;
+pub(crate) mod segment;
+mod without_thread;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,15 +19,15 @@ use bytes::Bytes;
 use gfs_proto::fault;
 use parking_lot::{Condvar, Mutex};
 
-use super::error::{Error, Result};
-use super::format::{ALIGN, HEAD_BYTES, PartHead, part_bytes, put_part};
-use super::segment::Segment;
-use inline::InlineWriter;
-use room::{Refusal, max_record_bytes};
+use super::formats::records::{ALIGN, HEAD_BYTES, PartHead, part_bytes, put_part};
+use super::log::segment::Segment;
+use super::types::error::{Error, Result};
+use reservation::{Refusal, max_record_bytes};
+use without_thread::InlineWriter;
 
-pub(crate) use inline::InlineHooks;
 pub(crate) use options::{AppendOptions, FirstFailure, RecordCallback, SyncLevel};
-pub(crate) use room::LogPermit;
+pub(crate) use reservation::LogPermit;
+pub(crate) use without_thread::InlineHooks;
 
 /// Maximum number of bytes that wait for the log thread.
 const QUEUE_BYTES_MAX: u64 = 64 << 20;

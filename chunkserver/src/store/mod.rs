@@ -3,50 +3,17 @@
 //! The store can be shared between threads, and uses no network. Its calls may wait for the disk, so async tasks call
 //! it within `gfs_proto::net::blocking`, except for [`Store::apply`] and calls that only read memory.
 
-mod access;
-mod adopt;
-mod apply;
-mod block;
-mod checkpoint;
-mod chunk;
-mod compact;
-mod content;
-mod copy;
-mod deletions;
-mod detach;
+mod background;
+mod directories;
 mod disk;
-mod draft;
-mod error;
 pub mod files;
-mod forget;
-mod format;
+mod formats;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod hang;
-mod history;
-mod identity;
 mod log;
-mod names;
-mod open;
-mod open_files;
-mod options;
-mod pack;
-mod read;
-mod recover;
-mod relocate;
-mod renew;
-mod replacement;
-mod replica;
-mod requests;
-mod scrub;
-mod segment;
-mod space;
-mod stamp;
-mod table;
-mod ticket;
-mod together;
-mod work;
-mod worker;
+mod parallel;
+mod replicas;
+mod types;
 
 #[cfg(test)]
 mod tests;
@@ -62,29 +29,31 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, RequestId, S
 use gfs_proto::random::Random;
 use parking_lot::Mutex;
 
-pub use adopt::{Adoption, Origin};
-pub use compact::{CompactionReport, PackTotals};
-pub use content::{Content, DiskSpaceReport, Durability, Membership, Mutation, REQUESTS_MAX, ReplicaState};
-pub use copy::{CopyOptions, VersionedChunk};
-pub use deletions::Deletions;
-pub(crate) use detach::{FILES_OF_DETACH, detach};
-pub use error::{Error, Result};
-pub use options::Options;
-pub use read::{FileRange, VerifiedRead};
-pub use relocate::Relocation;
-pub(crate) use requests::FILE_POSITION_CLIENT;
-pub use requests::{Outcome, RequestStatus, Requests};
-pub use scrub::ScrubReport;
-pub use stamp::Directory;
-pub use ticket::Ticket;
+pub use background::pack_compaction::{CompactionReport, PackTotals};
+pub use background::relocate::Relocation;
+pub use background::scrub::ScrubReport;
+pub(crate) use directories::detach::{FILES_OF_DETACH, detach};
+pub use directories::stamps::Directory;
+pub use replicas::adopt::{Adoption, Origin};
+pub use replicas::copy::{CopyOptions, VersionedChunk};
+pub use replicas::deletions::Deletions;
+pub use replicas::read::{FileRange, VerifiedRead};
+pub use types::content::{
+    Content, DiskSpaceReport, Durability, Membership, Mutation, REQUESTS_MAX, ReplicaState,
+};
+pub use types::error::{Error, Result};
+pub use types::options::Options;
+pub(crate) use types::request_ids::FILE_POSITION_CLIENT;
+pub use types::request_ids::{Outcome, RequestStatus, Requests};
+pub use types::ticket::Ticket;
 
-use chunk::Chunk;
-use disk::ChunksByHandle;
-use disk::Disk;
-use identity::IdentityFile;
-use replica::EmptyReplicaKind;
-use scrub::ScrubCursor;
-use worker::DiskThreads;
+use background::scrub::ScrubCursor;
+use background::threads::DiskThreads;
+use disk::chunk::Chunk;
+use disk::state::ChunksByHandle;
+use disk::state::Disk;
+use formats::identity::IdentityFile;
+use replicas::life_cycle::EmptyReplicaKind;
 
 /// Identity of this server, as stored in its directories.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,7 +95,8 @@ impl Store {
         files: Arc<dyn files::Files>,
         random: &dyn Random,
     ) -> Result<Self> {
-        open::open(directories, options, &files, random).map(|inner| Self { inner: Arc::new(inner) })
+        directories::open::open(directories, options, &files, random)
+            .map(|inner| Self { inner: Arc::new(inner) })
     }
     /// Makes everything durable and closes the directories cleanly. Later calls fail. After an error, the next start
     /// recovers as after a crash.
@@ -140,7 +110,8 @@ impl Store {
             }
             threads.finish_and_stop(&disk);
             disk.log.stop();
-            let closed = checkpoint::checkpoint(&disk, checkpoint::CheckpointKind::Final);
+            let closed =
+                background::checkpoint::checkpoint(&disk, background::checkpoint::CheckpointKind::Final);
             *disk.lock.lock() = None;
             result = result.and(closed);
         }
@@ -196,7 +167,7 @@ impl Store {
                 continue;
             }
             identity.allows_packs = true;
-            let made = disk.files.create_directory(&pack::pack_directory(&disk.directory));
+            let made = disk.files.create_directory(&disk::pack::pack_directory(&disk.directory));
             let made = made.and_then(|()| disk.files.sync_directory(&disk.directory));
             let made =
                 made.map_err(|error| Error::failed(&disk.directory, "making the directory of packs", &error));
@@ -256,7 +227,12 @@ impl Store {
     /// Fails with [`Error::VersionMismatch`] if the stored version is higher; [`Error::DiskFull`] and errors of
     /// the disk.
     pub fn create(&self, handle: ChunkHandle, version: ChunkVersion) -> Result<ReplicaState> {
-        self.create_or_update_replica(handle, version, EmptyReplicaKind::Fresh, replica::recreate_empty)
+        self.create_or_update_replica(
+            handle,
+            version,
+            EmptyReplicaKind::Fresh,
+            replicas::life_cycle::recreate_empty,
+        )
     }
     /// Makes a replica at the first version with the content of a new file. The content can be read as soon
     /// as the call returns, and is durable when the returned future (`Ticket`) completes.
@@ -267,7 +243,7 @@ impl Store {
             let here = chunk.replica_state().version;
             return Err(Error::VersionMismatch { handle, asked, here });
         }
-        draft::create_with_content(self.emptiest_disk()?, handle, data)
+        replicas::draft::create_with_content(self.emptiest_disk()?, handle, data)
     }
     /// Stores a higher version, durably (guard *version_not_durable*). Repeating the call changes nothing.
     /// Fails with [`Error::VersionMismatch`] if the stored version is higher; [`Error::NoSuchChunk`] if a base
@@ -278,7 +254,9 @@ impl Store {
         version: ChunkVersion,
         membership: Membership,
     ) -> Result<ReplicaState> {
-        let store = |disk: &_, chunk: &_, version| replica::store_version(disk, chunk, version, membership);
+        let store = |disk: &_, chunk: &_, version| {
+            replicas::life_cycle::store_version(disk, chunk, version, membership)
+        };
         match membership {
             Membership::Base => self.find(handle).and_then(|(disk, chunk)| store(disk, &chunk, version)),
             Membership::Joiner => {
@@ -298,7 +276,7 @@ impl Store {
         origin: Origin,
     ) -> Result<Adoption> {
         let (disk, chunk) = self.find_on_working_disk(handle)?;
-        adopt::begin_adoption(disk, &chunk, version, content, origin)
+        replicas::adopt::begin_adoption(disk, &chunk, version, content, origin)
     }
     /// Copies a replica to a new handle, durably. The replica must not be mutated meanwhile. Repeating the
     /// call changes nothing.
@@ -310,11 +288,12 @@ impl Store {
         target: VersionedChunk,
         options: CopyOptions,
     ) -> Result<ReplicaState> {
-        copy::copy(self, source, target, options)
+        replicas::copy::copy(self, source, target, options)
     }
     /// Removes a replica, durably, if its stored version is at most `version_max`. Returns whether it was removed.
     pub fn delete(&self, handle: ChunkHandle, version_max: ChunkVersion) -> Result<bool> {
-        self.find(handle).map_or(Ok(false), |(disk, chunk)| replica::delete(disk, &chunk, version_max))
+        self.find(handle)
+            .map_or(Ok(false), |(disk, chunk)| replicas::life_cycle::delete(disk, &chunk, version_max))
     }
 
     /// Applies the next mutation. Its data can be read as soon as the call returns, and is durable when the
@@ -324,14 +303,14 @@ impl Store {
     /// not verify, [`Error::Busy`], [`Error::DiskFull`] and errors of the disk.
     pub fn apply(&self, handle: ChunkHandle, mutation: &Mutation) -> Result<Ticket> {
         let (disk, chunk) = self.find(handle)?;
-        apply::apply(disk, &chunk, mutation)
+        replicas::apply::apply(disk, &chunk, mutation)
     }
     /// Reads and verifies bytes below the chunk's length. The caller makes sure that they are committed.
     /// Fails with [`Error::OutOfRange`], [`Error::Corrupt`] (the replica is then marked as corrupt),
     /// [`Error::NoSuchChunk`], errors of the disk.
     pub fn read(&self, handle: ChunkHandle, offset: u32, length: u32) -> Result<VerifiedRead> {
         let (disk, chunk) = self.find(handle)?;
-        read::read(disk, &chunk, offset, length)
+        replicas::read::read(disk, &chunk, offset, length)
     }
     /// Whole blocks below the chunk's length, to be sent from the file. `offset` and `length` are multiples
     /// of the block size.
@@ -339,7 +318,7 @@ impl Store {
     /// Other errors as for [`Store::read`].
     pub fn file_range(&self, handle: ChunkHandle, offset: u32, length: u32) -> Result<FileRange> {
         let (disk, chunk) = self.find(handle)?;
-        read::file_range(disk, &chunk, offset, length)
+        replicas::read::file_range(disk, &chunk, offset, length)
     }
 
     /// Records that the adopted content and all mutations up to `serial` are committed. The mark is written
@@ -362,7 +341,7 @@ impl Store {
     /// Marks a replica as corrupt, until a grant has repaired its content.
     pub fn mark_corrupt(&self, handle: ChunkHandle) -> Result<()> {
         let (disk, chunk) = self.find(handle)?;
-        read::mark_corrupt(disk, &chunk, &mut chunk.state.lock());
+        replicas::read::mark_corrupt(disk, &chunk, &mut chunk.state.lock());
         Ok(())
     }
     /// The `limit` lowest client ids above `after` that have requests in any chunk.
@@ -379,7 +358,7 @@ impl Store {
         let mut changed = BTreeSet::new();
         let mut result = Ok(());
         for disk in self.responsive_disks() {
-            result = result.and(forget::forget_requests(disk, clients, &mut changed));
+            result = result.and(replicas::forget_sessions::forget_requests(disk, clients, &mut changed));
         }
         result.map(|()| changed)
     }
@@ -387,7 +366,7 @@ impl Store {
     /// there are any.
     pub fn verify(&self, handle: ChunkHandle) -> Result<Vec<u32>> {
         let (disk, chunk) = self.find(handle)?;
-        scrub::verify(disk, &chunk)
+        background::scrub::verify(disk, &chunk)
     }
     /// Verifies about `bytes` more bytes. Repeated calls go through all chunks, again and again (GFS §5.2).
     pub fn scrub(&self, bytes: u64) -> Result<ScrubReport> {
@@ -416,7 +395,9 @@ impl Store {
     /// if no replica is found that can move now.
     pub fn copy_one_to_emptiest_disk(&self) -> Result<Option<Relocation>> {
         let states: Vec<DiskSpaceReport> = self.inner.disks.iter().map(|disk| disk.space_report()).collect();
-        let Some((from, to)) = relocate::fullest_and_emptiest_if_uneven(&states) else { return Ok(None) };
+        let Some((from, to)) = background::relocate::fullest_and_emptiest_if_uneven(&states) else {
+            return Ok(None);
+        };
         let next: Vec<ChunkHandle> = {
             let chunks = self.inner.disks[from].chunks.read();
             let after = (Excluded(*self.inner.relocated.lock()), Unbounded);
@@ -436,7 +417,7 @@ impl Store {
     pub(crate) fn copy_to_disk(&self, handle: ChunkHandle, to: usize) -> Result<Option<Relocation>> {
         let (from, chunk) = self.find(handle)?;
         match self.inner.disks.get(to).filter(|to| !Arc::ptr_eq(from, to)) {
-            Some(to) => relocate::copy_to_disk(from, to, &chunk),
+            Some(to) => background::relocate::copy_to_disk(from, to, &chunk),
             None => Ok(None),
         }
     }
@@ -491,7 +472,9 @@ impl Store {
                     other => return other,
                 }
             }
-            if let Some(made) = replica::create_empty(self.emptiest_disk()?, handle, version, empty)? {
+            if let Some(made) =
+                replicas::life_cycle::create_empty(self.emptiest_disk()?, handle, version, empty)?
+            {
                 return Ok(made);
             }
         }

@@ -15,22 +15,22 @@ use super::*;
 use gfs_proto::random::SeededRandom;
 use gfs_proto::work::Workers;
 
+mod bit_flips;
+mod blocked_calls;
 mod compact;
 mod copy;
 mod crash;
 mod damage;
 mod detach;
-mod doubles;
 mod draft;
-mod flips;
-mod inline;
-mod life;
+mod duplicate_replicas;
+mod failed_syncs;
+mod full_log;
+mod life_cycle;
 mod packs;
 mod relocate;
-mod room;
-mod sync;
 pub(crate) mod tally;
-mod waits;
+mod without_threads;
 
 /// Small sizes, so that segments are recycled often.
 fn options() -> Options {

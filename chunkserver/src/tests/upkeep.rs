@@ -11,8 +11,8 @@ use gfs_proto::random::SystemRandom;
 use gfs_proto::{Environment, pb};
 
 use super::{CHUNK_BYTES, CLUSTER, Cluster};
-use crate::report::Change;
-use crate::server::Chunkserver;
+use crate::state::change_journal::Change;
+use crate::state::server::Chunkserver;
 use crate::store::files::memory::MemoryFiles;
 use crate::store::{Durability, Mutation, Options, Store};
 

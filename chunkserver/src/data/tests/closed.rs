@@ -9,7 +9,7 @@ use gfs_proto::access::{
 use gfs_proto::net::TcpNet;
 
 use super::*;
-use crate::data::guard::{NEWCOMERS_MAX, REFUSED_MAX, UNPROVED_MAX};
+use crate::data::authorization::{NEWCOMERS_MAX, REFUSED_MAX, UNPROVED_MAX};
 
 const ROOT: [u8; 32] = [7; 32];
 const EPOCH: u64 = 10;

@@ -13,7 +13,7 @@ use gfs_proto::size::{CHUNK_BYTES_MIN, ChunkBytes};
 
 use crate::store::files::Files;
 use crate::store::files::memory::MemoryFiles;
-use crate::store::format::{ALIGN, HEAD_BYTES, TABLE_HEADER_BYTES, part_bytes};
+use crate::store::formats::records::{ALIGN, HEAD_BYTES, TABLE_HEADER_BYTES, part_bytes};
 use crate::store::{Durability, Mutation, Options, Result, Store};
 
 /// Bytes of a log segment.

@@ -3,7 +3,7 @@
 use rustix::io::Errno;
 
 use super::files::Open;
-use super::format::{PartHead, put_part};
+use super::formats::records::{PartHead, put_part};
 use super::*;
 
 /// The files of a store whose process was killed. The store has one chunk with these bytes, all durable.
@@ -270,7 +270,7 @@ fn too_many_open_files_is_a_temporary_error() {
         disk.open_files.close_all();
         memory.refuse_open("/disk/chunks", error);
     };
-    let busy = || Error::Busy { what: error::OPEN_FILES };
+    let busy = || Error::Busy { what: types::error::OPEN_FILES };
     let sync = |serial| mutation(serial, MutationKind::Sync, Bytes::new());
     let mut expected = pattern(1000, 1).to_vec();
     for (serial, error) in [(2, Errno::MFILE), (6, Errno::NFILE)] {
@@ -308,7 +308,7 @@ fn adoption_that_fails_to_create_a_file_can_be_repeated() {
     let content = store.content(handle(1)).unwrap();
     let adopt = || store.begin_adoption(handle(1), version(2), content.clone(), Origin::Unknown);
     let full = || Error::DiskFull { disk: "/disk".into() };
-    let busy = Error::Busy { what: error::OPEN_FILES };
+    let busy = Error::Busy { what: types::error::OPEN_FILES };
     // No inode, no quota or no file descriptor is left.
     for (error, expected) in [(Errno::NOSPC, full()), (Errno::DQUOT, full()), (Errno::MFILE, busy)] {
         memory.refuse_open("/disk/chunks", error);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::background::checkpoint;
+use super::disk::free_space;
 use super::*;
 
 pub(super) fn open_with_packs(files: &Arc<dyn Files>, seed: u64) -> Store {
@@ -70,7 +72,7 @@ fn disk_without_inodes_is_full_and_starts_again() {
     let (memory, files) = memory();
     let store = open_with_packs(&files, 1);
     put(&store, 1, &pattern(100, 1)).unwrap();
-    memory.set_inodes(memory.paths().len() as u64 + space::INODES_RESERVED + 1);
+    memory.set_inodes(memory.paths().len() as u64 + free_space::INODES_RESERVED + 1);
     let large = pattern(70_000, 2);
     fetch(&store, 2, &large).unwrap();
     let is_full = |outcome| matches!(outcome, Err(Error::DiskFull { .. }));
@@ -79,7 +81,7 @@ fn disk_without_inodes_is_full_and_starts_again() {
     let report = store.disks().remove(0);
     assert_eq!((report.free_bytes, report.free_inodes, report.failure), (0, Some(0), None));
     // Each checkpoint makes a file.
-    for _ in 0..2 * space::INODES_RESERVED {
+    for _ in 0..2 * free_space::INODES_RESERVED {
         checkpoint::checkpoint(&store.inner.disks[0], checkpoint::CheckpointKind::Periodic).unwrap();
     }
     store.close().unwrap();
@@ -144,7 +146,7 @@ fn freed_places_become_holes_and_empty_packs_go() {
 fn full_pack_is_followed_by_another() {
     let (memory, files) = memory();
     let store = open_with_packs(&files, 1);
-    let (data, fit) = (pattern(64 << 10, 1), u64::from(pack::PACK_BYTES / BLOCK_BYTES));
+    let (data, fit) = (pattern(64 << 10, 1), u64::from(disk::pack::PACK_BYTES / BLOCK_BYTES));
     (0..=fit).for_each(|chunk| put(&store, chunk, &data).unwrap());
     assert_eq!(files_in(&memory, "/disk/packs").len(), 2);
     (0..fit).for_each(|chunk| assert!(store.delete(handle(chunk), version(1)).unwrap()));

@@ -107,7 +107,7 @@ fn disks_are_uneven_if_one_is_much_fuller() {
         chunks,
         ..DiskSpaceReport::default()
     };
-    let uneven = |disks: &[DiskSpaceReport]| crate::store::relocate::fullest_and_emptiest_if_uneven(disks);
+    let uneven = |disks: &[DiskSpaceReport]| background::relocate::fullest_and_emptiest_if_uneven(disks);
     assert_eq!(uneven(&[disk(90, 100, 1), disk(10, 100, 1), disk(50, 100, 1)]), Some((1, 0)));
     assert_eq!(uneven(&[disk(50, 100, 1), disk(450, 1000, 1)]), None);
     assert_eq!(

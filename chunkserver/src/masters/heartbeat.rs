@@ -1,0 +1,531 @@
+//! Sends registrations, heartbeats and reports to every master and shadow (GFS §2.6.2). The masters' answers
+//! say which chunks this server may serve (docs/develop/protocol.md, Fence).
+
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ClusterId, Epoch, ServerId, Term};
+use gfs_proto::leader::MasterChannel;
+use gfs_proto::net;
+use gfs_proto::pb::registry_client::RegistryClient;
+use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result, fault, pb};
+use parking_lot::Mutex;
+use tokio::sync::{OnceCell, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
+
+use crate::masters::exit_watcher::{Farewell, Watcher};
+use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, SilenceNotice};
+use crate::masters::registration::RegistrationStatus;
+use crate::replica::{ChangeNumber, HeartbeatAnswer};
+use crate::state::change_journal::Change;
+use crate::state::server::Chunkserver;
+
+/// How often each master gets a heartbeat.
+const PERIOD: Duration = Duration::from_millis(500);
+/// How long an urgent heartbeat or report is delayed, so that one covers many events.
+const HURRY_PAUSE: Duration = Duration::from_millis(10);
+/// How long one heartbeat may take: less than a third of the time for which its answer is valid, so that one
+/// lost answer does no harm.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(900);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one batch of a report may take.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replicas in one batch of a report.
+const BATCH: usize = 2000;
+/// Number of report batches that are remembered. The newest alone is not enough: a heartbeat answer refers to the
+/// last batch that the master had received when it answered, which may be an older one.
+const BATCHES_KEPT: usize = 64;
+
+/// What the server tells masters about itself.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerInfo {
+    /// `host:port` at which others reach the server.
+    pub(crate) address: String,
+    pub(crate) rack: String,
+    /// Release and git commit of the program.
+    pub(crate) release: String,
+    /// Random id of this process. Two ids for one server show the masters that a second process runs on a copy of
+    /// its data directories.
+    pub(crate) boot: [u8; 16],
+    /// Whether the cluster accepts the server.
+    pub(crate) registration: Arc<RegistrationStatus>,
+    /// The masters that the operator configured.
+    pub(crate) masters: MasterChannel,
+    /// Cached id of the cluster that `masters` belong to. A new server sends it in its first registration.
+    pub(crate) cluster: Arc<OnceCell<String>>,
+    pub(crate) watcher: Option<Arc<Watcher>>,
+}
+
+impl ServerInfo {
+    /// The id of the cluster that a new server must join. The server names it when it first registers, so that a
+    /// master that has created a second cluster by mistake refuses it. Empty if only one master is configured.
+    async fn find_cluster(&self) -> Result<String> {
+        let ask = || async { Ok(self.masters.identify_cluster(REGISTER_TIMEOUT).await?.cluster) };
+        if self.masters.addresses().len() < 2 {
+            return Ok(String::new());
+        }
+        self.cluster.get_or_try_init(ask).await.cloned()
+    }
+}
+
+/// Talks to all masters until `stop`: the configured ones, and those that the leader names.
+pub(crate) async fn run_master_connections(
+    server: Arc<Chunkserver>,
+    info: ServerInfo,
+    configured: Vec<String>,
+    stop: CancellationToken,
+) {
+    let (master_lists, mut received_lists) = mpsc::channel(16);
+    let mut tasks = JoinSet::new();
+    let mut masters = KnownMasters::new(configured);
+    let silence_monitor = Arc::new(Mutex::new(SilenceMonitor::new(server.now())));
+    loop {
+        for (address, end) in masters.cancel_old_and_list_new(&stop) {
+            match MasterConnection::new(&server, &info, &silence_monitor, &address, master_lists.clone()) {
+                Ok(master) => {
+                    let master = Arc::new(master);
+                    tasks.spawn(master.clone().run_heartbeats(end.clone()));
+                    tasks.spawn(master.run_reports(end));
+                }
+                Err(error) => tracing::debug!(address, %error, "invalid address of a master"),
+            }
+        }
+        tokio::select! {
+            () = stop.cancelled() => break,
+            Some(_) = tasks.join_next() => {}
+            Some(list) = received_lists.recv() => masters.update(list),
+        }
+    }
+    while tasks.join_next().await.is_some() {}
+}
+
+/// Which changes of replicas were reported to one master in the current epoch.
+#[derive(Debug, Default)]
+struct ReportProgress {
+    /// The epoch in which this server has registered at the master.
+    epoch: Option<Epoch>,
+    /// The number of the last report batch that the master answered.
+    reported: u64,
+    /// Recent report batches, each as its number and the last replica change that the master knew after it. The
+    /// change is `None` while a full report is incomplete, or if sending the batch failed.
+    batches: VecDeque<(u64, Option<ChangeNumber>)>,
+    /// The number of the last replica change that the master knows.
+    last_change: Option<ChangeNumber>,
+}
+
+impl ReportProgress {
+    /// Starts again with a full report. Batch numbers continue, because the master may still have batches of
+    /// an earlier registration in this epoch, and would mistake a reused number for a repeated batch.
+    fn restart(&mut self, epoch: Epoch) {
+        *self = Self { epoch: Some(epoch), reported: self.reported, ..Self::default() };
+    }
+
+    fn record_batch(&mut self, sequence: u64, reached: Option<ChangeNumber>) {
+        self.reported = sequence;
+        self.batches.push_back((sequence, reached));
+        while self.batches.len() > BATCHES_KEPT {
+            self.batches.pop_front();
+        }
+        self.last_change = reached;
+    }
+
+    /// The number of the last change that a master has, once it has received all batches up to `sequence`.
+    /// `None` if a full report is incomplete.
+    fn last_change_covered_by(&self, sequence: u64) -> Option<ChangeNumber> {
+        self.batches.iter().rev().find(|(known, _)| *known <= sequence).and_then(|(_, reached)| *reached)
+    }
+}
+
+struct MasterConnection {
+    server: Arc<Chunkserver>,
+    info: ServerInfo,
+    /// Shared by the connections to all masters. Never held across an await.
+    silence_monitor: Arc<Mutex<SilenceMonitor>>,
+    address: String,
+    client: RegistryClient<Channel>,
+    master_lists: mpsc::Sender<MasterList>,
+    /// Locked only briefly, because heartbeats and reports must not wait for each other (trap T47).
+    progress: Mutex<ReportProgress>,
+    report_wanted: tokio::sync::Notify,
+    report_answered: tokio::sync::Notify,
+    /// Whether the master was the leader when it last answered.
+    is_leader: AtomicBool,
+    /// Value of `Chunkserver::stamp_count` when this master last accepted the stamps, by which it recognises an
+    /// older copy of a data directory (`stamps.rs`). If the count has changed since, the leader needs the new
+    /// stamps.
+    accepted_stamp_count: AtomicU64,
+}
+
+impl MasterConnection {
+    fn new(
+        server: &Arc<Chunkserver>,
+        info: &ServerInfo,
+        silence_monitor: &Arc<Mutex<SilenceMonitor>>,
+        address: &str,
+        master_lists: mpsc::Sender<MasterList>,
+    ) -> Result<Self> {
+        let channel = net::channel(server.environment.net.clone(), address, REPORT_TIMEOUT)?;
+        let client = RegistryClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        Ok(Self {
+            server: server.clone(),
+            info: info.clone(),
+            silence_monitor: silence_monitor.clone(),
+            address: address.to_owned(),
+            client,
+            master_lists,
+            progress: Mutex::default(),
+            report_wanted: tokio::sync::Notify::new(),
+            report_answered: tokio::sync::Notify::new(),
+            is_leader: AtomicBool::new(false),
+            accepted_stamp_count: AtomicU64::new(0),
+        })
+    }
+
+    /// Registers, then sends a heartbeat each period. The leader gets an extra one when something is urgent, and
+    /// after it has answered a report: a newly reported chunk is readable only once a later heartbeat is answered.
+    async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
+        let mut urgent = self.server.urgent.subscribe();
+        let mut interval = tokio::time::interval(PERIOD);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut sequence = 0;
+        loop {
+            let is_urgent = tokio::select! {
+                () = stop.cancelled() => return,
+                _ = interval.tick() => false,
+                Ok(()) = urgent.changed() => true,
+                () = self.report_answered.notified() => true,
+            };
+            if is_urgent {
+                if !self.is_leader.load(Ordering::Relaxed) {
+                    continue;
+                }
+                // Wait a moment, so that one heartbeat covers many chunks.
+                tokio::time::sleep(HURRY_PAUSE).await;
+                urgent.mark_unchanged();
+            }
+            sequence += 1;
+            let beat = async {
+                let registered = self.register().await;
+                self.info.registration.record_answer(&registered, &self.address, self.server.now());
+                registered?;
+                self.send_heartbeat(sequence).await
+            };
+            tokio::select! {
+                () = stop.cancelled() => return,
+                result = beat => self.log_heartbeat_outcome(result),
+            }
+        }
+    }
+
+    fn log_heartbeat_outcome(&self, outcome: Result<()>) {
+        if let Err(error) = &outcome {
+            tracing::debug!(master = self.address, %error, "heartbeat failed");
+            if matches!(error, Error::NotLoggedIn { .. }) {
+                self.server.note_refused_certificate();
+            }
+        }
+        let outcome = outcome.map_err(|error| error.to_string());
+        match self.silence_monitor.lock().record_heartbeat(outcome, self.server.now()) {
+            Some(SilenceNotice::Silent(silence, error)) => tracing::warn!(
+                master = self.address,
+                ?silence,
+                error,
+                "no master answers, so this server serves nothing: is a master running, and is --masters right?"
+            ),
+            Some(SilenceNotice::Back) => tracing::info!(master = self.address, "a master answers again"),
+            None => {}
+        }
+    }
+
+    /// Registers this server at the master, once in each epoch. Registers again at the leader if the data
+    /// directories have new stamps (ids by which masters recognise an older copy of a directory, see `stamps.rs`).
+    async fn register(&self) -> Result<()> {
+        let server = &self.server;
+        let epoch = server.fence.lock().epoch();
+        let is_registered = self.progress.lock().epoch == Some(epoch);
+        let stamped = server.stamp_count.load(Ordering::Relaxed);
+        let has_new_stamps = self.is_leader.load(Ordering::Relaxed)
+            && self.accepted_stamp_count.load(Ordering::Relaxed) != stamped;
+        if is_registered && !has_new_stamps {
+            return Ok(());
+        }
+        let (cluster, id) = match server.identity() {
+            Ok((cluster, id)) => (cluster.to_string(), id.raw()),
+            Err(_) => match server.store.identity().cluster {
+                Some(cluster) => (cluster.to_string(), 0),
+                None => (self.info.find_cluster().await?, 0),
+            },
+        };
+        let request = pb::RegisterRequest {
+            cluster,
+            uuid: server.store.identity().uuid.bytes().to_vec().into(),
+            server: id,
+            address: self.info.address.clone(),
+            rack: self.info.rack.clone(),
+            epoch: epoch.raw(),
+            boot: self.info.boot.to_vec().into(),
+            directories: server.describe_directories(),
+            release: self.info.release.clone(),
+        };
+        fault::try_reach("heartbeat::before_register").await?;
+        let reply = match call_with_timeout(REGISTER_TIMEOUT, self.client.clone().register(request)).await {
+            Ok(reply) => reply,
+            Err(Error::NotLeader { leader: Some(leader) }) => {
+                self.try_share_master_list(MasterList::Partial(vec![leader]));
+                return Err(Error::NotLeader { leader: None });
+            }
+            // Not fatal for a new server: the other configured masters can register it.
+            Err(error @ Error::WrongCluster { .. }) if id == 0 => return Err(Error::unavailable(error)),
+            Err(error) => return Err(error),
+        };
+        fault::try_reach("heartbeat::registered").await?;
+        if !reply.outdated.is_empty() {
+            server.mark_directories_outdated(&reply.outdated)?;
+            return Err(Error::unavailable("this server registers again after marking outdated replicas"));
+        }
+        self.accepted_stamp_count.store(stamped, Ordering::Relaxed);
+        if is_registered {
+            return Ok(());
+        }
+        self.handle_register_reply(epoch, reply)?;
+        tracing::debug!(master = self.address, %epoch, "registered at a master");
+        Ok(())
+    }
+
+    fn handle_register_reply(&self, epoch: Epoch, reply: pb::RegisterReply) -> Result<()> {
+        let cluster = ClusterId::from_hex(&reply.cluster);
+        let cluster = cluster
+            .ok_or_else(|| Error::unavailable("the answer to the registration has no valid cluster id"))?;
+        if reply.server == 0 {
+            return Err(Error::unavailable("this master has no id for this server yet"));
+        }
+        self.server.store_or_check_registration(cluster, ServerId::from_raw(reply.server))?;
+        self.try_share_master_list(MasterList::Partial(reply.masters));
+        self.progress.lock().restart(epoch);
+        self.report_wanted.notify_one();
+        Ok(())
+    }
+
+    fn try_share_master_list(&self, list: MasterList) {
+        if self.master_lists.try_send(list).is_err() {
+            tracing::debug!("ignoring a list of masters: the queue is full");
+        }
+    }
+
+    async fn send_heartbeat(&self, sequence: u64) -> Result<()> {
+        let server = &self.server;
+        let now = server.now();
+        server.start_new_epoch_if_expired();
+        let epoch = server.fence.lock().epoch();
+        let reported = {
+            let progress = self.progress.lock();
+            if progress.epoch != Some(epoch) {
+                return Err(Error::unavailable("this master has not registered the server's new epoch yet"));
+            }
+            progress.reported
+        };
+        let request = server.build_heartbeat(epoch, sequence, reported)?;
+        // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
+        let sent = now;
+        fault::try_reach("heartbeat::before_send").await?;
+        let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client.clone().heartbeat(request)).await;
+        self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
+        let reply = reply?;
+        fault::try_reach("heartbeat::answered").await?;
+        if let Some(watcher) = self.info.watcher.as_ref().filter(|_| reply.leader) {
+            let (cluster, id) = server.identity()?;
+            let request =
+                pb::LeaveRequest { cluster: cluster.to_string(), server: id.raw(), epoch: epoch.raw() };
+            watcher.set_farewell(Farewell { leader: self.address.clone(), request });
+        }
+        self.handle_heartbeat_reply(sent, reply);
+        Ok(())
+    }
+
+    /// Applies the answer to the heartbeat that was sent at `sent`.
+    fn handle_heartbeat_reply(&self, sent: Moment, reply: pb::HeartbeatReply) {
+        let server = &self.server;
+        if reply.leader {
+            *server.leader.lock() = Some(self.client.clone());
+        }
+        if reply.allows_packs && server.store.lacks_packs() {
+            server.packs_allowed.notify_one();
+        }
+        if let Some(update) = reply.access {
+            server.take_access_update(update, &reply.masters);
+        }
+        if reply.register_wanted {
+            self.progress.lock().epoch = None;
+        }
+        if reply.full_report_wanted {
+            self.progress.lock().last_change = None;
+            self.report_wanted.notify_one();
+        }
+        if reply.leader && !reply.masters.is_empty() {
+            self.try_share_master_list(MasterList::Complete(reply.masters.clone()));
+        }
+        // Ignore the answer if the master has no full report yet. Applying it would stop reads of all replicas
+        // that the master has not heard of.
+        let Some(reported) = self.progress.lock().last_change_covered_by(reply.reported) else { return };
+        let answer = HeartbeatAnswer {
+            leader: reply.leader,
+            term: Term::from_raw(reply.term),
+            epoch: Epoch::from_raw(reply.epoch),
+            sent,
+            reported,
+            denied: reply.denied.into_iter().map(ChunkHandle::from_raw).collect(),
+        };
+        server.start_new_epoch_if_expired();
+        server.fence.lock().apply_heartbeat_answer(answer, server.now());
+    }
+
+    /// Sends a full report after each registration, then the changes.
+    async fn run_reports(self: Arc<Self>, stop: CancellationToken) {
+        let mut urgent = self.server.urgent.subscribe();
+        let mut interval = tokio::time::interval(PERIOD);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = interval.tick() => {}
+                () = self.report_wanted.notified() => {}
+                Ok(()) = urgent.changed(), if self.is_leader.load(Ordering::Relaxed) => {
+                    tokio::time::sleep(HURRY_PAUSE).await;
+                    urgent.mark_unchanged();
+                }
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                result = self.send_pending_reports() => if let Err(error) = result {
+                    tracing::debug!(master = self.address, %error, "report failed");
+                }
+            }
+        }
+    }
+
+    async fn send_pending_reports(&self) -> Result<()> {
+        loop {
+            let (epoch, reached) = {
+                let progress = self.progress.lock();
+                let Some(epoch) = progress.epoch else { return Ok(()) };
+                (epoch, progress.last_change)
+            };
+            let changes =
+                reached.and_then(|reached| self.server.journal.lock().changes_since(reached, BATCH));
+            match changes {
+                None => self.send_full_report(epoch).await?,
+                Some((changes, _)) if changes.is_empty() => return Ok(()),
+                Some((changes, reached)) => {
+                    let (replicas, removed) = self.server.report_present_and_removed(&changes);
+                    let request = pb::ReportRequest { replicas, removed, ..Default::default() };
+                    self.send_report_batch(epoch, request, Some(reached)).await?;
+                }
+            }
+        }
+    }
+
+    async fn send_full_report(&self, epoch: Epoch) -> Result<()> {
+        let reached = self.server.journal.lock().last_change();
+        let mut after = None;
+        loop {
+            let chunks = self.server.chunks_after(after, BATCH);
+            let last = chunks.len() < BATCH;
+            let first = after.is_none();
+            after = chunks.last().map(|chunk| chunk.handle).or(after);
+            let changes: Vec<_> = chunks.iter().map(|chunk| (chunk.handle, Change::Changed)).collect();
+            let (replicas, _) = self.server.report_present_and_removed(&changes);
+            let request = pb::ReportRequest { full: true, first, last, replicas, ..Default::default() };
+            self.send_report_batch(epoch, request, last.then_some(reached)).await?;
+            if last {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn send_report_batch(
+        &self,
+        epoch: Epoch,
+        mut request: pb::ReportRequest,
+        reached: Option<ChangeNumber>,
+    ) -> Result<()> {
+        let (cluster, server) = self.server.identity()?;
+        let sequence = self.progress.lock().reported + 1;
+        request.cluster = cluster.to_string();
+        request.server = server.raw();
+        request.epoch = epoch.raw();
+        request.sequence = sequence;
+        fault::try_reach("report::before_send").await?;
+        let reply = call_with_timeout(REPORT_TIMEOUT, self.client.clone().report(request)).await;
+        fault::reach("report::answered").await;
+        self.handle_report_reply(epoch, sequence, reached, reply)
+    }
+
+    fn handle_report_reply(
+        &self,
+        epoch: Epoch,
+        sequence: u64,
+        reached: Option<ChangeNumber>,
+        reply: Result<pb::ReportReply>,
+    ) -> Result<()> {
+        let mut progress = self.progress.lock();
+        if progress.epoch != Some(epoch) {
+            return Err(Error::unavailable("the report belongs to an earlier epoch"));
+        }
+        match reply {
+            Ok(reply) => {
+                progress.record_batch(sequence, reached);
+                self.report_answered.notify_one();
+                if reply.full_report_wanted {
+                    progress.last_change = None;
+                }
+                Ok(())
+            }
+            Err(error) => {
+                // Whether the batch arrived is unknown: report everything again under new numbers.
+                progress.record_batch(sequence, None);
+                Err(error)
+            }
+        }
+    }
+}
+
+async fn call_with_timeout<T>(
+    patience: Duration,
+    call: impl Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T> {
+    match timeout(patience, call).await {
+        Ok(Ok(reply)) => Ok(reply.into_inner()),
+        Ok(Err(status)) => Err(status.into()),
+        Err(_) => Err(Error::unavailable("no answer in time")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_numbers_do_not_restart_at_a_registration() {
+        let mut progress = ReportProgress::default();
+        progress.restart(Epoch::from_raw(1));
+        progress.record_batch(1, Some(ChangeNumber(5)));
+        progress.restart(Epoch::from_raw(1));
+        assert_eq!(
+            (progress.reported, progress.last_change_covered_by(1)),
+            (1, None),
+            "nothing is covered before the next full report"
+        );
+    }
+}

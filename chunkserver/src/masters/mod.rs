@@ -1,0 +1,10 @@
+//! What a chunkserver tells the masters and learns from them, from its registration to its end. Their orders arrive
+//! in `requests`.
+
+pub(crate) mod credentials;
+pub(crate) mod exit_watcher;
+pub(crate) mod heartbeat;
+pub(crate) mod master_list;
+pub(crate) mod registration;
+pub(crate) mod shutdown;
+pub(crate) mod stamp_renewal;

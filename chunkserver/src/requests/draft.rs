@@ -1,0 +1,124 @@
+//! Drafts: the content of a small file, stored before the masters have the file (docs/develop/protocol.md, Small files).
+
+use std::time::Duration;
+
+use crate::state::chunk::summary_of;
+use futures::future::{join, join_all};
+use gfs_proto::frame::Payload;
+use gfs_proto::id::ChunkHandle;
+use gfs_proto::link::Peer;
+use gfs_proto::{Error, Result, fault};
+
+use crate::data::DraftRequest;
+use crate::replica::CommitState;
+use crate::state::server::Chunkserver;
+use crate::store::Ticket;
+
+/// How long another member may be silent while it stores a draft. A member of an older release gives no signs of
+/// life, and has to store the draft within this time.
+const MEMBER_PATIENCE: Duration = Duration::from_secs(3);
+
+impl Chunkserver {
+    /// Stores the content of a new chunk, and sends it to the other members. Returns when all have it on their disks.
+    /// After an error, the client must not send this draft again. Copies that were stored are garbage, since no
+    /// file refers to them.
+    pub(crate) async fn store_and_replicate_draft(
+        &self,
+        request: &DraftRequest,
+        payload: &Payload,
+    ) -> Result<()> {
+        fault::try_reach("draft::received").await?;
+        let others = request.others.iter().map(|member| self.forward_draft(request, member, payload));
+        let own = async {
+            let ticket = self.store_draft_locally(request.handle, payload)?;
+            // Guard draft_unsynced: wait until the content is on the disk. Otherwise a power cut could leave
+            // an empty chunk, which would be read as an empty file.
+            self.wait_as_disk_call(request.handle, ticket).await?.map_err(|error| self.to_wire_error(&error))
+        };
+        // Send the content to the others before this server writes its own copy.
+        let (others, own) = join(join_all(others), own).await;
+        own?;
+        // Guard draft_published_early: the client publishes the file after this success, so every member must
+        // have stored the content.
+        others.into_iter().collect::<Result<()>>()?;
+        fault::try_reach("draft::before_ack").await
+    }
+
+    /// Sends a draft to another member. Never retries (guard *draft_repeated*): a delayed duplicate could recreate
+    /// the old content on a server that has lost this replica in the meantime.
+    async fn forward_draft(&self, request: &DraftRequest, member: &Peer, payload: &Payload) -> Result<()> {
+        // Use a short timeout. The client keeps waiting as long as this server sends signs of life, so a silent
+        // member would otherwise delay it for long.
+        let patience = MEMBER_PATIENCE.min(request.patience);
+        let sent = self.links.store_draft(member, &[], request.handle, payload, patience).await;
+        let (handle, server) = (request.handle, member.server);
+        sent.map_err(|error| {
+            tracing::debug!(%handle, %server, %error, "could not store a draft on another server");
+            Error::MemberFailed { handle, server }
+        })
+    }
+
+    fn store_draft_locally(&self, handle: ChunkHandle, payload: &Payload) -> Result<Ticket> {
+        self.identity()?;
+        self.with_new_chunk(handle, |state| {
+            let stored = self.run_watching_for_disk_hang(handle, || {
+                self.store.create_with_content(handle, payload.bytes.clone())
+            });
+            let (stored, ticket) = stored.map_err(|error| self.to_wire_error(&error))?;
+            // The content can be marked as committed already: the replica serves no reads until a heartbeat answer
+            // shows that the masters have created its file, and by then all members have the content.
+            state.replica =
+                Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Committed));
+            Ok(ticket)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use gfs_proto::frame::{self, Frame, Head, Kind};
+    use gfs_proto::id::ServerId;
+    use gfs_proto::{Environment, pb};
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+    use crate::tests::CLUSTER;
+    use crate::tests::upkeep::server_on;
+
+    /// A chunkserver that freezes after the greeting: it refuses nothing and answers nothing.
+    async fn frozen() -> Peer {
+        let mut listener = Environment::real().net.listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_address().unwrap().to_string();
+        tokio::spawn(async move {
+            let mut connection = listener.accept().await.unwrap();
+            let greeting = frame::read_frame(&mut connection).await.unwrap().unwrap();
+            let hello = pb::HelloMeta {
+                cluster: CLUSTER.to_string(),
+                from: 2,
+                signs_of_life: true,
+                drafts: true,
+                ..Default::default()
+            };
+            let answer = Frame::new(Head::new(Kind::Hello, greeting.head.request), &hello);
+            frame::write_frame(&mut connection, &answer, &[]).await.unwrap();
+            connection.flush().await.unwrap();
+            std::future::pending::<()>().await;
+        });
+        Peer { server: ServerId::from_raw(2), address }
+    }
+
+    #[tokio::test]
+    async fn frozen_member_does_not_hold_up_a_draft() {
+        let (_files, server) = server_on(&["/a"]);
+        let (member, handle) = (frozen().await, ChunkHandle::from_raw(1));
+        let failed = Error::MemberFailed { handle, server: member.server };
+        let request = DraftRequest { handle, others: vec![member], patience: Duration::from_secs(60) };
+        let payload = Payload::new(0, Bytes::from_static(b"small"));
+        let kept = tokio::time::timeout(
+            Duration::from_secs(10),
+            server.store_and_replicate_draft(&request, &payload),
+        );
+        assert_eq!(kept.await.unwrap(), Err(failed));
+    }
+}

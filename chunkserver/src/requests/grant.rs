@@ -1,0 +1,256 @@
+//! The leader's orders about one chunk: storing a version, activation, exclusion, local copy (docs/develop/protocol.md).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId, Uuid};
+use gfs_proto::size::ChunkBytes;
+use gfs_proto::{Error, Result, fault, pb};
+use parking_lot::Mutex;
+
+use crate::replica::{CommitState, Grant, Participation, Replica};
+use crate::requests::trace;
+use crate::state::change_journal::Change;
+use crate::state::chunk::{State, summary_of};
+use crate::state::server::Chunkserver;
+use crate::store::{CopyOptions, Membership, VersionedChunk};
+
+/// How long the leader's order to stop serving a chunk (`exclude`) waits for the chunk's lock.
+const EXCLUDE_PATIENCE: Duration = Duration::from_secs(1);
+
+impl Chunkserver {
+    /// Grant step 2: stores the version durably. The server loses any role that it had at an older version.
+    pub(crate) fn store_version(&self, request: pb::StoreVersionRequest) -> Result<pb::StoreVersionReply> {
+        let us = self.check_order_and_note_term(request.head.clone())?;
+        let handle = ChunkHandle::from_raw(request.handle);
+        let grant = parse_grant(&request)?;
+        let uuids: Option<Vec<Uuid>> =
+            request.member_uuids.iter().map(|uuid| Uuid::from_slice(uuid)).collect();
+        let uuids = uuids.ok_or_else(|| Error::bad_argument("the uuid of a member must have 16 bytes"))?;
+        let version = grant.version;
+        let (partial, restored) = self.with_chunk_or_create(handle, |state| {
+            let here = state.replica.as_ref().map(|replica| replica.summary().version);
+            let participation = Replica::decide_participation(us, handle, here, &grant)?;
+            let stored = match participation {
+                Participation::AlreadyStored => {
+                    let replica = state.replica(handle)?;
+                    replica.refuse_earlier_readers_unless_kept(&grant);
+                    let held = replica.summary();
+                    return Ok((held.partial, held.restored));
+                }
+                Participation::Fresh => self.store.create(handle, version),
+                Participation::Base => self.store.store_version(handle, version, Membership::Base),
+                Participation::Joiner => self.store.store_version(handle, version, Membership::Joiner),
+            };
+            let stored = summary_of(&stored.map_err(|error| self.to_wire_error(&error))?);
+            if state.replica.is_none() {
+                state.replica = Some(self.record_new_replica(handle, stored, CommitState::Unknown));
+            }
+            trace::log_version_stored(handle, &grant);
+            state.replica(handle)?.on_version_stored(grant, participation, stored, self.now());
+            state.wake_waiters_and_drop_tickets();
+            self.record_change(handle, Change::Changed);
+            Ok((stored.partial || stored.corrupt, stored.restored && !stored.corrupt))
+        })?;
+        if let Some(chunk) = self.find_chunk(handle) {
+            chunk.record_members(version, uuids);
+        }
+        self.failures.lock().retain(|chunk, failure| *chunk != handle || failure.version >= version);
+        fault::at("replica::version_stored");
+        tracing::debug!(%handle, %version, partial, "version stored");
+        let epoch = self.fence.lock().epoch().raw();
+        Ok(pb::StoreVersionReply { version: version.raw(), partial, epoch, restored })
+    }
+
+    /// Grant step 6, after the confirm is committed: makes this server the active primary. The leader also
+    /// sends this order to check that a primary is still active. If a member has failed, the error names that
+    /// member, which may be this server.
+    pub(crate) fn activate(&self, request: &pb::ActivateRequest) -> Result<()> {
+        self.check_order_and_note_term(request.head.clone())?;
+        let handle = ChunkHandle::from_raw(request.handle);
+        let version = ChunkVersion::from_raw(request.version);
+        let chunk = self.chunk_for_request(handle)?;
+        fault::at("replica::before_activate");
+        chunk.with_state_inline(|state| {
+            let replica = state.replica(handle)?;
+            let is_new = replica.primary().is_none();
+            replica.activate(version)?;
+            if is_new {
+                trace::log_became_primary(handle, version);
+            }
+            Ok::<(), Error>(())
+        })?;
+        self.schedule_commit_mark(handle);
+        // Readers may come soon, and this server can serve them only after a heartbeat answer that covers the
+        // new version.
+        self.request_heartbeat();
+        tracing::debug!(%handle, %version, "became the primary");
+        Ok(())
+    }
+
+    /// Excludes this server from a chunk, because a pending grant leaves it out. The server stops serving the
+    /// chunk until a later grant has it as a member.
+    pub(crate) fn exclude(&self, request: &pb::ExcludeRequest) -> Result<pb::ExcludeReply> {
+        self.check_order_and_note_term(request.head.clone())?;
+        let handle = ChunkHandle::from_raw(request.handle);
+        let version = ChunkVersion::from_raw(request.version);
+        if let Some(chunk) = self.find_chunk(handle) {
+            let excluded = chunk.try_with_state(EXCLUDE_PATIENCE, |state| {
+                if let Some(replica) = &mut state.replica {
+                    replica.exclude(version, self.now())?;
+                    state.wake_waiters_and_drop_tickets();
+                    // Stop reporting a member's failure at the old version: the leader is already making a new grant.
+                    self.failures.lock().remove(&handle);
+                }
+                Ok::<_, Error>(())
+            });
+            // The lock was not free in time, so the disk may hang. After this error, the leader waits until this
+            // server's permission to serve reads has expired.
+            excluded.ok_or_else(|| Error::Busy { what: handle.to_string() })??;
+        }
+        fault::at("replica::excluded");
+        let epoch = self.fence.lock().epoch().raw();
+        Ok(pb::ExcludeReply { epoch })
+    }
+
+    /// Copies a replica locally, for a file that is about to be written (GFS §3.4) or that is truncated. The
+    /// copy serves no reads before a heartbeat answer validates it. Waits for the disk, but never locks a
+    /// chunk for the whole copy.
+    pub(crate) fn copy_replica(&self, request: &pb::CopyReplicaRequest) -> Result<u32> {
+        self.check_order_and_note_term(request.head.clone())?;
+        let source = VersionedChunk {
+            handle: ChunkHandle::from_raw(request.handle),
+            version: ChunkVersion::from_raw(request.version),
+        };
+        let copy = ChunkHandle::from_raw(request.copy);
+        let version = ChunkVersion::from_raw(request.copy_version);
+        check_version(version)?;
+        // Refuse a copy onto itself: the store first deletes any replica with the copy's handle, here the source.
+        if copy == source.handle {
+            return Err(Error::bad_argument(format!("{copy} can't be copied to itself")));
+        }
+        let _only_one = CopyInProgress::begin(&self.copying, copy)?;
+        if let Some(chunk) = self.find_chunk(copy) {
+            chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;
+        }
+        let place = (EntryId::from_raw(request.file), ChunkIndex::from_raw(request.index));
+        let options =
+            CopyOptions { length: request.length, place: Some(place).filter(|_| request.file != 0) };
+        let made = self.store.copy(source, VersionedChunk { handle: copy, version }, options);
+        let made = made.inspect_err(|_| self.delete_failed_copy(copy, version));
+        let made = summary_of(&made.map_err(|error| self.to_wire_error(&error))?);
+        self.with_chunk_or_create(copy, |state| {
+            // A grant may have changed the new replica since it was copied. `made` is then outdated and must not
+            // be used.
+            check_copy_target(state, copy, version)?;
+            if state.replica.as_ref().is_none_or(|replica| replica.summary().partial) {
+                state.replica = Some(self.record_new_replica(copy, made, CommitState::Unknown));
+            }
+            state.wake_waiters_and_drop_tickets();
+            Ok(())
+        })?;
+        tracing::debug!(handle = %source.handle, %copy, length = made.end.length, "replica copied");
+        Ok(made.end.length)
+    }
+
+    /// Deletes the partial replica that a failed copy has left. Nothing else needs it, because the copy's handle
+    /// is never used again (trap T16).
+    fn delete_failed_copy(&self, copy: ChunkHandle, version: ChunkVersion) {
+        let removed = self.with_chunk_or_create(copy, |state| {
+            let part = self.store.state(copy).map_err(|error| self.to_wire_error(&error))?;
+            if part.version != version || !part.partial {
+                return Ok(());
+            }
+            self.store.delete(copy, version).map_err(|error| self.to_wire_error(&error))?;
+            if state.replica.is_some() {
+                state.mark_removed();
+                self.record_change(copy, Change::Removed);
+            }
+            Ok(())
+        });
+        if let Err(error) = removed {
+            tracing::debug!(%copy, %error, "could not remove the rest of a failed copy");
+        }
+    }
+
+    pub(crate) fn inspect_replica(
+        &self,
+        request: &pb::InspectReplicaRequest,
+    ) -> Result<pb::InspectReplicaReply> {
+        self.check_order_and_note_term(request.head.clone())?;
+        let handle = ChunkHandle::from_raw(request.handle);
+        let chunk = match self.chunk_for_request(handle) {
+            Err(Error::NoSuchChunk { .. }) => return Ok(pb::InspectReplicaReply::default()),
+            chunk => chunk?,
+        };
+        let content = request.place.then(|| self.store.content(handle).ok()).flatten();
+        let (file, index) = content.and_then(|content| content.requests.file_position()).unwrap_or_default();
+        let inspected = chunk.with_state(|state| {
+            let replica = state.replica.as_ref()?;
+            let held = replica.summary();
+            let committed = replica.progress().committed_position();
+            Some(pb::InspectReplicaReply {
+                present: true,
+                version: held.version.raw(),
+                adopted: held.adopted.raw(),
+                length: held.end.length,
+                serial: held.end.serial.raw(),
+                sealed: held.end.sealed,
+                partial: held.partial,
+                corrupt: held.corrupt,
+                committed_length: committed.map(|committed| committed.length),
+                committed_serial: replica.primary().and(committed).map(|committed| committed.serial.raw()),
+                file: file.raw(),
+                index: index.raw(),
+            })
+        });
+        Ok(inspected.unwrap_or_default())
+    }
+}
+
+/// Refuses a copy if its handle is in use at another version. Repeating the same order is allowed.
+fn check_copy_target(state: &State, copy: ChunkHandle, version: ChunkVersion) -> Result<()> {
+    match state.replica.as_ref().map(|replica| replica.summary().version) {
+        Some(here) if here != version => Err(Error::VersionMismatch { handle: copy, asked: version, here }),
+        Some(_) | None => Ok(()),
+    }
+}
+
+struct CopyInProgress<'a> {
+    all: &'a Mutex<BTreeSet<ChunkHandle>>,
+    copy: ChunkHandle,
+}
+
+impl<'a> CopyInProgress<'a> {
+    fn begin(all: &'a Mutex<BTreeSet<ChunkHandle>>, copy: ChunkHandle) -> Result<Self> {
+        let is_first = all.lock().insert(copy);
+        if is_first { Ok(Self { all, copy }) } else { Err(Error::Busy { what: format!("the copy {copy}") }) }
+    }
+}
+
+impl Drop for CopyInProgress<'_> {
+    fn drop(&mut self) {
+        self.all.lock().remove(&self.copy);
+    }
+}
+
+/// Refuses version 0, which means "none". A replica that has never taken over the content of a grant has
+/// `adopted` = 0. At version 0, `adopted` would equal its version, and it would wrongly look up to date.
+fn check_version(version: ChunkVersion) -> Result<()> {
+    if version == ChunkVersion::NONE { Err(Error::bad_argument("version 0 is not valid")) } else { Ok(()) }
+}
+
+pub(crate) fn parse_grant(request: &pb::StoreVersionRequest) -> Result<Grant> {
+    check_version(ChunkVersion::from_raw(request.version))?;
+    Ok(Grant {
+        version: ChunkVersion::from_raw(request.version),
+        members: request.members.iter().map(Into::into).collect(),
+        base: request.base.iter().copied().map(ServerId::from_raw).collect(),
+        primary: ServerId::from_raw(request.primary),
+        writer: request.writer,
+        keeps_readers: request.keeps_readers,
+        fresh: request.fresh,
+        accepted: request.accepted,
+        chunk_bytes: ChunkBytes::parse(request.chunk_bytes.into()).map_err(Error::bad_argument)?,
+    })
+}

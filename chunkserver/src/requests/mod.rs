@@ -1,0 +1,12 @@
+//! Carries out the requests of clients, primaries and the leader. Each locks its chunk, asks `replica` what is
+//! allowed, and calls `store`.
+
+pub(crate) mod data_handler;
+pub(crate) mod draft;
+pub(crate) mod garbage;
+pub(crate) mod grant;
+pub(crate) mod grpc_service;
+pub(crate) mod read;
+pub(crate) mod reconcile;
+pub(crate) mod trace;
+pub(crate) mod write;

@@ -1,0 +1,161 @@
+//! Serves reads: only committed bytes, only from validated replicas (promises P3 and P6).
+
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
+use gfs_proto::link::Peer;
+use gfs_proto::{Error, Result, fault, pb};
+
+use crate::data::ReadRequest;
+use crate::data::read::{ReadPart, ReadPlan, StoredChunk, plan_parts_and_read_edges};
+use crate::replica::{ChunkPosition, ReadDecision, ReadQuery, Replica};
+use crate::state::change_journal::Change;
+use crate::state::chunk::{Chunk, State};
+use crate::state::server::Chunkserver;
+
+/// How long a replica waits for the primary to say how much is committed.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause between two checks, while a mutation of the requested bytes is in flight.
+const COMMIT_PAUSE: Duration = Duration::from_millis(5);
+/// Maximum number of checks for one read, because new mutations of the requested bytes may keep arriving.
+const CHECKS_MAX: u32 = 400;
+
+enum ReadStep {
+    /// `None` if the range has to be read into memory.
+    Plan(Option<ReadPlan>),
+    Ask(Peer, ChunkVersion),
+    Wait,
+}
+
+impl Chunkserver {
+    /// Checks and plans a client's read. `None` if it must be repeated with `request.verify`, to read into memory.
+    pub(crate) async fn read_chunk(&self, request: &ReadRequest) -> Result<Option<ReadPlan>> {
+        fault::try_reach("replica::read_received").await?;
+        let chunk = self.chunk_for_request(request.handle)?;
+        let end = self.now().plus(request.patience);
+        // Set to the chunk's version right after its primary has told this server what is committed.
+        let mut asked = None;
+        for _ in 0..CHECKS_MAX {
+            let check = |state: &mut State| self.check_and_plan_read(&chunk, state, request, asked.take());
+            match self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(check))? {
+                ReadStep::Plan(plan) => {
+                    fault::reach("replica::before_read_served").await;
+                    return Ok(plan);
+                }
+                ReadStep::Ask(primary, version) => {
+                    let answer = self.links.ask_committed(&primary, chunk.handle, version, ASK_TIMEOUT).await;
+                    let answer = answer.map_err(|error| {
+                        tracing::debug!(handle = %chunk.handle, %error, "could not ask the primary what is committed");
+                        // Don't report the primary as failed if it is only waiting for the leader to validate its
+                        // replica.
+                        if !matches!(error, Error::NotValidated { .. }) {
+                            self.report_unknown_commit(chunk.handle, version, primary.server);
+                        }
+                        Error::NotValidated { handle: chunk.handle, damaged: false }
+                    })?;
+                    self.mark_committed(chunk.handle, version, Serial::from_raw(answer.serial));
+                    asked = Some(version);
+                }
+                ReadStep::Wait => tokio::time::sleep(COMMIT_PAUSE).await,
+            }
+            if self.now() >= end {
+                break;
+            }
+        }
+        Err(Error::Busy { what: format!("the range of {} that is being written", chunk.handle) })
+    }
+
+    /// Checks whether a read is allowed, and plans its answer. The caller holds the chunk's lock.
+    fn check_and_plan_read(
+        &self,
+        chunk: &Chunk,
+        state: &mut State,
+        request: &ReadRequest,
+        asked: Option<ChunkVersion>,
+    ) -> Result<ReadStep> {
+        let replica = state.replica(chunk.handle)?;
+        let version = replica.summary().version;
+        let query = ReadQuery {
+            version: request.version,
+            offset: request.offset,
+            length: request.length,
+            asked: asked == Some(version),
+            max_age: request.max_age,
+        };
+        let (readable, validated) = {
+            let (fence, now) = (self.fence.lock(), self.now());
+            (replica.decide_read(query, &fence, now), replica.check_validated(&fence, now).is_ok())
+        };
+        let readable = readable.inspect_err(|error| {
+            if let Error::NotValidated { .. } = error {
+                // The leader may not have allowed reads of this chunk yet if it is new: ask with a heartbeat at once.
+                self.request_heartbeat();
+                // After a restart, this server may know no primary to ask how much is committed. Tell the leader,
+                // which makes a new grant if no primary is active.
+                if let (true, Ok((_, us))) = (validated, self.identity()) {
+                    self.report_unknown_commit(chunk.handle, version, us);
+                }
+            }
+        })?;
+        let position = match readable {
+            ReadDecision::Ask(primary) => return Ok(ReadStep::Ask(primary, version)),
+            ReadDecision::Wait(_) => return Ok(ReadStep::Wait),
+            ReadDecision::Yes(position) => position,
+        };
+        let length = position.length.saturating_sub(request.offset).min(request.length);
+        let parts = self.plan_parts_or_mark_corrupt(replica, &ReadRequest { length, ..*request })?;
+        let plan = |parts| ReadPlan { committed_length: position.length, sealed: position.sealed, parts };
+        Ok(ReadStep::Plan(parts.map(plan)))
+    }
+
+    /// Plans how the bytes of an answer are sent. If a block is damaged, the replica stops serving reads and
+    /// the masters are told.
+    fn plan_parts_or_mark_corrupt(
+        &self,
+        replica: &mut Replica,
+        request: &ReadRequest,
+    ) -> Result<Option<Vec<ReadPart>>> {
+        let ReadRequest { handle, offset, length, verify, .. } = *request;
+        let result =
+            plan_parts_and_read_edges(&StoredChunk { store: &self.store, handle }, offset, length, verify);
+        if let Err(Error::Corrupt { block, .. }) = &result {
+            tracing::warn!(%handle, block, "damaged block found, to be replaced from another replica: checksum mismatch");
+            replica.mark_corrupt();
+            self.record_change(handle, Change::Changed);
+            self.request_heartbeat();
+        }
+        result
+    }
+
+    /// Returns bytes to a member that adopts this server's content. This server is the primary, or the base member
+    /// whose content the primary adopts first. The content can't change between storing the version and activating it.
+    pub(crate) fn fetch_chunk(&self, request: &ReadRequest) -> Result<ReadPlan> {
+        fault::at("replica::fetch");
+        let chunk = self.chunk_for_request(request.handle)?;
+        let take = |state: &mut State| {
+            let replica = state.replica(chunk.handle)?;
+            let held = replica.summary_if_version_matches(request.version)?;
+            if held.partial || held.corrupt || replica.primary().is_some() {
+                return Err(Error::NotValidated { handle: chunk.handle, damaged: held.corrupt });
+            }
+            let length = held.end.length.saturating_sub(request.offset).min(request.length);
+            let parts =
+                self.plan_parts_or_mark_corrupt(replica, &ReadRequest { length, verify: true, ..*request })?;
+            let parts = parts.ok_or_else(|| Error::internal("a verified read returned no plan"))?;
+            Ok(ReadPlan { committed_length: held.end.length, sealed: held.end.sealed, parts })
+        };
+        self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(take))
+    }
+
+    pub(crate) fn committed_position(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+    ) -> Result<pb::CommittedReplyMeta> {
+        let chunk = self.chunk_for_request(handle)?;
+        let ChunkPosition { serial, length, sealed } = chunk.with_state_inline(|state| {
+            state.replica(handle)?.committed_position(version, &self.fence.lock(), self.now())
+        })?;
+        Ok(pb::CommittedReplyMeta { serial: serial.raw(), length, sealed })
+    }
+}

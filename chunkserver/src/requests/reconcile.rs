@@ -1,0 +1,535 @@
+//! Reconciliation: all members of a prepared grant adopt the same content (docs/develop/protocol.md, Grant 3 and 4).
+//! A new replica is filled in the same way.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::stream::{StreamExt, TryStreamExt};
+use gfs_proto::access::{Caller, Mode, closed_error, current_call};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
+use gfs_proto::link::{Peer, Range};
+use gfs_proto::net::blocking;
+use gfs_proto::{Error, Result, Retry, fault, pb};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::Instrument;
+
+use crate::replica::{
+    Candidate, ChunkPosition, ContentSource, Grant, ReplicaSummary, Step, most_advanced_member,
+};
+use crate::state::change_journal::Change;
+use crate::state::chunk::{Chunk, State, summary_of};
+use crate::state::server::Chunkserver;
+use crate::store::{Adoption, Content, Origin};
+
+/// Timeout for a member's answer about what it holds.
+const COLLECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for adoption by one member, which may copy a whole chunk over a slow link.
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(100);
+/// How many times a busy or unreachable member is asked again, and the pause before each time.
+const REPEATS_MAX: u32 = 3;
+const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+/// Size of the pieces in which content is fetched, in bytes, and how many pieces are fetched at once.
+const FETCH_BYTES: u32 = 1 << 20;
+const FETCHES: usize = 4;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Client = pb::chunkserver_client::ChunkserverClient<tonic::transport::Channel>;
+
+/// A member's description of its replica.
+struct MemberContent {
+    member: Peer,
+    held: ReplicaSummary,
+    content: Content,
+}
+
+/// The server from which missing bytes are fetched.
+#[derive(Clone, Copy)]
+struct FetchSource<'a> {
+    peer: &'a Peer,
+    /// 0 means no limit.
+    bytes_per_second: u64,
+}
+
+impl Chunkserver {
+    /// Grant steps 3 and 4, at the primary: returns when every member has adopted. A repeated order waits for
+    /// the reconciliation that the first order started.
+    pub(crate) async fn reconcile(
+        self: &Arc<Self>,
+        request: pb::ReconcileRequest,
+    ) -> Result<pb::ReconcileReply> {
+        self.check_order_and_note_term(request.head.clone())?;
+        let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
+        let end = self.start_or_join_reconciliation(&chunk, &request).await?;
+        let source =
+            chunk.with_state_inline(|state| Ok::<_, Error>(state.replica(chunk.handle)?.content_source()))?;
+        Ok(pb::ReconcileReply {
+            length: end.length,
+            sealed: end.sealed,
+            source_version: source.map_or(0, |source| source.adopted.raw()),
+            source_serial: source.map_or(0, |source| source.serial.raw()),
+        })
+    }
+
+    async fn start_or_join_reconciliation(
+        self: &Arc<Self>,
+        chunk: &Arc<Chunk>,
+        request: &pb::ReconcileRequest,
+    ) -> Result<ChunkPosition> {
+        let version = ChunkVersion::from_raw(request.version);
+        // Verify this replica at each repetition of the order, even if the members have adopted already: the
+        // leader may confirm the grant long after the first verification.
+        if request.verify && !blocking(|| self.verify_and_mark_if_corrupt(chunk.handle))? {
+            return Err(Error::MemberFailed { handle: chunk.handle, server: self.identity()?.1 });
+        }
+        let running = chunk.with_state_inline(|state| {
+            let replica = state.replica(chunk.handle)?;
+            let grant = match replica.grant_to_reconcile(version)? {
+                Step::Done => return Ok(Err(replica.summary().end)),
+                Step::Pending(grant) => grant,
+            };
+            let known = state.reconciling.as_ref().filter(|(at, _)| *at == version);
+            // If a reconciliation of this version is still running, wait for it. If it has failed, start another.
+            if let Some((_, running)) = known.filter(|(_, running)| running.borrow().is_none()) {
+                return Ok(Ok(running.clone()));
+            }
+            let (done, running) = watch::channel(None);
+            state.reconciling = Some((version, running.clone()));
+            let server = self.clone();
+            let chunk = chunk.clone();
+            let rate = request.copy_bytes_per_second;
+            let span = tracing::debug_span!("reconcile", handle = %chunk.handle, %version);
+            let work = async move {
+                let result = server.reconcile_members(&chunk, &grant, rate).await;
+                if let Err(error) = &result {
+                    tracing::debug!(%error, "reconciliation failed");
+                }
+                done.send_replace(Some(result));
+            };
+            tokio::spawn(work.instrument(span));
+            Ok::<_, Error>(Ok(running))
+        })?;
+        let mut running = match running {
+            Ok(running) => running,
+            Err(end) => return Ok(end),
+        };
+        let result = running.wait_for(Option::is_some).await;
+        let result = result.ok().and_then(|result| result.clone());
+        result.unwrap_or_else(|| Err(Error::unavailable("the task that reconciles the members was aborted")))
+    }
+
+    async fn reconcile_members(&self, chunk: &Arc<Chunk>, grant: &Grant, rate: u64) -> Result<ChunkPosition> {
+        let us = self.identity()?.1;
+        let version = grant.version;
+        let adopted =
+            chunk.with_state_inline(|state| state.replica(chunk.handle)?.adoption_status(version))?;
+        let (content, adopted) = match adopted {
+            // An earlier attempt has already chosen the content.
+            Step::Done => {
+                let content = blocking(|| self.store.content(chunk.handle));
+                (content.map_err(|error| self.to_wire_error(&error))?, ChunkVersion::NONE)
+            }
+            Step::Pending(()) => {
+                let MemberContent { member: source, held, content } =
+                    self.choose_content(chunk, grant, us).await?;
+                fault::try_reach("reconcile::agreed").await?;
+                let agreed = ContentSource { adopted: held.adopted, serial: held.end.serial };
+                chunk.with_state_inline(|state| {
+                    state.replica(chunk.handle)?.set_content_source(version, agreed);
+                    Ok::<_, Error>(())
+                })?;
+                let is_own = source.server == us;
+                let origin = if is_own { Origin::Own } else { Origin::Adopted(held.adopted) };
+                let from = (!is_own).then_some(FetchSource { peer: &source, bytes_per_second: rate });
+                let taken = self.adopt_content(chunk, version, content.clone(), origin, from).await;
+                if let Err(Error::Corrupt { handle, .. }) = taken {
+                    // The source could not read its own content: a grant without this member may succeed.
+                    return Err(Error::MemberFailed { handle, server: source.server });
+                }
+                taken?;
+                (content, held.adopted)
+            }
+        };
+        let others = grant.members.iter().filter(|member| member.server != us);
+        let committed = chunk.with_state_inline(|state| {
+            state.replica.as_ref().is_some_and(|replica| replica.has_adopted_committed_content(version))
+        });
+        let request = pb::AdoptRequest {
+            cluster: self.identity()?.0.to_string(),
+            handle: chunk.handle.raw(),
+            version: version.raw(),
+            content: Some((&content).into()),
+            primary: grant.primary().map(Into::into),
+            origin: adopted.raw(),
+            copy_bytes_per_second: rate,
+            committed,
+            ..Default::default()
+        };
+        fault::try_reach("reconcile::before_adopts").await?;
+        let adoptions = others.map(|member| self.order_adoption(chunk.handle, member, &request));
+        // Guard adopt_in_place: a member answers only when it holds all of the content durably.
+        let adopted = try_join_all(adoptions).await;
+        fault::reach("reconcile::adopted").await;
+        chunk.with_state_inline(|state| {
+            if state.replica(chunk.handle)?.summary().corrupt {
+                // Members could not fetch a block because it is damaged on this server.
+                return Err(Error::MemberFailed { handle: chunk.handle, server: us });
+            }
+            adopted?;
+            let replica = state.replica(chunk.handle)?;
+            replica.mark_reconciled(version)?;
+            Ok(replica.summary().end)
+        })
+    }
+
+    /// Asks every member what it holds, and chooses the content that all will adopt.
+    async fn choose_content(&self, chunk: &Chunk, grant: &Grant, us: ServerId) -> Result<MemberContent> {
+        let collects = grant.members.iter().map(|member| async move {
+            let answer = if member.server == us {
+                let own = self.describe_own_content(chunk, grant.version);
+                own.map(|(held, content)| MemberContent { member: member.clone(), held, content })
+            } else {
+                self.ask_member_for_content(chunk.handle, grant.version, member).await
+            };
+            (member.server, answer)
+        });
+        // All members must answer, joiners too: each has then stored the version, so that no mutation of an
+        // older version can be applied any more.
+        let collected = all_answers_or_blame(chunk.handle, us, join_all(collects).await)?;
+        let candidates: Vec<_> =
+            collected.iter().map(|one| Candidate { server: one.member.server, held: one.held }).collect();
+        let chosen = most_advanced_member(grant, &candidates);
+        let chosen = collected.into_iter().find(|one| Some(one.member.server) == chosen);
+        chosen.ok_or(Error::NoReplica { handle: chunk.handle })
+    }
+
+    fn describe_own_content(
+        &self,
+        chunk: &Chunk,
+        version: ChunkVersion,
+    ) -> Result<(ReplicaSummary, Content)> {
+        chunk.with_state(|state| {
+            let held = state.replica(chunk.handle)?.summary_if_version_matches(version)?;
+            let content = self.store.content(chunk.handle).map_err(|error| self.to_wire_error(&error))?;
+            Ok((held, content))
+        })
+    }
+
+    async fn ask_member_for_content(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        member: &Peer,
+    ) -> Result<MemberContent> {
+        let cluster = self.identity()?.0.to_string();
+        let request = pb::CollectRequest {
+            cluster,
+            server: member.server.raw(),
+            handle: handle.raw(),
+            version: version.raw(),
+        };
+        let reply = self
+            .call_member_with_retries(handle, member, COLLECT_TIMEOUT, move |mut peer| {
+                let request = request.clone();
+                async move { peer.collect(request).await.map(tonic::Response::into_inner) }.boxed()
+            })
+            .await?;
+        let (held, content) = parse_collect_reply(version, reply)
+            .ok_or(Error::MemberFailed { handle, server: member.server })?;
+        Ok(MemberContent { member: member.clone(), held, content })
+    }
+
+    async fn order_adoption(
+        &self,
+        handle: ChunkHandle,
+        member: &Peer,
+        request: &pb::AdoptRequest,
+    ) -> Result<()> {
+        let request = pb::AdoptRequest { server: member.server.raw(), ..request.clone() };
+        let answer = self.call_member_with_retries(handle, member, ADOPT_TIMEOUT, move |mut peer| {
+            let request = request.clone();
+            async move { peer.adopt(request).await.map(drop) }.boxed()
+        });
+        answer.await.map_err(|error| blame_if_unavailable(handle, member.server, error))
+    }
+
+    /// Calls a member, and repeats the call if it is busy or briefly unreachable.
+    /// Fails with [`Error::Unavailable`] if it does not answer, [`Error::VersionMismatch`] if it has stored a
+    /// newer version, else [`Error::MemberFailed`].
+    async fn call_member_with_retries<T>(
+        &self,
+        handle: ChunkHandle,
+        member: &Peer,
+        patience: Duration,
+        call: impl Fn(Client) -> BoxFuture<'static, std::result::Result<T, tonic::Status>> + Send + Sync,
+    ) -> Result<T> {
+        let mut repeats = 0;
+        loop {
+            let result = match timeout(patience, call(self.peer_client(&member.address)?)).await {
+                Ok(result) => result.map_err(Error::from),
+                // Don't repeat after a timeout: any member that works answers within the timeout `patience`.
+                Err(_) => return Err(Error::unavailable(format!("{} does not answer", member.address))),
+            };
+            match result {
+                Err(error) if error.retry() == Retry::Later && repeats < REPEATS_MAX => {
+                    tracing::debug!(server = %member.server, %error, "asking a busy member again");
+                    repeats += 1;
+                    tokio::time::sleep(REPEAT_PAUSE).await;
+                }
+                Err(error @ (Error::VersionMismatch { .. } | Error::Unavailable { .. })) => {
+                    return Err(error);
+                }
+                Err(error) => {
+                    tracing::debug!(server = %member.server, %error, "member failed");
+                    return Err(Error::MemberFailed { handle, server: member.server });
+                }
+                Ok(reply) => return Ok(reply),
+            }
+        }
+    }
+
+    // ---- at the members ----
+
+    fn check_caller_is_member(&self, chunk: &Chunk, version: ChunkVersion) -> Result<()> {
+        match current_call().caller {
+            _ if self.gate.mode() != Mode::Closed => Ok(()),
+            Caller::Server(server) => chunk.check_member(server.uuid, version),
+            // The call was admitted while the cluster was still open, and the cluster has been closed since.
+            Caller::Stranger | Caller::Invited(_) | Caller::User(_) => {
+                Err(Error::unavailable(closed_error()))
+            }
+        }
+    }
+
+    /// Grant step 3, at a member: describes the content that this server holds.
+    pub(crate) fn describe_content(&self, request: &pb::CollectRequest) -> Result<pb::CollectReply> {
+        self.check_recipient(&request.cluster, request.server)?;
+        fault::at("reconcile::collect");
+        let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
+        let version = ChunkVersion::from_raw(request.version);
+        self.check_caller_is_member(&chunk, version)?;
+        let (held, content) = self.describe_own_content(&chunk, version)?;
+        Ok(pb::CollectReply {
+            content: Some((&content).into()),
+            partial: held.partial || held.corrupt,
+            restored: held.restored && !held.corrupt,
+            adopted: held.adopted.raw(),
+        })
+    }
+
+    /// Grant step 4, at a member: answers when it holds the content durably.
+    pub(crate) async fn adopt(self: &Arc<Self>, request: pb::AdoptRequest) -> Result<()> {
+        self.check_recipient(&request.cluster, request.server)?;
+        let chunk = self.chunk_for_request(ChunkHandle::from_raw(request.handle))?;
+        let version = ChunkVersion::from_raw(request.version);
+        self.check_caller_is_member(&chunk, version)?;
+        let origin = match ChunkVersion::from_raw(request.origin) {
+            ChunkVersion::NONE => Origin::Unknown,
+            adopted => Origin::Adopted(adopted),
+        };
+        let content =
+            request.content.ok_or_else(|| Error::bad_argument("the adopt request has no content"))?;
+        let primary =
+            request.primary.ok_or_else(|| Error::bad_argument("the adopt request names no primary"))?;
+        let primary = Peer::from(&primary);
+        let rate = request.copy_bytes_per_second;
+        let committed = request.committed;
+        // Runs as its own task, so that the copy continues if the caller gives up. When the caller repeats
+        // the request, the work is already done.
+        let server = self.clone();
+        let handle = chunk.handle;
+        let work = async move {
+            let source = FetchSource { peer: &primary, bytes_per_second: rate };
+            server.adopt_content(&chunk, version, content.into(), origin, Some(source)).await?;
+            // With this knowledge the replica serves readers during the next repair, when no primary is active.
+            if committed {
+                server.mark_committed(handle, version, Serial::default());
+            }
+            Ok(())
+        };
+        let work = tokio::spawn(work.in_current_span());
+        let done = async {
+            work.await
+                .unwrap_or_else(|_| Err(Error::unavailable("the task that adopts the content was aborted")))
+        };
+        self.wait_unless_disk_hangs(handle, done).await
+    }
+
+    /// Makes `content` this replica's content, durably. The bytes that may differ are fetched from `source`,
+    /// at a limited rate.
+    async fn adopt_content(
+        &self,
+        chunk: &Chunk,
+        version: ChunkVersion,
+        content: Content,
+        origin: Origin,
+        source: Option<FetchSource<'_>>,
+    ) -> Result<()> {
+        let begin = |state: &mut State| {
+            if state.replica(chunk.handle)?.adoption_status(version)? == Step::Done {
+                return Ok(None);
+            }
+            // An adoption for an older version doesn't block this one, even if it still waits for its source.
+            if state.adopting >= Some(version) {
+                return Err(Error::Busy { what: format!("{}, which is adopting content,", chunk.handle) });
+            }
+            let adoption = self.store.begin_adoption(chunk.handle, version, content, origin);
+            let adoption = adoption.map_err(|error| self.to_wire_error(&error))?;
+            state.adopting = Some(version);
+            Ok(Some(adoption))
+        };
+        let begun = self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(begin))?;
+        let Some(mut adoption) = begun else { return Ok(()) };
+        let fetched = self.fetch_and_write_missing(chunk.handle, version, &mut adoption, source).await;
+        fault::reach("reconcile::fetched").await;
+        let finish = |state: &mut State| {
+            if state.adopting == Some(version) {
+                state.adopting = None;
+            }
+            fetched?;
+            // Check the version again, because a newer one may have been stored while the content was fetched.
+            if state.replica(chunk.handle)?.adoption_status(version)? == Step::Done {
+                return Ok(());
+            }
+            let same = adoption.already_has_content();
+            let adopted = summary_of(&adoption.commit().map_err(|error| self.to_wire_error(&error))?);
+            state.replica(chunk.handle)?.on_adopted(adopted, same);
+            state.wake_waiters_and_drop_tickets();
+            self.record_change(chunk.handle, Change::Changed);
+            // An adoption clears the commit mark on the disk.
+            self.schedule_commit_mark(chunk.handle);
+            Ok(())
+        };
+        self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(finish))
+    }
+
+    async fn fetch_and_write_missing(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        adoption: &mut Adoption,
+        source: Option<FetchSource<'_>>,
+    ) -> Result<()> {
+        let missing = adoption.missing_ranges();
+        let length = missing.last().map_or(0, |last| last.end);
+        let pieces = missing.into_iter().flat_map(|range| {
+            range.clone().step_by(FETCH_BYTES as usize).map(move |offset| Range {
+                handle,
+                version,
+                offset,
+                length: (range.end - offset).min(FETCH_BYTES),
+            })
+        });
+        let fetches = futures::stream::iter(pieces).map(|range| async move {
+            let FetchSource { peer, bytes_per_second } = source
+                .ok_or(Error::Corrupt { handle, block: range.offset / gfs_proto::size::BLOCK_BYTES })?;
+            let delay =
+                self.throttle.reserve_slot_and_get_delay(range.length, length, bytes_per_second, self.now());
+            tokio::time::sleep(delay).await;
+            Ok::<_, Error>((range.offset, self.fetch_piece(peer, &range).await?))
+        });
+        let mut fetches = fetches.buffered(FETCHES);
+        while let Some((offset, bytes)) = fetches.try_next().await? {
+            let write = || blocking(|| adoption.write(offset, &bytes));
+            self.run_watching_for_disk_hang(handle, write).map_err(|error| self.to_wire_error(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Fetches one piece of the content; repeats if the source is busy or briefly unreachable.
+    async fn fetch_piece(&self, source: &Peer, range: &Range) -> Result<Bytes> {
+        let mut repeats = 0;
+        let attempts = async {
+            loop {
+                match self.links.fetch(source, range, FETCH_TIMEOUT).await {
+                    Err(error) if error.retry() == Retry::Later && repeats < REPEATS_MAX => {
+                        repeats += 1;
+                        tokio::time::sleep(REPEAT_PAUSE).await;
+                    }
+                    result => return result.map(|reply| reply.bytes),
+                }
+            }
+        };
+        let silent = || Err(Error::unavailable(format!("{} does not answer", source.address)));
+        let fetched = timeout(FETCH_TIMEOUT, attempts).await.unwrap_or_else(|_| silent());
+        fetched.map_err(|error| {
+            if matches!(error, Error::Corrupt { .. } | Error::VersionMismatch { .. }) {
+                return error;
+            }
+            // The error must name the source, or the caller would blame this server.
+            tracing::debug!(server = %source.server, %error, "fetching content failed");
+            Error::MemberFailed { handle: range.handle, server: source.server }
+        })
+    }
+}
+
+/// Converts a member's description of its replica. `None` if the `content` field is missing, which must not be
+/// taken for an empty chunk.
+pub(crate) fn parse_collect_reply(
+    version: ChunkVersion,
+    reply: pb::CollectReply,
+) -> Option<(ReplicaSummary, Content)> {
+    let content: Content = reply.content?.into();
+    let held = ReplicaSummary {
+        version,
+        adopted: ChunkVersion::from_raw(reply.adopted),
+        end: ChunkPosition { serial: content.serial, length: content.length, sealed: content.sealed },
+        partial: reply.partial,
+        corrupt: false,
+        restored: reply.restored,
+    };
+    Some((held, content))
+}
+
+/// Turns the answers of all members into one result.
+/// Fails with [`Error::CutOff`] if there are several other members and none answered: this server may be the one
+/// that is cut off (guard `one_accused`). Otherwise fails with the first error, if there is one.
+fn all_answers_or_blame<T>(
+    handle: ChunkHandle,
+    us: ServerId,
+    answers: Vec<(ServerId, Result<T>)>,
+) -> Result<Vec<T>> {
+    let others = || answers.iter().filter(|(server, _)| *server != us);
+    if others().count() > 1 && others().all(|(_, answer)| matches!(answer, Err(Error::Unavailable { .. }))) {
+        return Err(Error::CutOff { handle });
+    }
+    let results = answers.into_iter().map(|(server, answer)| match answer {
+        Err(error) if server != us => Err(blame_if_unavailable(handle, server, error)),
+        own => own,
+    });
+    results.collect()
+}
+
+/// Replaces [`Error::Unavailable`] by [`Error::MemberFailed`], which names the server that did not answer.
+fn blame_if_unavailable(handle: ChunkHandle, server: ServerId, error: Error) -> Error {
+    if matches!(error, Error::Unavailable { .. }) { Error::MemberFailed { handle, server } } else { error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::upkeep::server_on;
+
+    #[test]
+    fn answer_without_content_is_not_empty_content() {
+        let version = ChunkVersion::from_raw(2);
+        let silent = pb::CollectReply { adopted: 1, ..Default::default() };
+        assert!(parse_collect_reply(version, silent.clone()).is_none());
+        let empty = pb::CollectReply { content: Some(pb::Content::default()), ..silent };
+        assert_eq!(parse_collect_reply(version, empty).unwrap().1, Content::default());
+    }
+
+    #[tokio::test]
+    async fn failed_fetch_blames_the_source() {
+        let (_files, server) = server_on(&["/a"]);
+        // Nothing listens at this address.
+        let source = Peer { server: ServerId::from_raw(2), address: "127.0.0.1:1".into() };
+        let handle = ChunkHandle::from_raw(7);
+        let range = Range { handle, version: ChunkVersion::from_raw(2), offset: 0, length: 10 };
+        let failed = Error::MemberFailed { handle, server: source.server };
+        assert_eq!(server.fetch_piece(&source, &range).await, Err(failed));
+    }
+}

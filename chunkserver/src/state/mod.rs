@@ -1,0 +1,10 @@
+//! What a running chunkserver keeps in memory: `Chunkserver`, which all tasks share, and its parts.
+
+pub(crate) mod change_journal;
+pub(crate) mod chunk;
+pub(crate) mod hanging_disks;
+pub(crate) mod member_timings;
+pub(crate) mod repair_throttle;
+pub(crate) mod server;
+pub(crate) mod session_expiry;
+pub(crate) mod upkeep;

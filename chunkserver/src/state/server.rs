@@ -1,0 +1,382 @@
+//! State shared by all parts of a chunkserver: the store, the chunks, the fence and the server's identity.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use gfs_proto::access::{Gate, Role};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
+use gfs_proto::link::Links;
+use gfs_proto::net::{self, blocking};
+use gfs_proto::pb;
+use gfs_proto::pb::chunkserver_client::ChunkserverClient;
+use gfs_proto::pb::registry_client::RegistryClient;
+use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::time::Moment;
+use gfs_proto::{Environment, Error, Result};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+use crate::replica::{ChunkValidation, CommitState, Fence, Replica, ReplicaSummary};
+use crate::state::change_journal::{Change, ChangeJournal};
+use crate::state::chunk::{Chunk, State, summary_of};
+use crate::state::hanging_disks::DiskHangDetector;
+use crate::state::member_timings::MemberTimings;
+use crate::state::repair_throttle::Throttle;
+use crate::state::session_expiry::ExpiredSessions;
+use crate::store::{self, Store};
+
+/// Timeout of gRPC calls between chunkservers: an adoption copies a whole chunk.
+const PEER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+/// Limit on open gRPC channels to peers.
+const CHANNELS_MAX: usize = 1024;
+
+/// A member that failed a mutation; reported to the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct MemberFailure {
+    pub(crate) version: ChunkVersion,
+    pub(crate) server: ServerId,
+}
+
+/// When a chunk was last mutated by this server as its primary.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct LeaseUse {
+    pub(crate) version: ChunkVersion,
+    pub(crate) at: Moment,
+}
+
+pub(crate) struct Chunkserver {
+    pub(crate) store: Store,
+    pub(crate) links: Links,
+    pub(crate) environment: Environment,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) policy_inbox: crate::masters::credentials::PolicyInbox,
+    /// Set once, at the first registration.
+    identity: RwLock<Option<(ClusterId, ServerId)>>,
+    /// Decides which chunks may be read at this moment. Changed by each answer to a heartbeat.
+    pub(crate) fence: Mutex<Fence>,
+    /// The chunks of this server. Locked only to look up, add or remove chunks.
+    chunks: Mutex<BTreeMap<ChunkHandle, Arc<Chunk>>>,
+    /// Lock order: first a chunk, then the journal.
+    pub(crate) journal: Mutex<ChangeJournal>,
+    pub(crate) lease_uses: Mutex<BTreeMap<ChunkHandle, LeaseUse>>,
+    /// For each chunk, the member that failed a mutation. Kept until this server has stored a newer version. Lock
+    /// order: first a chunk, then this map.
+    pub(crate) failures: Mutex<BTreeMap<ChunkHandle, MemberFailure>>,
+    /// Chunks whose reads failed because no primary reported the committed length, each with the time of the last read.
+    pub(crate) failed_reads: Mutex<BTreeMap<ChunkHandle, (MemberFailure, Moment)>>,
+    /// Chunks whose committed position has yet to be stored, each with its last applied serial at the last check.
+    pub(crate) outdated_marks: Mutex<BTreeMap<ChunkHandle, Option<Serial>>>,
+    /// Chunks to report to the masters again: their lock was busy, so their last report used a cached state.
+    pub(crate) outdated_reports: Mutex<BTreeSet<ChunkHandle>>,
+    /// Handles of the new chunks that `copy_replica` is making, for copy on write or a truncation.
+    pub(crate) copying: Mutex<BTreeSet<ChunkHandle>>,
+    /// Limits the rate at which this server fetches replicas from other servers.
+    pub(crate) throttle: Throttle,
+    channels: Mutex<BTreeMap<String, Channel>>,
+    /// The master that last answered as the leader.
+    pub(crate) leader: Mutex<Option<RegistryClient<Channel>>>,
+    /// Expired sessions. Lock order: first a chunk, then this list.
+    pub(crate) expired_sessions: Mutex<ExpiredSessions>,
+    /// Number of failed disks whose chunks the server has forgotten.
+    pub(crate) failed_disks: AtomicUsize,
+    /// The running calls that may wait for a disk.
+    pub(crate) disk_waits: DiskHangDetector,
+    /// Number of replicas deleted since this was last logged.
+    pub(crate) deleted_count: AtomicU64,
+    /// How long the members of this server's chunks take to apply mutations.
+    pub(crate) paces: MemberTimings,
+    /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
+    /// of a directory (`stamps.rs`).
+    pub(crate) stamp_count: AtomicU64,
+    /// Notified while the cluster version allows packs, and a disk lacks them.
+    pub(crate) packs_allowed: tokio::sync::Notify,
+    /// A change of this number makes the server send heartbeats at once.
+    pub(crate) urgent: watch::Sender<u64>,
+}
+
+impl std::fmt::Debug for Chunkserver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Chunkserver({:?})", self.identity.read())
+    }
+}
+
+impl Chunkserver {
+    /// A server with the replicas in this store. It is not the primary of any chunk yet, and must not serve reads yet.
+    pub(crate) fn new(store: Store, environment: &Environment, gate: Arc<Gate>) -> Arc<Self> {
+        let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
+        let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
+        let links = Links::new(&environment);
+        let identity = store.identity().registered;
+        if let Some((cluster, server)) = identity {
+            links.set_identity(cluster, Some(server));
+        }
+        let server = Self {
+            links,
+            gate,
+            policy_inbox: Default::default(),
+            identity: RwLock::new(identity),
+            fence: Mutex::new(Fence::new(epoch)),
+            chunks: Mutex::default(),
+            journal: Mutex::default(),
+            lease_uses: Mutex::default(),
+            failures: Mutex::default(),
+            failed_reads: Mutex::default(),
+            outdated_marks: Mutex::default(),
+            outdated_reports: Mutex::default(),
+            copying: Mutex::default(),
+            throttle: Throttle::default(),
+            channels: Mutex::default(),
+            leader: Mutex::default(),
+            expired_sessions: Mutex::default(),
+            failed_disks: AtomicUsize::new(0),
+            disk_waits: DiskHangDetector::default(),
+            deleted_count: AtomicU64::new(0),
+            paces: MemberTimings::default(),
+            stamp_count: AtomicU64::new(0),
+            packs_allowed: tokio::sync::Notify::new(),
+            urgent: watch::Sender::new(0),
+            store,
+            environment,
+        };
+        server.load_replicas_from_store();
+        Arc::new(server)
+    }
+
+    fn load_replicas_from_store(&self) {
+        let us = self.own_id();
+        let mut chunks = self.chunks.lock();
+        for state in self.store.list() {
+            let first_change = self.journal.lock().record(state.handle, Change::Changed);
+            let validation = ChunkValidation { first_change, ..ChunkValidation::default() };
+            let commit =
+                CommitState::committed_if(state.commit_mark.is_some_and(|mark| mark >= state.serial));
+            let replica = Replica::from_disk(us, state.handle, summary_of(&state), commit, validation);
+            chunks.insert(state.handle, Chunk::new(state.handle, Some(replica)));
+        }
+    }
+
+    /// Records a new replica for the next report. It serves no reads until the leader has answered a later heartbeat.
+    /// The caller holds the chunk's lock.
+    pub(crate) fn record_new_replica(
+        &self,
+        handle: ChunkHandle,
+        held: ReplicaSummary,
+        commit: CommitState,
+    ) -> Replica {
+        let first_change = self.journal.lock().record(handle, Change::Changed);
+        let validation =
+            ChunkValidation { first_change, void_until: Some(self.now()), ..ChunkValidation::default() };
+        Replica::from_disk(self.own_id(), handle, held, commit, validation)
+    }
+
+    /// Cluster and server id. Fails with [`Error::Unavailable`] before the first registration.
+    pub(crate) fn identity(&self) -> Result<(ClusterId, ServerId)> {
+        let identity = *self.identity.read();
+        identity.ok_or_else(|| Error::unavailable("this chunkserver has not registered yet"))
+    }
+
+    /// This server's id; 0 before the first registration.
+    pub(crate) fn own_id(&self) -> ServerId {
+        self.identity.read().map(|(_, server)| server).unwrap_or_default()
+    }
+
+    /// Stores the cluster and the server id durably at the first registration.
+    /// Fails with [`Error::WrongCluster`] or [`Error::WrongServer`] if they differ from the stored ones; errors
+    /// of the store.
+    pub(crate) fn store_or_check_registration(&self, cluster: ClusterId, server: ServerId) -> Result<()> {
+        if let Some((ours, us)) = *self.identity.read() {
+            return check_identity(ours, us, &cluster.to_string(), server.raw());
+        }
+        blocking(|| self.store.set_identity(cluster, server)).map_err(|error| error.to_wire(server))?;
+        // These come from a detached directory.
+        for chunk in self.chunks_after(None, usize::MAX) {
+            chunk.with_state_inline(|state| {
+                state.replica.iter_mut().for_each(|replica| replica.set_own_id(server))
+            });
+        }
+        self.links.set_identity(cluster, Some(server));
+        *self.identity.write() = Some((cluster, server));
+        tracing::info!(%cluster, %server, "registered");
+        Ok(())
+    }
+
+    /// Checks that a message is meant for this cluster and server. Always fails before the first registration.
+    pub(crate) fn check_recipient(&self, cluster: &str, server: u64) -> Result<ServerId> {
+        let (ours, us) = self.identity()?;
+        check_identity(ours, us, cluster, server)?;
+        Ok(us)
+    }
+
+    /// Checks that an order is meant for this server and comes from the newest leader. Remembers the order's term.
+    pub(crate) fn check_order_and_note_term(&self, head: Option<pb::OrderHead>) -> Result<ServerId> {
+        let head = head.ok_or_else(|| Error::bad_argument("the order names no cluster, server and term"))?;
+        let us = self.check_recipient(&head.cluster, head.server)?;
+        let term = gfs_proto::id::Term::from_raw(head.term);
+        let mut fence = self.fence.lock();
+        let is_current = fence.raise_term_if_current(term);
+        if is_current { Ok(us) } else { Err(Error::StaleTerm { term, seen: fence.term() }) }
+    }
+
+    pub(crate) fn now(&self) -> Moment {
+        self.environment.clock.moment()
+    }
+
+    // ---- chunks ----
+
+    /// Looks up a chunk of this server for a request.
+    /// Fails with [`Error::NoSuchChunk`]; [`Error::MemberFailed`] if the chunk's disk does not answer.
+    pub(crate) fn chunk_for_request(&self, handle: ChunkHandle) -> Result<Arc<Chunk>> {
+        let chunk = self.find_chunk(handle).ok_or(Error::NoSuchChunk { handle })?;
+        self.check_disk_responds(handle)?;
+        Ok(chunk)
+    }
+
+    /// Looks up a chunk of this server, even if its disk does not answer.
+    pub(crate) fn find_chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
+        self.chunks.lock().get(&handle).cloned()
+    }
+
+    /// Refuses a request for a chunk whose disk does not answer. Each request that waits for a disk takes a
+    /// thread, and the healthy disks need threads, too.
+    /// Fails with [`Error::MemberFailed`], which names this server. Only this chunk is affected, so others must
+    /// not avoid the whole server, as they would after [`Error::Unavailable`].
+    pub(crate) fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()> {
+        let answers = self.store.check_disk_responds(handle);
+        answers.map_err(|_| Error::MemberFailed { handle, server: self.own_id() })
+    }
+
+    /// Calls `call` with the state of a chunk, which is created if missing.
+    pub(crate) fn with_chunk_or_create<T>(
+        &self,
+        handle: ChunkHandle,
+        call: impl FnOnce(&mut State) -> Result<T>,
+    ) -> Result<T> {
+        self.check_disk_responds(handle)?;
+        let mut call = Some(call);
+        loop {
+            let chunk = self.chunks.lock().entry(handle).or_insert_with(|| Chunk::new(handle, None)).clone();
+            let run = |state: &mut State| match (state.is_removed(), call.take()) {
+                (false, Some(call)) => Some(self.run_then_remove_if_empty(&chunk, state, call)),
+                (_, kept) => {
+                    call = kept;
+                    None
+                }
+            };
+            let done = self.run_watching_for_disk_hang(handle, || chunk.with_state(run));
+            if let Some(result) = done {
+                return result;
+            }
+        }
+    }
+
+    /// Calls `call` with the state of a chunk that this server does not have yet. `call` must not block for long.
+    /// Fails with [`Error::VersionMismatch`] if there is a replica.
+    pub(crate) fn with_new_chunk<T>(
+        &self,
+        handle: ChunkHandle,
+        call: impl FnOnce(&mut State) -> Result<T>,
+    ) -> Result<T> {
+        let chunk = self.chunks.lock().entry(handle).or_insert_with(|| Chunk::new(handle, None)).clone();
+        chunk.with_state_inline(|state| match &state.replica {
+            Some(replica) => {
+                let asked = ChunkVersion::NONE.next();
+                let here = replica.summary().version;
+                Err(Error::VersionMismatch { handle, asked, here })
+            }
+            // The replica is being deleted at this moment.
+            None if state.is_removed() => Err(Error::NoSuchChunk { handle }),
+            None => self.run_then_remove_if_empty(&chunk, state, call),
+        })
+    }
+
+    fn run_then_remove_if_empty<T>(
+        &self,
+        chunk: &Arc<Chunk>,
+        state: &mut State,
+        call: impl FnOnce(&mut State) -> Result<T>,
+    ) -> Result<T> {
+        let result = call(state);
+        if state.replica.is_none() {
+            state.mark_removed();
+            self.remove_chunk(chunk);
+        }
+        result
+    }
+
+    /// Removes a chunk from `chunks`, unless another `Chunk` with the same handle has replaced it there.
+    pub(crate) fn remove_chunk(&self, chunk: &Arc<Chunk>) {
+        let mut chunks = self.chunks.lock();
+        if chunks.get(&chunk.handle).is_some_and(|known| Arc::ptr_eq(known, chunk)) {
+            chunks.remove(&chunk.handle);
+        }
+    }
+
+    /// The next chunks after this handle, at most `limit`.
+    pub(crate) fn chunks_after(&self, after: Option<ChunkHandle>, limit: usize) -> Vec<Arc<Chunk>> {
+        use std::ops::Bound::{Excluded, Unbounded};
+        let from = after.map_or(Unbounded, Excluded);
+        self.chunks.lock().range((from, Unbounded)).take(limit).map(|(_, chunk)| chunk.clone()).collect()
+    }
+
+    /// Records a changed replica for the next report. The caller holds the chunk's lock.
+    pub(crate) fn record_change(&self, handle: ChunkHandle, change: Change) {
+        self.journal.lock().record(handle, change);
+    }
+
+    pub(crate) fn mark_corrupt_and_report(&self, handle: ChunkHandle, block: u32) {
+        tracing::warn!(%handle, block, "damaged block found, to be replaced from another replica: checksum mismatch");
+        let Some(chunk) = self.find_chunk(handle) else { return };
+        chunk.with_state_inline(|state| {
+            if let Some(replica) = &mut state.replica {
+                replica.mark_corrupt();
+                self.record_change(handle, Change::Changed);
+            }
+        });
+        self.request_heartbeat();
+    }
+
+    /// Verifies all blocks of a replica; true if they match their checksums. Waits for the disk.
+    pub(crate) fn verify_and_mark_if_corrupt(&self, handle: ChunkHandle) -> Result<bool> {
+        let blocks = self.store.verify(handle).map_err(|error| self.to_wire_error(&error))?;
+        blocks.first().into_iter().for_each(|block| self.mark_corrupt_and_report(handle, *block));
+        Ok(blocks.is_empty())
+    }
+
+    pub(crate) fn to_wire_error(&self, error: &store::Error) -> Error {
+        error.to_wire(self.own_id())
+    }
+
+    // ---- peers ----
+
+    /// The control service of another chunkserver.
+    pub(crate) fn peer_client(&self, address: &str) -> Result<ChunkserverClient<Channel>> {
+        let mut channels = self.channels.lock();
+        if channels.len() >= CHANNELS_MAX && !channels.contains_key(address) {
+            channels.clear();
+        }
+        let channel = match channels.get(address) {
+            Some(channel) => channel.clone(),
+            None => {
+                let channel =
+                    net::channel_to(Role::Chunkserver, self.environment.net.clone(), address, PEER_TIMEOUT)?;
+                channels.insert(address.to_owned(), channel.clone());
+                channel
+            }
+        };
+        Ok(ChunkserverClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+}
+
+fn check_identity(ours: ClusterId, us: ServerId, cluster: &str, server: u64) -> Result<()> {
+    if ours.to_string() != cluster {
+        return Err(Error::wrong_cluster(ours, cluster));
+    }
+    if us.raw() != server {
+        return Err(Error::WrongServer { ours: us.raw(), theirs: server });
+    }
+    Ok(())
+}

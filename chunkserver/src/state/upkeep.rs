@@ -1,0 +1,381 @@
+//! Lists that the server keeps for heartbeats and for its disks (leases in use, failed members, outdated
+//! commit marks), and their cleanup.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Serial, ServerId};
+use gfs_proto::link::Peer;
+use gfs_proto::net::blocking;
+use gfs_proto::{Result, pb};
+
+use crate::replica::{ChunkPosition, Grant, Replica};
+use crate::state::change_journal::Change;
+use crate::state::chunk::State;
+use crate::state::server::{Chunkserver, LeaseUse, MemberFailure};
+use crate::store::DiskSpaceReport;
+
+/// How long a lease counts as in use after a mutation.
+const USE_PERIOD: Duration = Duration::from_secs(2);
+/// After a read has failed because a chunk's committed length is unknown, heartbeats report that for this long.
+const DOUBT_AGE: Duration = Duration::from_secs(2);
+/// Maximum number of entries of one kind in a heartbeat. If there are more, successive heartbeats take turns.
+const ENTRIES_MAX: usize = 1024;
+/// Maximum number of idle chunks whose primaries are asked at a time for the committed serial, and how long
+/// each answer may take.
+const ASKED_MAX: usize = 32;
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a report waits for the lock of a chunk.
+const REPORT_PATIENCE: Duration = Duration::from_millis(10);
+/// How long the server waits for the lock of a chunk whose disk has failed.
+const LOST_PATIENCE: Duration = Duration::from_millis(10);
+
+/// A chunk whose last mutation is not known to be committed.
+#[derive(Clone, Debug)]
+pub(crate) struct ChunkWithUnknownCommit {
+    handle: ChunkHandle,
+    version: ChunkVersion,
+    primary: Peer,
+}
+
+impl Chunkserver {
+    pub(crate) fn request_heartbeat(&self) {
+        self.urgent.send_modify(|count| *count = count.wrapping_add(1));
+    }
+
+    pub(crate) fn record_lease_use(&self, handle: ChunkHandle, version: ChunkVersion) {
+        let at = self.now();
+        self.lease_uses.lock().insert(handle, LeaseUse { version, at });
+    }
+
+    /// Records a failed member, and tells the leader at once.
+    pub(crate) fn report_failed_member(&self, handle: ChunkHandle, version: ChunkVersion, server: ServerId) {
+        tracing::info!(%handle, %version, %server, "member failed");
+        self.failures.lock().insert(handle, MemberFailure { version, server });
+        self.request_heartbeat();
+    }
+
+    /// Records that a read failed, because no primary could say what is committed. `primary` is this server itself if
+    /// it knows no primary. The leader then checks the primary, and makes a new grant if no primary is active.
+    pub(crate) fn report_unknown_commit(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        primary: ServerId,
+    ) {
+        let asked_at = self.now();
+        let mut doubts = self.failed_reads.lock();
+        if doubts.len() < ENTRIES_MAX || doubts.contains_key(&handle) {
+            doubts.insert(handle, (MemberFailure { version, server: primary }, asked_at));
+        }
+        drop(doubts);
+        self.request_heartbeat();
+    }
+
+    /// Records that the chunk's commit mark on the disk is outdated.
+    pub(crate) fn schedule_commit_mark(&self, handle: ChunkHandle) {
+        self.outdated_marks.lock().entry(handle).or_default();
+    }
+
+    /// Writes the commit marks of fully committed chunks, so that after a restart they can be read without their
+    /// primary. Returns the chunks that were idle since the last call and whose last mutation is not known to be
+    /// committed. The caller must ask their primaries: otherwise only the next mutation would tell of the commit.
+    pub(crate) fn mark_commits_and_list_unknown(&self) -> Vec<ChunkWithUnknownCommit> {
+        let marks = std::mem::take(&mut *self.outdated_marks.lock());
+        let mut unknown = Vec::new();
+        for (handle, before) in marks {
+            let Some(chunk) = self.find_chunk(handle) else { continue };
+            let answers = self.check_disk_responds(handle).ok();
+            let open = answers.and_then(|()| {
+                chunk.try_with_state(Duration::ZERO, |state| {
+                    let replica = state.replica.as_ref()?;
+                    let committed = replica.progress().committed_position()?;
+                    let version = replica.summary().adopted;
+                    if !replica.progress().is_all_committed() {
+                        let primary = replica.grant().and_then(Grant::primary).cloned();
+                        return Some((replica.progress().applied_position().serial, primary, version));
+                    }
+                    if let Err(error) = self.store.set_commit_mark(handle, version, committed.serial) {
+                        tracing::debug!(%handle, %error, "could not write a commit mark");
+                    }
+                    // Report the replica again, so that the masters know its current length when they plan copies
+                    // of it.
+                    self.record_change(handle, Change::Changed);
+                    None
+                })
+            });
+            let Some(open) = open else {
+                // A thread holds the lock and waits for the disk: try again next time.
+                self.outdated_marks.lock().entry(handle).or_insert(before);
+                continue;
+            };
+            let Some((applied, primary, version)) = open else { continue };
+            self.outdated_marks.lock().insert(handle, Some(applied));
+            if before == Some(applied)
+                && let Some(primary) = primary.filter(|primary| primary.server != self.own_id())
+            {
+                unknown.push(ChunkWithUnknownCommit { handle, version, primary });
+            }
+        }
+        unknown
+    }
+
+    /// Asks the primaries of some of these chunks what is committed. Otherwise the commit mark of an idle
+    /// chunk would stay outdated, and after a restart the chunk could not be read until the next grant.
+    pub(crate) async fn ask_what_is_committed(&self, unknown: Vec<ChunkWithUnknownCommit>, round: u64) {
+        let asked = rotating_subset(unknown, ASKED_MAX, round).into_iter().map(|chunk| async move {
+            let ChunkWithUnknownCommit { handle, version, primary } = chunk;
+            match self.links.ask_committed(&primary, handle, version, ASK_TIMEOUT).await {
+                Ok(answer) => self.mark_committed(handle, version, Serial::from_raw(answer.serial)),
+                Err(error) => tracing::debug!(%handle, %error, "could not ask the primary what is committed"),
+            }
+        });
+        join_all(asked).await;
+    }
+
+    /// Records that the primary of a version has committed everything up to this serial.
+    pub(crate) fn mark_committed(&self, handle: ChunkHandle, version: ChunkVersion, committed: Serial) {
+        let Some(chunk) = self.find_chunk(handle) else { return };
+        chunk.with_state_inline(|state| {
+            if let Some(replica) = &mut state.replica {
+                replica.mark_committed(version, committed);
+                self.schedule_commit_mark(handle);
+            }
+        });
+    }
+
+    /// Starts a new epoch if the last validation has expired.
+    pub(crate) fn start_new_epoch_if_expired(&self) {
+        let next = Epoch::from_raw(self.environment.clock.wall().raw());
+        let mut fence = self.fence.lock();
+        if fence.start_new_epoch_if_expired(self.now(), next) {
+            tracing::info!(epoch = %fence.epoch(), "no leader has answered in time: refusing reads until one does");
+        }
+    }
+
+    pub(crate) fn build_heartbeat(
+        &self,
+        epoch: Epoch,
+        sequence: u64,
+        reported: u64,
+    ) -> Result<pb::HeartbeatRequest> {
+        let (cluster, server) = self.identity()?;
+        let disks = blocking(|| self.store.disks());
+        let disks: Vec<pb::DiskReport> = disks.into_iter().map(disk_report).collect();
+        let now = self.now();
+        let uses = self.lease_uses.lock();
+        let in_use = uses.iter().filter(|(_, used)| now.since(used.at) < USE_PERIOD);
+        let used: Vec<_> = in_use.map(|(handle, used)| (*handle, used.version)).collect();
+        drop(uses);
+        // `lease_uses` must be unlocked here: the code below locks chunks, which come first in the lock order.
+        let extend = rotating_subset(used, ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
+            let committed = self.try_committed_as_primary(handle, version);
+            pb::LeaseUse {
+                handle: handle.raw(),
+                version: version.raw(),
+                length: committed.map(|position| position.length),
+                serial: committed.map_or(0, |position| position.serial.raw()),
+            }
+        });
+        let extend = extend.collect();
+        let failures = {
+            let (failures, doubts) = (self.failures.lock(), self.failed_reads.lock());
+            let doubted = doubts.iter().map(|(handle, (doubt, _))| (handle, doubt));
+            let failed = failures.iter().chain(doubted).map(|(handle, failure)| pb::MemberFailure {
+                handle: handle.raw(),
+                version: failure.version.raw(),
+                server: failure.server.raw(),
+            });
+            rotating_subset(failed.collect(), ENTRIES_MAX, sequence)
+        };
+        let (pace_period, paces) = self.paces.report(now);
+        Ok(pb::HeartbeatRequest {
+            cluster: cluster.to_string(),
+            server: server.raw(),
+            epoch: epoch.raw(),
+            sequence,
+            reported,
+            total_bytes: disks.iter().map(|disk| disk.total_bytes).fold(0, u64::saturating_add),
+            free_bytes: disks.iter().map(|disk| disk.free_bytes).fold(0, u64::saturating_add),
+            used_bytes: disks.iter().map(|disk| disk.used_bytes).fold(0, u64::saturating_add),
+            chunks: disks.iter().map(|disk| disk.chunks).sum(),
+            extend,
+            failures,
+            disks,
+            paces,
+            pace_period,
+            access: Some(self.gate.report()),
+        })
+    }
+
+    /// The committed position of a chunk. `None` if this server is not the active primary of this version, or
+    /// if a thread holds the chunk's lock and waits for the disk.
+    fn try_committed_as_primary(&self, handle: ChunkHandle, version: ChunkVersion) -> Option<ChunkPosition> {
+        let committed = |state: &mut State| {
+            let replica = state.replica.as_ref()?;
+            replica.primary_at(version).ok()?;
+            replica.progress().committed_position()
+        };
+        self.find_chunk(handle)?.try_with_state(Duration::ZERO, committed).flatten()
+    }
+
+    /// Describes these chunks for a report: existing replicas, and the handles of removed ones. If a chunk stays
+    /// locked, the report has its state from when it was last unlocked, and the chunk is reported again later.
+    pub(crate) fn report_present_and_removed(
+        &self,
+        changes: &[(ChunkHandle, Change)],
+    ) -> (Vec<pb::ReplicaReport>, Vec<u64>) {
+        let mut replicas = Vec::with_capacity(changes.len());
+        let mut removed = Vec::new();
+        for (handle, _) in changes {
+            let held = self.find_chunk(*handle).and_then(|chunk| {
+                let now = chunk
+                    .try_with_state(REPORT_PATIENCE, |state| state.replica.as_ref().map(Replica::summary));
+                now.unwrap_or_else(|| {
+                    self.outdated_reports.lock().insert(*handle);
+                    chunk.last_summary()
+                })
+            });
+            match held {
+                Some(held) => replicas.push(pb::ReplicaReport {
+                    handle: handle.raw(),
+                    version: held.version.raw(),
+                    adopted: held.adopted.raw(),
+                    length: held.end.length,
+                    partial: held.partial,
+                    sealed: held.end.sealed,
+                    corrupt: held.corrupt,
+                    restored: held.restored,
+                }),
+                None => removed.push(handle.raw()),
+            }
+        }
+        (replicas, removed)
+    }
+
+    /// Removes the entries about leases in use and failed members that no heartbeat needs any more. Forgets
+    /// the chunks of failed disks.
+    pub(crate) fn prune_lists_and_lost_chunks(&self) {
+        let now = self.now();
+        self.lease_uses.lock().retain(|_, used| now.since(used.at) < 2 * USE_PERIOD);
+        // Drop old entries: if reads still fail, the next failed read adds the chunk again.
+        self.failed_reads.lock().retain(|_, (_, asked_at)| now.since(*asked_at) < DOUBT_AGE);
+        self.drop_obsolete_failures();
+        self.repeat_outdated_reports();
+        // Count only disks that have stopped. A disk whose free space can't be read still serves its chunks,
+        // and may stop later.
+        let failed = self.store.failed_disk_count();
+        if self.failed_disks.swap(failed, Ordering::Relaxed) < failed {
+            self.drop_chunks_of_failed_disks();
+        }
+    }
+
+    pub(crate) fn log_deleted_count(&self) {
+        let replicas = self.deleted_count.swap(0, Ordering::Relaxed);
+        if replicas > 0 {
+            tracing::info!(replicas, "replicas deleted");
+        }
+    }
+
+    /// Reports the chunks again whose lock was not free at their last report.
+    fn repeat_outdated_reports(&self) {
+        let unsure = std::mem::take(&mut *self.outdated_reports.lock());
+        for handle in unsure {
+            let Some(chunk) = self.find_chunk(handle) else { continue };
+            if chunk.try_with_state(Duration::ZERO, |_| self.record_change(handle, Change::Changed)).is_none()
+            {
+                self.outdated_reports.lock().insert(handle);
+            }
+        }
+    }
+
+    /// Moves a replica to an emptier disk of this server. Returns the length of the replica; `None` if the
+    /// disks are equally full, or if no replica can move now.
+    pub(crate) fn move_one_replica_between_disks(&self) -> Result<Option<u32>> {
+        let copied = self.store.copy_one_to_emptiest_disk().map_err(|error| self.to_wire_error(&error))?;
+        let Some(copied) = copied else { return Ok(None) };
+        let handle = copied.handle();
+        let length = copied.length();
+        // Locked, so that nobody reads or changes the replica while it switches disks.
+        let moved = self.chunk_for_request(handle)?.with_state(|_| copied.finish());
+        let moved = moved.map_err(|error| self.to_wire_error(&error))?;
+        tracing::debug!(%handle, moved, "replica copied to another disk");
+        Ok(Some(length))
+    }
+
+    /// Forgets a member's failure once this server is no longer the primary of the version in which it failed. The
+    /// chunk has a newer grant by then, and without this cleanup heartbeats would report the failure for ever.
+    fn drop_obsolete_failures(&self) {
+        // Lock order: chunk first, then failures.
+        let reported: Vec<_> =
+            self.failures.lock().iter().map(|(handle, failure)| (*handle, *failure)).collect();
+        for (handle, failure) in reported {
+            let is_primary = |state: &mut State| {
+                state.replica.as_ref().is_some_and(|replica| replica.primary_at(failure.version).is_ok())
+            };
+            let chunk = self.find_chunk(handle);
+            let stands =
+                chunk.is_some_and(|chunk| chunk.try_with_state(Duration::ZERO, is_primary).unwrap_or(true));
+            let mut failures = self.failures.lock();
+            if !stands && failures.get(&handle) == Some(&failure) {
+                failures.remove(&handle);
+            }
+        }
+    }
+
+    /// Forgets the chunks of a failed disk. The server goes on, and the masters make new replicas.
+    fn drop_chunks_of_failed_disks(&self) {
+        let mut lost = 0;
+        for chunk in self.chunks_after(None, usize::MAX) {
+            let is_lost = || self.store.is_lost(chunk.handle);
+            let gone = chunk.try_with_state(LOST_PATIENCE, |state| {
+                let gone = state.replica.is_some() && is_lost();
+                if gone {
+                    state.mark_removed();
+                }
+                gone
+            });
+            // A thread may hold the lock until the disk answers, perhaps for ever.
+            let gone = gone.unwrap_or_else(|| {
+                let gone = chunk.last_summary().is_some() && is_lost();
+                if gone {
+                    chunk.abandon();
+                }
+                gone
+            });
+            if gone {
+                self.remove_chunk(&chunk);
+                self.record_change(chunk.handle, Change::Removed);
+                lost += 1;
+            }
+        }
+        tracing::warn!(lost, "dropped the chunks of a failed disk: the masters make new replicas");
+        self.request_heartbeat();
+    }
+}
+
+fn disk_report(disk: DiskSpaceReport) -> pb::DiskReport {
+    let unused_bytes = disk.free_bytes.saturating_add(disk.reserved_bytes);
+    pb::DiskReport {
+        directory: disk.directory.display().to_string(),
+        total_bytes: disk.total_bytes,
+        free_bytes: disk.free_bytes,
+        reserved_bytes: disk.reserved_bytes,
+        used_bytes: disk.total_bytes.saturating_sub(unused_bytes),
+        chunks: disk.chunks,
+        failure: disk.failure.unwrap_or_default(),
+    }
+}
+
+/// Returns at most `limit` entries. `sequence` is the number of the heartbeat or round: it decides which
+/// entries are chosen, so that each gets its turn.
+fn rotating_subset<T>(mut entries: Vec<T>, limit: usize, sequence: u64) -> Vec<T> {
+    if entries.len() > limit {
+        let start = sequence.wrapping_mul(limit as u64) % entries.len() as u64;
+        entries.rotate_left(usize::try_from(start).unwrap_or_default());
+        entries.truncate(limit);
+    }
+    entries
+}

@@ -1,0 +1,7 @@
+//! Work that no request waits for: it keeps the log short, frees space, evens out the disks and finds damage.
+
+pub(crate) mod checkpoint;
+pub(crate) mod pack_compaction;
+pub(crate) mod relocate;
+pub(crate) mod scrub;
+pub(crate) mod threads;

@@ -1,0 +1,143 @@
+//! Moves replicas from one disk of this server to another, so that a new disk fills and a full one gets room.
+//!
+//! The replica's content is first copied to the new disk. Then the new disk logs the whole replica, and after that
+//! the old disk logs its removal. After a crash in between, both disks have the replica, and the next start
+//! removes one of the two (see `open.rs`).
+
+use std::sync::Arc;
+
+use gfs_proto::id::ChunkHandle;
+
+use crate::store::disk::chunk::{Chunk, State};
+use crate::store::disk::free_space::INODES_RESERVED;
+use crate::store::disk::state::{Disk, SMALL_RECORD_BYTES};
+use crate::store::formats::records::Meta;
+use crate::store::replicas::replacement::Replacement;
+use crate::store::replicas::{life_cycle, read};
+use crate::store::types::content::DiskSpaceReport;
+use crate::store::types::error::{Error, Result};
+
+/// Bytes copied at a time.
+const PIECE_BYTES: u32 = 1 << 20;
+/// Disks count as equally full if their free fractions differ by less than 1 / `EVEN_PARTS`.
+const EVEN_PARTS: u64 = 10;
+
+/// A copy of a replica on another disk of the same server. The server uses the copy only after
+/// [`Relocation::finish`]. Dropping this value earlier removes the copy.
+pub struct Relocation {
+    from: Arc<Disk>,
+    to: Arc<Disk>,
+    chunk: Arc<Chunk>,
+    /// The metadata of the replica when it was copied.
+    meta: Meta,
+    copy: Replacement,
+    is_used: bool,
+}
+
+/// The indexes of the disk to move replicas from, and of the disk to move them to. `None` if all disks are
+/// equally full.
+pub(crate) fn fullest_and_emptiest_if_uneven(disks: &[DiskSpaceReport]) -> Option<(usize, usize)> {
+    let usable =
+        || disks.iter().enumerate().filter(|(_, disk)| disk.failure.is_none() && disk.total_bytes > 0);
+    // The free part of a disk, in millionths.
+    let free = |disk: &DiskSpaceReport| {
+        u128::from(disk.free_bytes) * 1_000_000 / u128::from(disk.total_bytes.max(1))
+    };
+    let (from, fullest) = usable().filter(|(_, disk)| disk.chunks > 0).min_by_key(|(_, disk)| free(disk))?;
+    // A disk that got a few inodes back would lose them again, and replicas would move to and fro.
+    let has_inodes = |disk: &DiskSpaceReport| disk.free_inodes.is_none_or(|free| free >= INODES_RESERVED);
+    let (to, emptiest) = usable().filter(|(_, disk)| has_inodes(disk)).max_by_key(|(_, disk)| free(disk))?;
+    (free(emptiest) > free(fullest) + u128::from(1_000_000 / EVEN_PARTS)).then_some((from, to))
+}
+
+/// Whether a replica may move to another disk: it is whole, no grant is under way, and its file has all its data.
+fn can_move(state: &State) -> bool {
+    let Meta { version, adopted, partial, corrupt, .. } = state.meta;
+    let is_whole = adopted == version && !partial && !corrupt && !state.restored;
+    let is_stored = state.created || state.meta.packed.is_some();
+    !state.removed && is_whole && is_stored && state.overlays.is_empty() && state.sync_waiters.is_empty()
+}
+
+/// Copies a replica to another disk, with every byte verified. `None` if it can't move now.
+pub(crate) fn copy_to_disk(
+    from: &Arc<Disk>,
+    to: &Arc<Disk>,
+    chunk: &Arc<Chunk>,
+) -> Result<Option<Relocation>> {
+    let meta = {
+        let state = chunk.state.lock();
+        if !can_move(&state) {
+            return Ok(None);
+        }
+        state.meta.clone()
+    };
+    let length = meta.content.length;
+    let copy = Replacement::create(to, chunk.handle, length)?;
+    let mut relocation =
+        Relocation { from: from.clone(), to: to.clone(), chunk: chunk.clone(), meta, copy, is_used: false };
+    for at in (0..length).step_by(PIECE_BYTES as usize) {
+        let data = match read::read(from, chunk, at, PIECE_BYTES.min(length - at)) {
+            // The replica was truncated or removed meanwhile.
+            Err(Error::OutOfRange { .. } | Error::NoSuchChunk { .. }) => return Ok(None),
+            read => read?.data,
+        };
+        relocation.copy.write(to, at, &data)?;
+    }
+    relocation.copy.sync(to)?;
+    Ok(Some(relocation))
+}
+
+impl Relocation {
+    pub fn handle(&self) -> ChunkHandle {
+        self.chunk.handle
+    }
+    pub fn length(&self) -> u32 {
+        self.meta.content.length
+    }
+
+    /// Switches durably to the copy and deletes the original. Returns false if the replica has changed since it was
+    /// copied. The caller must prevent reads and changes during this call. After an error, the replica stays on its old
+    /// disk.
+    pub fn finish(mut self) -> Result<bool> {
+        let meta = {
+            let state = self.chunk.state.lock();
+            let is_same = |now: &Meta| {
+                (now.version, now.adopted, now.content.serial, now.content.length)
+                    == (self.meta.version, self.meta.adopted, self.meta.content.serial, self.length())
+            };
+            if !can_move(&state) || !is_same(&state.meta) {
+                return Ok(false);
+            }
+            // The copy is durable with its record, so a power cut can't undo acknowledged mutations.
+            Meta { has_unsynced_acks: false, ..state.meta.clone() }
+        };
+        let version = meta.version;
+        let options = self.copy.append_options();
+        let bytes = meta.content.encoded_bytes() + SMALL_RECORD_BYTES + options.data.len();
+        let mut state = State { meta, ..State::default() };
+        self.copy.install(&self.to, &mut state);
+        let added = life_cycle::add_to_disk(&self.to, self.chunk.handle, state, bytes, options)?;
+        let Some((_, sequence)) = added else { return Ok(false) };
+        self.is_used = true;
+        self.to.log.wait_durable(sequence)?;
+        // Guard relocated_first: the old disk deletes its replica only after the copy on the new disk is durable.
+        life_cycle::delete(&self.from, &self.chunk, version)
+    }
+}
+
+impl Drop for Relocation {
+    fn drop(&mut self) {
+        if !self.is_used
+            && let Err(error) = self.copy.discard(&self.to)
+        {
+            let handle = self.chunk.handle;
+            tracing::debug!(%handle, %error, "could not remove an unused copy: the next start removes it");
+        }
+    }
+}
+
+impl std::fmt::Debug for Relocation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Relocation({} to {})", self.chunk.handle, self.to.name())
+    }
+}

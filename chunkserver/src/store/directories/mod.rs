@@ -1,0 +1,7 @@
+//! Data directories as a whole: opening, recovery after a crash, stamps, and handing one to another server.
+
+pub(crate) mod chunk_file_names;
+pub(crate) mod detach;
+pub(crate) mod open;
+pub(crate) mod recover;
+pub(crate) mod stamps;

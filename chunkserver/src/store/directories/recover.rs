@@ -1,0 +1,545 @@
+//! Recovery of a disk when it is opened, from its tables, its log and the page cache.
+//!
+//! After a crash, the log's records are replayed over the last checkpoint (the tables). A change is *pending* if
+//! its bytes went only to the chunk's file and no record says that the file was synced. Pending changes are kept
+//! as far as their checksums match; if only the process died, all match, since the page cache has survived. Later
+//! bytes are cut off. Then everything is synced and a full table is written, which replaces the old log. After a
+//! crash during the recovery, the next start repeats it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use gfs_proto::fault;
+use gfs_proto::id::{ChunkHandle, Serial};
+use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
+
+use super::chunk_file_names::{ChunkFileNames, chunk_directory, chunk_file_name};
+use crate::store::disk::chunk::{Chunk, State};
+use crate::store::disk::pack::{list_packs, pack_directory, pack_path};
+use crate::store::files::{File, Files, Open};
+use crate::store::formats::checksums;
+use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
+use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
+use crate::store::log::segment::{Replay, Segment, segment_path};
+use crate::store::parallel::{SYNCS, for_each_in_parallel};
+use crate::store::types::content::Content;
+use crate::store::types::error::{Error, Result, is_disk_full};
+
+/// Maximum number of segments of a log, whichever release wrote it.
+const SEGMENTS_MAX: usize = 100;
+
+/// A recovered disk, before its threads start.
+pub(crate) struct RecoveredDisk {
+    pub(crate) chunks: BTreeMap<ChunkHandle, Arc<Chunk>>,
+    pub(crate) segments: Vec<Arc<Segment>>,
+    pub(crate) tables: Tables,
+    pub(crate) next_sequence: u64,
+    pub(crate) generation: u64,
+}
+
+pub(crate) struct Recovery<'a> {
+    pub(crate) files: &'a dyn Files,
+    pub(crate) directory: &'a Path,
+    pub(crate) segment_bytes: u32,
+    pub(crate) boot_id: String,
+    /// Random id of the new log. It tells the log's records from those that earlier logs left in the same files.
+    pub(crate) life: u64,
+    /// Use only this thread, and go through the chunks in order.
+    pub(crate) single_threaded: bool,
+}
+
+/// Which data is known to have survived the end of the previous process.
+#[derive(Clone, Copy)]
+struct SurvivedData {
+    /// Whether bytes that were written but not synced have survived.
+    page_cache: bool,
+    /// Whether the whole log has survived. If not, its last records may be lost. They may have been durable,
+    /// and may belong to any chunk.
+    log: bool,
+}
+
+#[derive(Default)]
+struct ReplayedChunk {
+    meta: Meta,
+    as_of: u64,
+    pending: Vec<Change>,
+    has_unsynced_acks: bool,
+    /// Log records whose data may be missing in the file.
+    logged: Vec<u64>,
+    /// The file was changed or has unsynced bytes.
+    touched: bool,
+    created: bool,
+    /// The file could not be opened or read. Changes not known to be synced count as lost, all other bytes as
+    /// damaged.
+    unreadable: bool,
+}
+
+impl Recovery<'_> {
+    /// Recovers a disk. A disk without tables is a new one.
+    pub(crate) fn recover(&self) -> Result<RecoveredDisk> {
+        let failed = |error| self.recovery_error(&error);
+        let loaded = table::load(self.files, self.directory)?;
+        let found = self.open_segments().map_err(failed)?;
+        let all: Vec<_> = found.iter().map(|(segment, _)| segment.clone()).collect();
+        let header = loaded.as_ref().map(|loaded| loaded.header.clone());
+        let mut replay = None;
+        let mut chunks = BTreeMap::new();
+        if let Some(LoadedTables { header, chunks: known }) = loaded {
+            let replayed = |(handle, (as_of, meta))| (handle, ReplayedChunk::new(meta, as_of));
+            chunks = known.into_iter().map(replayed).collect();
+            if !header.clean {
+                replay = Some(self.replay_log(all, &header, &mut chunks)?);
+            }
+        }
+        fault::try_at("store::recover::replayed").map_err(failed)?;
+        // A power cut after a clean close loses nothing.
+        let page_cache_survived =
+            header.as_ref().is_none_or(|header| header.clean || header.boot_id == self.boot_id);
+        let names = ChunkFileNames::list(self.files, self.directory).map_err(failed)?;
+        let generation = self
+            .restore_and_prune_chunk_files(&mut chunks, replay.as_mut(), &names, page_cache_survived)
+            .map_err(failed)?
+            .max(header.as_ref().map_or(1, |header| header.generation));
+        let beyond = replay.as_ref().map_or(1, |replay| replay.next_unused_sequence);
+        let next_sequence = beyond.max(header.as_ref().map_or(1, |header| header.log_from)) + 1;
+        let number = header.map_or(0, |header| header.number) + 1;
+        let header = TableHeader {
+            number,
+            life: self.life,
+            log_from: next_sequence,
+            generation,
+            entries: 0,
+            full: true,
+            clean: false,
+            boot_id: self.boot_id.clone(),
+        };
+        fault::try_at("store::recover::before_table").map_err(failed)?;
+        let full_bytes = self.write_full_table(header, &chunks).map_err(failed)?;
+        let segments = self.reuse_or_replace_segments(found).map_err(failed)?;
+        let tables =
+            Tables { number, life: self.life, boot_id: self.boot_id.clone(), full_bytes, changes_bytes: 0 };
+        let chunks = chunks.into_iter().map(|(handle, replayed)| {
+            let state = State { meta: replayed.meta, created: replayed.created, ..State::default() };
+            (handle, Chunk::new(handle, state))
+        });
+        Ok(RecoveredDisk { chunks: chunks.collect(), segments, tables, next_sequence, generation })
+    }
+
+    fn recovery_error(&self, error: &io::Error) -> Error {
+        Error::failed(self.directory, "recovering", error)
+    }
+
+    fn open_segments(&self) -> io::Result<Vec<(Arc<Segment>, u64)>> {
+        let mut segments = Vec::new();
+        for index in 0..SEGMENTS_MAX {
+            match Segment::open(self.files, segment_path(self.directory, index)) {
+                Ok((segment, bytes)) => segments.push((Arc::new(segment), bytes)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(segments)
+    }
+
+    /// Returns the old segments that the new log can reuse: those before the first one of another length.
+    /// Removes the others. Makes a new segment if none can be reused.
+    fn reuse_or_replace_segments(&self, found: Vec<(Arc<Segment>, u64)>) -> io::Result<Vec<Arc<Segment>>> {
+        let count = found.len();
+        let fitting = found.into_iter().take_while(|(_, bytes)| *bytes == u64::from(self.segment_bytes));
+        let mut kept: Vec<Arc<Segment>> = fitting.map(|(segment, _)| segment).collect();
+        // Remove the last segment first, so that a crash leaves no gap in the names.
+        for index in (kept.len()..count).rev() {
+            self.files.remove(&segment_path(self.directory, index))?;
+        }
+        if kept.is_empty() {
+            let path = segment_path(self.directory, 0);
+            kept.push(Arc::new(Segment::create(self.files, path, self.segment_bytes)?));
+        }
+        Ok(kept)
+    }
+
+    fn replay_log(
+        &self,
+        segments: Vec<Arc<Segment>>,
+        header: &TableHeader,
+        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+    ) -> Result<Replay> {
+        let damaged =
+            || Error::Damaged { disk: self.directory.display().to_string(), what: "the log".into() };
+        let failed = |error| self.recovery_error(&error);
+        let scanned = Replay::scan(segments, header.life, header.log_from).map_err(failed)?;
+        let mut replay = scanned.map_err(|_| damaged())?;
+        // The records may be in the page cache only. Make them durable before changing or removing chunk files
+        // because of them: otherwise a power cut could lose a record but keep its effect on the file
+        // (guard logged_first).
+        replay.make_durable()?;
+        while let Some((sequence, bytes)) = replay.next_record().map_err(failed)? {
+            let record = Record::decode(&mut &bytes[..]).ok_or_else(damaged)?;
+            replay_record(chunks, sequence, record).ok_or_else(damaged)?;
+        }
+        Ok(replay)
+    }
+
+    /// Applies the log to the chunk files, and removes unused ones. Returns the next unused generation: the number
+    /// in the name of a new chunk file.
+    fn restore_and_prune_chunk_files(
+        &self,
+        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+        replay: Option<&mut Replay>,
+        names: &ChunkFileNames,
+        page_cache_survived: bool,
+    ) -> io::Result<u64> {
+        // Remove unused files before writing to others: there may be no other free space (trap T34).
+        let used = chunks.iter().map(|(handle, chunk)| (*handle, chunk.meta.generation));
+        let generation = names.remove_unused(used, self.files, self.directory)?;
+        let packs: BTreeSet<u64> =
+            chunks.values().filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
+        for unused in list_packs(self.files, self.directory)?.into_iter().filter(|pack| !packs.contains(pack))
+        {
+            self.files.remove(&pack_path(self.directory, unused))?;
+        }
+        let generation = generation.max(packs.last().map_or(0, |last| last + 1));
+        let mut survived = SurvivedData { page_cache: page_cache_survived, log: true };
+        if let Some(replay) = replay {
+            survived.log = replay.ends_clean;
+            self.write_logged_data(chunks, replay)?;
+        }
+        if !survived.log {
+            tracing::info!(disk = %self.directory.display(), "the log ends with an unfinished or damaged record");
+        }
+        self.sync_and_check_packs(&packs, chunks)?;
+        for (handle, chunk) in chunks.iter_mut().filter(|(_, chunk)| chunk.meta.packed.is_none()) {
+            chunk.created = chunk.touched || names.contains(*handle, chunk.meta.generation);
+        }
+        // Syncing thousands of files one by one takes a rotating disk minutes, during which the server is down.
+        let threads = if self.single_threaded || chunks.len() < SYNCS * SYNCS { 1 } else { SYNCS };
+        for_each_in_parallel(chunks.iter_mut(), threads, |(handle, chunk)| {
+            self.recover_chunk_file(*handle, chunk, survived)
+        })?;
+        self.files.sync_directory(&chunk_directory(self.directory))?;
+        Ok(generation)
+    }
+
+    /// Syncs the packs that the log has written to. Marks the replicas whose pack is missing or too short.
+    fn sync_and_check_packs(
+        &self,
+        packs: &BTreeSet<u64>,
+        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+    ) -> io::Result<()> {
+        let touched = chunks.values().filter(|chunk| chunk.touched);
+        let touched: BTreeSet<u64> = touched.filter_map(|chunk| Some(chunk.meta.packed?.pack)).collect();
+        let mut lengths = BTreeMap::new();
+        for pack in packs {
+            let Some(file) = self.open_chunk_file(&pack_path(self.directory, *pack), Open::Existing)? else {
+                continue;
+            };
+            if touched.contains(pack) {
+                file.sync_all()?;
+            }
+            lengths.insert(*pack, file.len()?);
+        }
+        for chunk in chunks.values_mut() {
+            if let Some(place) = chunk.meta.packed {
+                let end = u64::from(place.offset) + u64::from(chunk.meta.content.length);
+                chunk.unreadable |= lengths.get(&place.pack).is_none_or(|length| *length < end);
+            }
+        }
+        if touched.is_empty() { Ok(()) } else { self.files.sync_directory(&pack_directory(self.directory)) }
+    }
+
+    fn recover_chunk_file(
+        &self,
+        handle: ChunkHandle,
+        chunk: &mut ReplayedChunk,
+        survived: SurvivedData,
+    ) -> io::Result<()> {
+        let name = chunk_file_name(handle, chunk.meta.generation);
+        let path = chunk_directory(self.directory).join(name);
+        let file = if chunk.created { self.open_chunk_file(&path, Open::Existing)? } else { None };
+        chunk.unreadable |= chunk.created && file.is_none();
+        chunk.keep_valid_changes_and_sync(handle, file.as_deref(), survived)
+    }
+
+    /// Writes data from the log into the chunk files, in log order.
+    fn write_logged_data(
+        &self,
+        chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+        replay: &mut Replay,
+    ) -> io::Result<()> {
+        let logged: BTreeSet<u64> =
+            chunks.values_mut().flat_map(|chunk| std::mem::take(&mut chunk.logged)).collect();
+        replay.rewind();
+        while let Some((sequence, bytes)) = replay.next_record()? {
+            if !logged.contains(&sequence) {
+                continue;
+            }
+            let mut data = &bytes[..];
+            let (handle, length, path, offset) = match Record::decode(&mut data) {
+                Some(Record::Change(Change { handle, length, generation, offset, .. })) => {
+                    let name = chunk_file_name(handle, generation);
+                    (handle, length, chunk_directory(self.directory).join(name), offset)
+                }
+                Some(Record::Full { handle, meta: Meta { packed: Some(place), content, .. } }) => {
+                    (handle, content.length, pack_path(self.directory, place.pack), place.offset)
+                }
+                Some(_) | None => continue,
+            };
+            let Some(chunk) = chunks.get_mut(&handle).filter(|_| data.len() == length as usize) else {
+                continue;
+            };
+            match self.open_chunk_file(&path, Open::Create)? {
+                Some(file) => {
+                    file.write_at(data, offset.into())?;
+                    chunk.touched = true;
+                }
+                None => chunk.unreadable = true,
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens a chunk's file. `None` if it can't be opened: then only this replica counts as damaged, not the disk.
+    fn open_chunk_file(&self, path: &Path, how: Open) -> io::Result<Option<Arc<dyn File>>> {
+        match self.files.open(path, how) {
+            // Too many open files, a full disk, or a wrong owner say nothing about the bytes of this file.
+            Err(error)
+                if Error::busy_if_too_many_files(&error).is_some()
+                    || is_disk_full(&error)
+                    || error.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                Err(error)
+            }
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "opening chunk file failed: the replica counts as damaged");
+                Ok(None)
+            }
+            Ok(file) => Ok(Some(file)),
+        }
+    }
+
+    fn write_full_table(
+        &self,
+        header: TableHeader,
+        chunks: &BTreeMap<ChunkHandle, ReplayedChunk>,
+    ) -> io::Result<u64> {
+        let mut writer = TableWriter::create(self.files, self.directory)?;
+        for (handle, chunk) in chunks {
+            let meta = Some(chunk.meta.clone());
+            writer.put(&TableEntry { handle: *handle, as_of: header.log_from - 1, meta })?;
+        }
+        writer.finish(header)
+    }
+}
+
+/// Applies one record. `None` if it is invalid although its checksum matches.
+fn replay_record(
+    chunks: &mut BTreeMap<ChunkHandle, ReplayedChunk>,
+    sequence: u64,
+    record: Record,
+) -> Option<()> {
+    // Ignore a record that a table already includes. Also ignore a record of an unknown chunk: that chunk was deleted
+    // later, and a table was written after the deletion.
+    let is_behind = |chunk: &&mut ReplayedChunk| chunk.as_of < sequence;
+    match record {
+        Record::Full { handle, meta } => {
+            if chunks.get(&handle).is_none_or(|chunk| chunk.as_of < sequence) {
+                let mut replayed = ReplayedChunk::new(meta, sequence);
+                if replayed.meta.packed.is_some() {
+                    // This record or an earlier one with the same place may have content that is missing in the pack.
+                    let earlier =
+                        chunks.remove(&handle).filter(|earlier| earlier.meta.packed == replayed.meta.packed);
+                    replayed.logged = earlier.map(|earlier| earlier.logged).unwrap_or_default();
+                    replayed.logged.push(sequence);
+                }
+                chunks.insert(handle, replayed);
+            }
+        }
+        Record::Version { handle, version } => {
+            if let Some(chunk) = chunks.get_mut(&handle).filter(is_behind) {
+                chunk.meta.version = chunk.meta.version.max(version);
+            }
+        }
+        Record::Change(change) => {
+            if let Some(chunk) = chunks.get_mut(&change.handle).filter(is_behind) {
+                chunk.replay_change(sequence, change)?;
+            }
+        }
+        Record::Synced { handle, through, promised } => {
+            if let Some(chunk) = chunks.get_mut(&handle).filter(is_behind) {
+                chunk.replay_sync(through, promised);
+            }
+        }
+        Record::Mark { handle, adopted, commit_mark, corrupt } => {
+            if let Some(chunk) = chunks.get_mut(&handle).filter(is_behind)
+                && chunk.meta.adopted == adopted
+            {
+                chunk.meta.commit_mark = chunk.meta.commit_mark.max(commit_mark);
+                chunk.meta.corrupt |= corrupt;
+            }
+        }
+        Record::Delete { handle } => {
+            if chunks.get_mut(&handle).filter(is_behind).is_some() {
+                chunks.remove(&handle);
+            }
+        }
+        Record::Forget { clients } if clients.is_empty() => {}
+        Record::Forget { clients } => {
+            for chunk in chunks.values_mut().filter(is_behind) {
+                chunk.meta.content.requests.forget_clients(&clients);
+                for change in &mut chunk.pending {
+                    change.request = change.request.filter(|request| !clients.contains(&request.client));
+                }
+            }
+        }
+    }
+    Some(())
+}
+
+impl ReplayedChunk {
+    fn new(meta: Meta, as_of: u64) -> Self {
+        Self { has_unsynced_acks: meta.has_unsynced_acks, meta, as_of, ..Self::default() }
+    }
+
+    fn replay_change(&mut self, sequence: u64, change: Change) -> Option<()> {
+        let last = self.pending.last().map_or(self.meta.content.serial, |pending| pending.serial);
+        let follows = change.serial == last.next() && change.generation == self.meta.generation;
+        let before = self.pending.last().map_or(self.meta.content.length, |pending| pending.chunk_length);
+        if !follows || self.meta.packed.is_some() || !is_consistent_change(&change, before) {
+            return None;
+        }
+        self.has_unsynced_acks |= change.acked_unsynced;
+        if !change.in_file && change.length > 0 {
+            self.logged.push(sequence);
+        }
+        if change.in_file || !self.pending.is_empty() {
+            self.pending.push(change);
+        } else {
+            self.meta.apply(&change);
+        }
+        Some(())
+    }
+
+    fn replay_sync(&mut self, through: Serial, promised: bool) {
+        let proven = self.pending.partition_point(|change| change.serial <= through);
+        for change in self.pending.drain(..proven) {
+            self.meta.apply(&change);
+        }
+        self.has_unsynced_acks = promised;
+    }
+
+    /// Keeps the changes that may not have been synced, up to the first one whose checksums don't match the file,
+    /// and drops the rest. Then cuts the file to the content's length, and syncs it.
+    fn keep_valid_changes_and_sync(
+        &mut self,
+        handle: ChunkHandle,
+        file: Option<&dyn File>,
+        survived: SurvivedData,
+    ) -> io::Result<()> {
+        let pending = std::mem::take(&mut self.pending);
+        self.touched |= !pending.is_empty() && file.is_some();
+        let mut lost = 0;
+        let mut kept = self.meta.clone();
+        pending.iter().for_each(|change| kept.apply(change));
+        if self.verify_and_rewrite_blocks(handle, &kept, &pending, file)? {
+            self.meta = kept;
+        } else {
+            // Check the changes one by one, each on a copy of the chunk's metadata. The copy leaves out the request
+            // ids: there may be many, and checking blocks doesn't need them.
+            let bare = |content: &Content| Content {
+                length: content.length,
+                block_crcs: content.block_crcs.clone(),
+                ..Content::default()
+            };
+            for (index, change) in pending.iter().enumerate() {
+                let mut next = Meta { content: bare(&self.meta.content), ..Meta::default() };
+                next.apply(change);
+                if !self.verify_and_rewrite_blocks(handle, &next, std::slice::from_ref(change), file)? {
+                    lost = pending.len() - index;
+                    break;
+                }
+                self.meta.apply(change);
+            }
+            tracing::info!(%handle, lost, "dropping mutations lost from the page cache: none was acknowledged as synced");
+        }
+        // Guard power_cut_ignored: acknowledged bytes may have been lost with the page cache.
+        self.meta.partial |= self.has_unsynced_acks && (!survived.page_cache || lost > 0);
+        self.meta.has_unsynced_acks = false;
+        self.meta.corrupt |= self.unreadable;
+        let content = &self.meta.content;
+        // Guard restart_is_clean: after a power cut, or if the end of the log is damaged, a committed
+        // mutation may be missing without a trace. Then the commit mark proves nothing.
+        let complete = survived.page_cache && survived.log && lost == 0;
+        self.meta.commit_mark = self.meta.commit_mark.filter(|mark| complete && *mark <= content.serial);
+        let length = u64::from(content.length);
+        match file {
+            Some(file) => {
+                let found = file.len()?;
+                if found > length {
+                    file.set_len(length)?;
+                    self.touched = true;
+                }
+                // The file is too short: mark the replica as corrupt now, before a reader or the scrubber finds out.
+                self.meta.corrupt |= found < length;
+                if self.touched {
+                    file.sync_all()?;
+                }
+            }
+            None => self.meta.corrupt |= length > 0 && self.meta.packed.is_none(),
+        }
+        Ok(())
+    }
+
+    /// Whether the blocks that these changes touch match their checksums in `meta`. Matching blocks are
+    /// written again: after a failed sync the page cache still has them, but the next sync does not write
+    /// them to the disk (trap T32). Rewriting equal bytes can't damage what is on the disk.
+    fn verify_and_rewrite_blocks(
+        &mut self,
+        handle: ChunkHandle,
+        meta: &Meta,
+        changes: &[Change],
+        file: Option<&dyn File>,
+    ) -> io::Result<bool> {
+        let touched: BTreeSet<u32> = changes
+            .iter()
+            .flat_map(|change| (change.first_block..).zip(&change.crcs).map(|(block, _)| block))
+            .collect();
+        let mut buffer = vec![0; BLOCK_BYTES as usize];
+        for index in touched {
+            let crc = meta.content.block_crcs.get(index as usize);
+            let (Some(file), Some(crc), false) = (file, crc, self.unreadable) else { return Ok(false) };
+            let bytes = &mut buffer[..checksums::block_length(index, meta.content.length) as usize];
+            let read = match file.read_at(bytes, checksums::start_of(index).into()) {
+                Ok(read) => read,
+                Err(error) => {
+                    tracing::warn!(%handle, %error, "can't read a chunk's file: the replica counts as damaged");
+                    self.unreadable = true;
+                    return Ok(false);
+                }
+            };
+            if read < bytes.len() || crc32fast::hash(bytes) != *crc {
+                return Ok(false);
+            }
+            // Don't rewrite a block of zeros, except the last one: it may be a hole, and filling it needs disk
+            // space.
+            let is_last = checksums::start_of(index) + checksums::block_length(index, meta.content.length)
+                == meta.content.length;
+            if is_last || bytes.iter().any(|byte| *byte != 0) {
+                file.write_at(bytes, checksums::start_of(index).into())?;
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Whether a chunk of `before` bytes has exactly one checksum for each of its blocks after `change`.
+fn is_consistent_change(change: &Change, before: u32) -> bool {
+    let [here, wanted] = [before, change.chunk_length].map(|length| u64::from(length.div_ceil(BLOCK_BYTES)));
+    let end = u64::from(change.first_block) + change.crcs.len() as u64;
+    let reached = if change.crcs.is_empty() { here } else { here.max(end) };
+    (before..=CHUNK_BYTES_MAX).contains(&change.chunk_length)
+        && u64::from(change.first_block) <= here
+        && reached == wanted
+        && u64::from(change.offset) + u64::from(change.length) <= u64::from(change.chunk_length)
+}

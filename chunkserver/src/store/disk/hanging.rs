@@ -1,0 +1,69 @@
+//! Marks disks that hang: they complete nothing although calls are waiting. `crate::state::hanging_disks` detects them.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use gfs_proto::id::ChunkHandle;
+
+use super::state::Disk;
+use crate::store::Store;
+use crate::store::types::error::{Error, Result};
+
+impl Store {
+    /// The index of the disk with a replica of this chunk.
+    pub(crate) fn disk_of(&self, handle: ChunkHandle) -> Option<usize> {
+        let (disk, _) = self.find(handle).ok()?;
+        self.inner.disks.iter().position(|other| Arc::ptr_eq(disk, other))
+    }
+
+    /// How many reads and writes a disk has completed. `None` if that is unknown.
+    pub(crate) fn completed_io_by_disk_index(&self, disk: usize) -> Option<u64> {
+        let disk = self.inner.disks.get(disk)?;
+        disk.files.completed_io_count(&disk.directory)
+    }
+
+    /// Records whether a disk hangs. Returns the disk's directory if this has changed.
+    pub(crate) fn set_hanging(&self, disk: usize, hangs: bool) -> Option<String> {
+        let disk = self.inner.disks.get(disk)?;
+        let changed = disk.hangs.swap(hangs, Ordering::Relaxed) != hangs;
+        let any = self.inner.disks.iter().any(|disk| disk.is_hanging());
+        self.inner.any_hangs.store(any, Ordering::Relaxed);
+        changed.then(|| disk.name())
+    }
+
+    /// Stops a disk that has hung for too long, as if it had failed.
+    pub(crate) fn fail_hanging_disk(&self, disk: usize) {
+        if let Some(disk) = self.inner.disks.get(disk).filter(|disk| disk.check_not_failed().is_ok()) {
+            drop(disk.fail("waiting for the disk", &io::ErrorKind::TimedOut.into()));
+        }
+    }
+
+    /// Whether the disk of a chunk answers. Doesn't wait for the disk.
+    pub(crate) fn check_disk_responds(&self, handle: ChunkHandle) -> Result<()> {
+        if !self.inner.any_hangs.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.find(handle).map_or(Ok(()), |(disk, _)| disk.check_responds())
+    }
+
+    /// Whether a chunk has no replica on a working disk. Doesn't wait for the disk.
+    pub(crate) fn is_lost(&self, handle: ChunkHandle) -> bool {
+        self.find(handle).map_or(true, |(disk, _)| disk.check_not_failed().is_err())
+    }
+
+    /// The disks that work and answer.
+    pub(crate) fn responsive_disks(&self) -> impl Iterator<Item = &Arc<Disk>> {
+        self.healthy_disks().filter(|disk| !disk.is_hanging())
+    }
+}
+
+impl Disk {
+    pub(crate) fn is_hanging(&self) -> bool {
+        self.hangs.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn check_responds(&self) -> Result<()> {
+        if self.is_hanging() { Err(Error::DiskHangs { disk: self.name() }) } else { Ok(()) }
+    }
+}

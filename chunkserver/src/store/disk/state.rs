@@ -1,0 +1,379 @@
+//! One disk: a directory with its log, its tables, its chunk files, and the threads that work for it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::Bytes;
+use gfs_proto::fault;
+use gfs_proto::id::ChunkHandle;
+use parking_lot::{Mutex, MutexGuard, RwLock};
+
+use super::chunk::{Chunk, State, StoredBytes};
+use super::free_space::Claim;
+use super::open_files::OpenFiles;
+use super::pack::Packs;
+use super::work_queue::WorkQueue;
+use crate::disk_calls::AdaptiveDiskCalls;
+use crate::store::directories::chunk_file_names::{chunk_directory, chunk_file_name};
+use crate::store::files::{File, Files, Lock, Open};
+use crate::store::formats::checksums;
+use crate::store::formats::records::{PackPlace, Record};
+use crate::store::formats::stamp_history::History;
+use crate::store::formats::table::Tables;
+use crate::store::log::{AppendOptions, FirstFailure, Log, LogPermit};
+use crate::store::types::error::{Error, Result, is_disk_full};
+use crate::store::types::options::Options;
+
+/// Maximum size of a log record without its data and its lists (checksums, requests, clients).
+pub(crate) const SMALL_RECORD_BYTES: usize = 256;
+
+pub(crate) type ChunksByHandle = BTreeMap<ChunkHandle, Arc<Chunk>>;
+
+/// Merges `taken` back into `list`, from which it was taken. If both have a chunk, the newer entry in `list` wins.
+pub(crate) fn put_back(list: &Mutex<ChunksByHandle>, mut taken: ChunksByHandle) {
+    let mut list = list.lock();
+    taken.append(&mut list);
+    *list = taken;
+}
+
+/// The space that a replica takes on its disk.
+pub(crate) enum Storage {
+    File(PathBuf),
+    Packed { place: PackPlace, length: u32 },
+}
+
+pub(crate) struct Disk {
+    pub(crate) directory: PathBuf,
+    pub(crate) options: Options,
+    pub(crate) files: Arc<dyn Files>,
+    pub(crate) failure: FirstFailure,
+    /// Whether the disk hangs: it completes no reads or writes although calls are waiting for it. Set in
+    /// `hang.rs`.
+    pub(crate) hangs: AtomicBool,
+    /// Runs short disk calls of async tasks, and moves other tasks off the thread if the disk was slow lately.
+    pub(crate) quick: AdaptiveDiskCalls,
+    pub(crate) log: Log,
+    pub(crate) work: Arc<WorkQueue>,
+    /// The chunks by handle. Never wait for a chunk's lock while this is locked.
+    pub(crate) chunks: RwLock<ChunksByHandle>,
+    /// Chunks that changed since the last checkpoint.
+    pub(crate) dirty: Mutex<ChunksByHandle>,
+    /// Chunks whose commit mark or `corrupt` flag is not in the log yet.
+    pub(crate) unlogged_marks: Mutex<ChunksByHandle>,
+    /// Locked during a checkpoint, so that there is only one at a time.
+    pub(crate) tables: Mutex<Tables>,
+    pub(crate) generation: AtomicU64,
+    pub(crate) open_files: OpenFiles,
+    pub(crate) packs: Packs,
+    /// Number of names added to the directory of chunks, and how many of them are durable.
+    pub(crate) name_changes: AtomicU64,
+    pub(crate) names_synced: Mutex<u64>,
+    /// Size of the checkpoint files on this disk. Twice as much space is kept free for the next checkpoints.
+    pub(crate) table_bytes: AtomicU64,
+    /// Held while `replace_file_by_copy` copies a chunk's file, so that free space for one copy is enough.
+    pub(crate) renewing: Mutex<()>,
+    /// Bytes that mutations may still write before the free space is checked again.
+    pub(crate) space_granted: AtomicU64,
+    /// Whether only the reserved inodes were free when the space was last reported.
+    pub(crate) lacks_inodes: AtomicBool,
+    /// Held while the history file is written.
+    pub(crate) history: Mutex<History>,
+    /// The log's next sequence number when the directory's stamp (the id that tells it from older copies) was last
+    /// renewed. If the log is still at this number, no chunk has changed since, and no renewal is needed.
+    pub(crate) stamped_at: AtomicU64,
+    /// The lock of the directory, held until the store is closed.
+    pub(crate) lock: Mutex<Option<Box<dyn Lock>>>,
+}
+
+impl Disk {
+    /// The name of the disk in messages.
+    pub(crate) fn name(&self) -> String {
+        self.directory.display().to_string()
+    }
+
+    pub(crate) fn check_not_failed(&self) -> Result<()> {
+        self.failure.get().map_or(Ok(()), |error| Err(error.clone()))
+    }
+
+    /// Stops the disk for good. After a failed sync or write the disk may lack bytes that we count as
+    /// written. The operation is never repeated: the kernel forgets the pages that it could not write, so a
+    /// second sync would succeed although they are lost.
+    pub(crate) fn fail(&self, doing: &str, cause: &io::Error) -> Error {
+        let error = Error::failed(&self.directory, doing, cause);
+        if self.failure.set(error.clone()).is_ok() {
+            tracing::error!(disk = %self.directory.display(), %cause, doing, "disk stopped");
+        }
+        self.log.wake_all_waiters();
+        self.failure.get().cloned().unwrap_or(error)
+    }
+
+    /// Handles an error of opening a file. Too many open files don't stop the disk.
+    pub(crate) fn stop_disk_unless_out_of_fds(&self, doing: &str, cause: &io::Error) -> Error {
+        Error::busy_if_too_many_files(cause).unwrap_or_else(|| self.fail(doing, cause))
+    }
+
+    /// Handles an error of a write or of creating a file. A full disk or quota does not stop the disk. Don't
+    /// use this for a sync: if a sync fails for lack of space, data is lost.
+    pub(crate) fn stop_disk_unless_full(&self, doing: &str, cause: &io::Error) -> Error {
+        if is_disk_full(cause) {
+            return Error::DiskFull { disk: self.name() };
+        }
+        self.stop_disk_unless_out_of_fds(doing, cause)
+    }
+
+    pub(crate) fn chunk(&self, handle: ChunkHandle) -> Option<Arc<Chunk>> {
+        self.chunks.read().get(&handle).cloned()
+    }
+
+    pub(crate) fn all_chunks(&self) -> Vec<Arc<Chunk>> {
+        self.chunks.read().values().cloned().collect()
+    }
+
+    /// Counts a newly created or renamed chunk file. Pass the result to [`Self::sync_chunk_directory`] to make the
+    /// file's name durable.
+    pub(crate) fn count_name_change(&self) -> u64 {
+        self.name_changes.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    /// Returns an unused number for the name of a new chunk file.
+    pub(crate) fn next_generation(&self) -> u64 {
+        self.generation.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Adds a record of a locked chunk to the log. Marks the chunk as dirty first, so that a checkpoint that
+    /// starts after the record includes the chunk.
+    pub(crate) fn log_record(
+        &self,
+        chunk: &Arc<Chunk>,
+        state: &mut State,
+        permit: &mut LogPermit<'_>,
+        record: &Record,
+        options: AppendOptions,
+    ) -> u64 {
+        self.dirty.lock().insert(chunk.handle, chunk.clone());
+        let sequence = self.log.append(permit, record.encode(), options);
+        debug_assert!(sequence > state.last_sequence, "a replay relies on the order of a chunk's records");
+        state.last_sequence = sequence;
+        sequence
+    }
+
+    pub(crate) fn path_of(&self, handle: ChunkHandle, generation: u64) -> PathBuf {
+        chunk_directory(&self.directory).join(chunk_file_name(handle, generation))
+    }
+
+    /// Opens a chunk's file. If too many files are open, syncs and closes another one first.
+    pub(crate) fn open_file(&self, path: &std::path::Path, how: Open) -> io::Result<Arc<dyn File>> {
+        self.open_files.open(path, how, &|error| drop(self.fail("syncing a chunk", error)))
+    }
+
+    /// The file of a locked chunk, created if needed.
+    pub(crate) fn open_or_create_file(&self, chunk: &Chunk, state: &mut State) -> io::Result<Arc<dyn File>> {
+        debug_assert!(state.meta.packed.is_none(), "a replica leaves its pack before it is written");
+        let path = self.path_of(chunk.handle, state.meta.generation);
+        if state.created {
+            return self.open_file(&path, Open::Existing);
+        }
+        let file = self.open_file(&path, Open::Create)?;
+        state.created = true;
+        state.name_change = self.count_name_change();
+        Ok(file)
+    }
+
+    /// Like [`Self::open_or_create_file`], but an error stops the disk, unless too many files are open.
+    pub(crate) fn open_file_or_stop(&self, chunk: &Chunk, state: &mut State) -> Result<Arc<dyn File>> {
+        let file = self.open_or_create_file(chunk, state);
+        file.map_err(|error| self.stop_disk_unless_out_of_fds("opening a chunk", &error))
+    }
+
+    /// The bytes of a locked chunk, if it has a file or a place in a pack.
+    pub(crate) fn stored_bytes(&self, chunk: &Chunk, state: &State) -> io::Result<Option<StoredBytes>> {
+        Ok(match self.storage_of(chunk, state) {
+            None => None,
+            Some(Storage::File(path)) => {
+                Some(StoredBytes { file: self.open_file(&path, Open::Existing)?, start: 0 })
+            }
+            Some(Storage::Packed { place, .. }) => {
+                Some(StoredBytes { file: self.open_pack(place.pack)?, start: place.offset })
+            }
+        })
+    }
+
+    pub(crate) fn storage_of(&self, chunk: &Chunk, state: &State) -> Option<Storage> {
+        match state.meta.packed {
+            Some(place) => Some(Storage::Packed { place, length: state.length() }),
+            None => state.created.then(|| Storage::File(self.path_of(chunk.handle, state.meta.generation))),
+        }
+    }
+
+    /// Frees a replica's old file or place in a pack. Call this only after the log record that deletes or moves the
+    /// replica is durable.
+    pub(crate) fn free_storage(&self, storage: Option<Storage>) -> Result<()> {
+        match storage {
+            None => Ok(()),
+            Some(Storage::File(path)) => self.remove_file(&path),
+            Some(Storage::Packed { place, length }) => self.free_place(place, length),
+        }
+    }
+
+    pub(crate) fn remove_file(&self, path: &std::path::Path) -> Result<()> {
+        fault::at("store::file::before_remove");
+        match self.open_files.remove(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(self.fail("removing a chunk", &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Syncs a chunk's file, and its name if it is new. Unlocks the chunk meanwhile. On return, all writes
+    /// made before the call are durable.
+    pub(crate) fn sync_file<'a>(
+        &self,
+        chunk: &'a Chunk,
+        mut state: MutexGuard<'a, State>,
+    ) -> Result<MutexGuard<'a, State>> {
+        if state.writes == state.writes_synced || !state.created || state.removed {
+            return Ok(state);
+        }
+        let writes = state.writes;
+        let generation = state.meta.generation;
+        let name_change = state.name_change;
+        let file = self.open_file_or_stop(chunk, &mut state)?;
+        drop(state);
+        let turn = chunk.syncing.lock();
+        // Guard failed_sync_repeated: never sync again after a failed sync. It would succeed, although bytes are
+        // lost.
+        self.check_not_failed()?;
+        fault::try_at("store::file::before_sync")
+            .and_then(|()| file.sync_data())
+            .map_err(|error| self.fail("syncing a chunk", &error))?;
+        drop(turn);
+        fault::at("store::file::synced");
+        self.sync_chunk_directory(name_change)?;
+        let mut state = chunk.state.lock();
+        if state.meta.generation == generation {
+            state.writes_synced = state.writes_synced.max(writes);
+        }
+        Ok(state)
+    }
+
+    /// Asks the system to write a chunk's unsynced bytes to the disk soon. Does not wait: the next sync does,
+    /// and reports errors.
+    pub(crate) fn start_writeback(&self, chunk: &Chunk) {
+        let state = chunk.state.lock();
+        let path = self.path_of(chunk.handle, state.meta.generation);
+        if let Some(file) = self.open_files.file_if_unsynced(&path) {
+            // Pass the whole chunk: the file's wrapper (`TrackedFile`) writes back only the unsynced range.
+            file.start_writeback(0, state.length().into());
+        }
+    }
+
+    /// Makes names in the directory of chunks durable, up to the change with this number. One sync serves all
+    /// waiting callers.
+    pub(crate) fn sync_chunk_directory(&self, change: u64) -> Result<()> {
+        let mut synced = self.names_synced.lock();
+        if *synced >= change {
+            return Ok(());
+        }
+        self.check_not_failed()?;
+        let now = self.name_changes.load(Ordering::SeqCst);
+        fault::try_at("store::names::before_sync")
+            .and_then(|()| self.files.sync_directory(&chunk_directory(&self.directory)))
+            .map_err(|error| self.stop_disk_unless_out_of_fds("syncing a directory", &error))?;
+        *synced = now;
+        Ok(())
+    }
+
+    /// Writes bytes of a locked chunk to its file, into the page cache.
+    pub(crate) fn write_file(
+        &self,
+        chunk: &Chunk,
+        state: &mut State,
+        offset: u32,
+        data: &[u8],
+    ) -> Result<()> {
+        if data.is_empty() {
+            return Ok(());
+        }
+        if !state.created {
+            self.check_inodes(Claim::Replica)?;
+        }
+        let failed = |error: io::Error| self.stop_disk_unless_full("writing a chunk", &error);
+        let file =
+            fault::try_at("store::file::before_write").and_then(|()| self.open_or_create_file(chunk, state));
+        let file = file.map_err(failed)?;
+        state.writes += 1;
+        let written = file.write_at(data, offset.into()).map_err(failed);
+        if matches!(written, Err(Error::DiskFull { .. })) {
+            // Cut off the partly written bytes. Use the file that is already open, because opening it again may
+            // fail.
+            self.truncate_file(chunk, &*file, state.length())?;
+        }
+        written
+    }
+
+    /// Cuts off the bytes past the chunk's end, durably. A later write may leave a hole there, which has to
+    /// read as zeros.
+    pub(crate) fn truncate_to_length(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
+        if !state.created {
+            return Ok(());
+        }
+        state.writes += 1;
+        let file = self.open_file_or_stop(chunk, state)?;
+        self.truncate_file(chunk, &*file, state.length())
+    }
+
+    fn truncate_file(&self, chunk: &Chunk, file: &dyn File, length: u32) -> Result<()> {
+        let length = u64::from(length);
+        let _turn = chunk.syncing.lock();
+        let cut = || {
+            if file.len()? > length {
+                file.set_len(length)?;
+                file.sync_all()?;
+            }
+            Ok(())
+        };
+        cut().map_err(|error| self.fail("truncating a chunk", &error))
+    }
+
+    /// Writes a locked chunk's overlays (overwrites that only the log has so far) to its file, in order, as far as
+    /// their log records are durable.
+    pub(crate) fn write_back_durable_overlays(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
+        let durable = self.log.durable_sequence();
+        while let Some(overlay) = state.overlays.front().filter(|overlay| overlay.sequence <= durable) {
+            let offset = overlay.offset;
+            let data = overlay.data.clone();
+            // The data of a mutation fits in a chunk (`apply::check_mutation`).
+            let blocks = checksums::blocks_in(offset, u32::try_from(data.len()).unwrap_or(u32::MAX));
+            if state.lent_blocks.overlaps(&blocks) {
+                self.replace_file_by_copy(chunk, state)?;
+            }
+            self.write_overlay(chunk, state, offset, &data)?;
+            state.overlays.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Writes the bytes of a logged overwrite to the chunk's file; `apply.rs` has reserved the space. If the disk
+    /// is full nevertheless, or too many files are open, the log keeps the bytes and every checkpoint tries again.
+    fn write_overlay(&self, chunk: &Chunk, state: &mut State, offset: u32, data: &Bytes) -> Result<()> {
+        state.writes += 1;
+        fault::try_at("store::settle::before_write")
+            .and_then(|()| self.open_or_create_file(chunk, state))
+            .and_then(|file| file.write_at(data, offset.into()))
+            .map_err(|error| self.stop_disk_unless_full("writing a logged change to its chunk", &error))
+    }
+
+    /// Waits until the log records of a locked chunk's pending overwrites are durable, then writes these to its
+    /// file.
+    pub(crate) fn await_log_and_write_overlays(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
+        if let Some(last) = state.overlays.back() {
+            self.log.wait_durable(last.sequence)?;
+            self.write_back_durable_overlays(chunk, state)?;
+        }
+        Ok(())
+    }
+}

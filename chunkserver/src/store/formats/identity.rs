@@ -1,0 +1,164 @@
+//! The identity file of a directory: which server of which cluster it belongs to.
+//!
+//! `identity` is two lines: `gfs-chunkserver FORMAT CRC32` and JSON, whose checksum is in the first line. A
+//! copy of the directory has the same identity: the copy may replace the original, but the masters refuse the
+//! copy while the original runs. A directory with a cluster but no server id is *detached*: it joins any server of this
+//! cluster that is started with it.
+
+use std::io;
+use std::path::Path;
+
+use gfs_proto::fault;
+use gfs_proto::files::replace_file_in;
+use gfs_proto::id::{ClusterId, ServerId, Uuid};
+use serde::{Deserialize, Serialize};
+
+use super::records::{FORMAT, FORMAT_WITHOUT_PACKS};
+use crate::store::files::{File, Files, Open};
+use crate::store::types::error::{Error, Result};
+
+pub(crate) const NAME: &str = "identity";
+const TEMPORARY: &str = "identity.new";
+const TITLE: &str = "gfs-chunkserver";
+const BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct IdentityFile {
+    /// The server's uuid, the same in all its directories.
+    pub(crate) uuid: Uuid,
+    /// The directory's uuid.
+    pub(crate) directory: Uuid,
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) server: Option<ServerId>,
+    /// The identity file's inode number, written only for older releases, which refuse a directory if the number
+    /// has changed. This release ignores it, so that a directory can be copied.
+    number: u64,
+    /// Whether the directory has format 3. The format is in the first line.
+    #[serde(skip)]
+    pub(crate) allows_packs: bool,
+}
+
+impl IdentityFile {
+    pub(crate) fn new(uuid: Uuid, directory: Uuid, registered: Option<(ClusterId, ServerId)>) -> Self {
+        let (cluster, server) = registered.unzip();
+        Self { uuid, directory, cluster, server, number: 0, allows_packs: false }
+    }
+    pub(crate) fn with_registration(self, registered: Option<(ClusterId, ServerId)>) -> Self {
+        let (cluster, server) = registered.unzip();
+        Self { cluster, server, ..self }
+    }
+    /// `uuid` becomes that of a new server, unless the directory joins an existing one.
+    pub(crate) fn detached(self, uuid: Uuid) -> Self {
+        Self { uuid, server: None, ..self }
+    }
+    pub(crate) fn is_detached(&self) -> bool {
+        self.cluster.is_some() && self.server.is_none()
+    }
+    pub(crate) fn registration(&self) -> Option<(ClusterId, ServerId)> {
+        self.cluster.zip(self.server)
+    }
+
+    pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<Self>> {
+        let failed = |error: io::Error| Error::failed(directory, "reading the identity", &error);
+        let file = match files.open(&directory.join(NAME), Open::Existing) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            other => other.map_err(failed)?,
+        };
+        let mut bytes = vec![0; BYTES_MAX];
+        let read = file.read_at(&mut bytes, 0).map_err(failed)?;
+        Self::parse(directory, &bytes[..read]).map(Some)
+    }
+
+    pub(crate) fn parse(directory: &Path, bytes: &[u8]) -> Result<Self> {
+        let disk = || directory.display().to_string();
+        let damaged = || Error::Damaged { disk: disk(), what: format!("the file `{NAME}`") };
+        let text = std::str::from_utf8(bytes).map_err(|_| damaged())?;
+        let (head, body) = text.split_once('\n').ok_or_else(damaged)?;
+        let mut words = head.split(' ');
+        if words.next() != Some(TITLE) {
+            return Err(damaged());
+        }
+        let found: u32 = words.next().and_then(|word| word.parse().ok()).ok_or_else(damaged)?;
+        if found > FORMAT {
+            return Err(Error::NewerFormat { disk: disk(), found, known: FORMAT });
+        }
+        if words.next() != Some(&format!("{:08x}", crc32fast::hash(body.as_bytes()))) {
+            return Err(damaged());
+        }
+        Ok(Self {
+            allows_packs: found > FORMAT_WITHOUT_PACKS,
+            ..serde_json::from_str(body).map_err(|_| damaged())?
+        })
+    }
+
+    /// Stores cluster and server id. Writes the file first: if that fails, the ids in memory stay unset, and
+    /// the caller tries again.
+    pub(crate) fn register(
+        &mut self,
+        registered: (ClusterId, ServerId),
+        files: &dyn Files,
+        directory: &Path,
+    ) -> Result<()> {
+        let known = self.clone().with_registration(Some(registered));
+        known.save(files, directory)?;
+        *self = known;
+        Ok(())
+    }
+
+    /// Writes the identity, durably.
+    pub(crate) fn save(&self, files: &dyn Files, directory: &Path) -> Result<()> {
+        let content = |file: &dyn File| {
+            let body = serde_json::to_string(&Self { number: file.inode_number()?, ..self.clone() })? + "\n";
+            let format = if self.allows_packs { FORMAT } else { FORMAT_WITHOUT_PACKS };
+            let head = format!("{TITLE} {format} {:08x}\n", crc32fast::hash(body.as_bytes()));
+            Ok((head + &body).into_bytes())
+        };
+        let before_rename = || fault::try_at("store::identity::before_rename");
+        replace_file_in(files, &directory.join(NAME), &directory.join(TEMPORARY), content, before_rename)
+            .map_err(|error| Error::failed(directory, "writing the identity", &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_proto::random::SeededRandom;
+
+    use super::*;
+    use crate::store::files::memory::MemoryFiles;
+
+    /// A power cut during a rename can leave both names on one file. Writing the next identity must not
+    /// damage this file.
+    #[test]
+    fn interrupted_rename_does_not_damage_the_identity() {
+        let directory = Path::new("/disk");
+        let uuid = Uuid::from_bytes([1; 16]);
+        let registered = |server| Some((ClusterId::from_bytes([2; 16]), ServerId::from_raw(server)));
+        let save = |files: &MemoryFiles, server| {
+            IdentityFile::new(uuid, uuid, registered(server)).save(files, directory)
+        };
+        let mut torn = 0;
+        for (first, seed, second) in (1..10)
+            .flat_map(|first| (0..8).flat_map(move |seed| (1..10).map(move |second| (first, seed, second))))
+        {
+            let files = MemoryFiles::new(1 << 20);
+            files.create_directory(directory).unwrap();
+            save(&files, 1).unwrap();
+            files.die_after(first);
+            save(&files, 2).unwrap_or_default();
+            files.cut_power(&SeededRandom::new(seed));
+            let names = files.list(directory).unwrap();
+            let known = IdentityFile::load(&files, directory).unwrap().unwrap();
+            torn += u32::from(known.registration() == registered(2) && names.contains(&TEMPORARY.to_owned()));
+            files.die_after(second);
+            save(&files, 3).unwrap_or_default();
+            files.kill();
+            let known = IdentityFile::load(&files, directory);
+            assert!(
+                matches!(known, Ok(Some(_))),
+                "{first} changes, power cut (seed {seed}), {second} changes: {known:?}"
+            );
+        }
+        assert!(torn > 0, "no power cut left two names");
+    }
+}

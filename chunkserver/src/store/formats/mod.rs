@@ -1,0 +1,7 @@
+//! The bytes in a data directory, and their checksums (docs/develop/formats.md).
+
+pub(crate) mod checksums;
+pub(crate) mod identity;
+pub(crate) mod records;
+pub(crate) mod stamp_history;
+pub(crate) mod table;

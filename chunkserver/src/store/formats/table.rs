@@ -1,0 +1,211 @@
+//! Tables: snapshots of a disk's metadata at a position in its log, so that the part of the log before this
+//! position can be reused.
+//!
+//! A full table has all chunks, the tables after it only the changed ones. Each is written to a temporary
+//! file, synced, and renamed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use gfs_proto::fault;
+use gfs_proto::files::create_temporary;
+use gfs_proto::id::ChunkHandle;
+
+use super::records::{Meta, TABLE_HEADER_BYTES, TableEntry, TableHeader};
+use crate::store::files::{File, Files, Open, read_all};
+use crate::store::types::error::{Error, Result};
+
+/// Entries are collected to about this size before they are written.
+const WRITE_BYTES: usize = 1 << 20;
+/// File name of a table that is being written.
+pub(crate) const TEMPORARY: &str = "table.new";
+
+#[derive(Debug)]
+pub(crate) struct Tables {
+    pub(crate) number: u64,
+    pub(crate) life: u64,
+    pub(crate) boot_id: String,
+    pub(crate) full_bytes: u64,
+    pub(crate) changes_bytes: u64,
+}
+
+pub(crate) struct LoadedTables {
+    pub(crate) header: TableHeader,
+    /// The chunks, each with the sequence of the last log record that its metadata includes.
+    pub(crate) chunks: BTreeMap<ChunkHandle, (u64, Meta)>,
+}
+
+fn table_name(number: u64) -> String {
+    format!("table-{number:012}")
+}
+fn table_number(name: &str) -> Option<u64> {
+    name.strip_prefix("table-")?.parse().ok()
+}
+
+pub(crate) struct TableWriter<'a> {
+    files: &'a dyn Files,
+    directory: &'a Path,
+    file: Arc<dyn File>,
+    buffer: Vec<u8>,
+    at: u64,
+    entries: u64,
+}
+
+impl<'a> TableWriter<'a> {
+    pub(crate) fn create(files: &'a dyn Files, directory: &'a Path) -> io::Result<Self> {
+        let path = directory.join(TEMPORARY);
+        let file = create_temporary(files, &path)?;
+        Ok(Self { files, directory, file, buffer: Vec::new(), at: TABLE_HEADER_BYTES as u64, entries: 0 })
+    }
+    pub(crate) fn put(&mut self, entry: &TableEntry) -> io::Result<()> {
+        entry.encode(&mut self.buffer);
+        self.entries += 1;
+        if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+    }
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.write_at(&self.buffer, self.at)?;
+        self.at += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+    /// Makes the table valid and returns its size. Fills in `entries` of the header.
+    pub(crate) fn finish(mut self, header: TableHeader) -> io::Result<u64> {
+        self.flush()?;
+        let header = TableHeader { entries: self.entries, ..header };
+        self.file.write_at(&header.encode(), 0)?;
+        fault::try_at("store::table::before_sync")?;
+        self.file.sync_all()?;
+        fault::try_at("store::table::before_rename")?;
+        let path = self.directory.join(table_name(header.number));
+        self.files.rename(&self.directory.join(TEMPORARY), &path)?;
+        fault::try_at("store::table::renamed")?;
+        self.files.sync_directory(self.directory)?;
+        if header.full {
+            remove_tables_before(self.files, self.directory, header.number)?;
+        }
+        Ok(self.at)
+    }
+}
+
+fn remove_tables_before(files: &dyn Files, directory: &Path, number: u64) -> io::Result<()> {
+    for name in files.list(directory)? {
+        if table_number(&name).is_some_and(|other| other < number) {
+            files.remove(&directory.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the newest full table and the tables after it. `None` if there is no table.
+pub(crate) fn load(files: &dyn Files, directory: &Path) -> Result<Option<LoadedTables>> {
+    let names =
+        files.list(directory).map_err(|error| Error::failed(directory, "reading the tables", &error))?;
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| table_number(name)).collect();
+    numbers.sort_unstable();
+    // Go backwards from the newest table to a full table. Older tables are no longer needed.
+    let mut tables = Vec::new();
+    for number in numbers.into_iter().rev() {
+        let path = directory.join(table_name(number));
+        let (header, bytes) = read_table(files, &path)?;
+        let expected = tables.last().is_none_or(|(newer, _): &(TableHeader, _)| newer.number == number + 1);
+        if header.number != number || !expected {
+            return Err(damaged_table_error(&path));
+        }
+        let full = header.full;
+        tables.push((header, bytes));
+        if full {
+            return merge_tables(directory, tables).map(Some);
+        }
+    }
+    if tables.is_empty() { Ok(None) } else { Err(damaged_table_error(&directory.join("the full table"))) }
+}
+
+fn read_table(files: &dyn Files, path: &Path) -> Result<(TableHeader, Vec<u8>)> {
+    let bytes = files.open(path, Open::Existing).and_then(|file| read_all(&*file));
+    let bytes = bytes.map_err(|error| Error::failed(path, "reading a table", &error))?;
+    let header = TableHeader::decode(&bytes).map_err(|found| match found {
+        Some(found) => {
+            Error::NewerFormat { disk: path.display().to_string(), found, known: super::records::FORMAT }
+        }
+        None => damaged_table_error(path),
+    })?;
+    Ok((header, bytes))
+}
+
+/// Merges the tables, given newest first.
+fn merge_tables(directory: &Path, tables: Vec<(TableHeader, Vec<u8>)>) -> Result<LoadedTables> {
+    let mut chunks = BTreeMap::new();
+    let mut newest = None;
+    for (header, bytes) in tables.into_iter().rev() {
+        let mut rest = &bytes[TABLE_HEADER_BYTES..];
+        for _ in 0..header.entries {
+            let entry = TableEntry::decode(&mut rest)
+                .ok_or_else(|| damaged_table_error(&directory.join(table_name(header.number))))?;
+            match entry.meta {
+                Some(meta) => chunks.insert(entry.handle, (entry.as_of, meta)),
+                None => chunks.remove(&entry.handle),
+            };
+        }
+        if !rest.is_empty() {
+            return Err(damaged_table_error(&directory.join(table_name(header.number))));
+        }
+        newest = Some(header);
+    }
+    newest.map(|header| LoadedTables { header, chunks }).ok_or_else(|| damaged_table_error(directory))
+}
+
+fn damaged_table_error(path: &Path) -> Error {
+    let disk = path.parent().map(PathBuf::from).unwrap_or_default().display().to_string();
+    let what = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    Error::Damaged { disk, what }
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_proto::random::SeededRandom;
+
+    use super::*;
+    use crate::store::files::memory::MemoryFiles;
+
+    /// A power cut during a rename may leave both names on one file. Writing the next table must not damage
+    /// this file.
+    #[test]
+    fn interrupted_rename_does_not_damage_the_table() {
+        let directory = Path::new("/disk");
+        let write = |files: &MemoryFiles, number: u64| {
+            let header = TableHeader {
+                number,
+                life: 1,
+                log_from: 1,
+                generation: 1,
+                entries: 0,
+                full: true,
+                clean: false,
+                boot_id: "boot".into(),
+            };
+            TableWriter::create(files, directory)?.finish(header)
+        };
+        let newest = |files: &MemoryFiles| load(files, directory).unwrap().unwrap().header.number;
+        let mut torn = 0;
+        for (first, seed, second) in (1..16)
+            .flat_map(|first| (0..8).flat_map(move |seed| (1..16).map(move |second| (first, seed, second))))
+        {
+            let files = MemoryFiles::new(1 << 20);
+            files.create_directory(directory).unwrap();
+            write(&files, 1).unwrap();
+            files.die_after(first);
+            write(&files, 2).unwrap_or_default();
+            files.cut_power(&SeededRandom::new(seed));
+            let before = newest(&files);
+            let names = files.list(directory).unwrap();
+            torn += u32::from(names.contains(&table_name(2)) && names.contains(&TEMPORARY.to_owned()));
+            files.die_after(second);
+            write(&files, before + 1).unwrap_or_default();
+            files.kill();
+            assert!(newest(&files) >= before, "{first} changes, power cut (seed {seed}), {second} changes");
+        }
+        assert!(torn > 0, "no power cut left two names");
+    }
+}

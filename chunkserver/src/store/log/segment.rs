@@ -1,0 +1,274 @@
+//! Segments of a log, and the search for valid records in them after a crash.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use gfs_proto::fault;
+
+use crate::store::files::{File, Files, Open, read_all};
+use crate::store::formats::records::{
+    ALIGN, HEAD_BYTES, PartHead, parse_part, parse_part_with_life, part_bytes,
+};
+use crate::store::types::error::{Error, Result};
+
+/// Bytes written at a time when a new segment is filled with zeros.
+const FILL_BYTES: usize = 1 << 20;
+/// Bytes that a replay reads ahead.
+const WINDOW_BYTES: u64 = 1 << 20;
+
+/// One file of the log, of fixed length.
+pub(crate) struct Segment {
+    path: PathBuf,
+    file: Arc<dyn File>,
+}
+
+impl Segment {
+    /// Makes a segment filled with zeros, durably.
+    pub(crate) fn create(files: &dyn Files, path: PathBuf, bytes: u32) -> io::Result<Self> {
+        fault::try_at("store::segment::before_create")?;
+        // Check the free space first. Otherwise a segment that does not fit would fill the disk, and other
+        // writes would fail meanwhile.
+        if let Some(directory) = path.parent()
+            && files.space(directory)?.free_bytes < u64::from(bytes)
+        {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let file = files.open(&path, Open::Create)?;
+        if let Err(error) = Self::fill_with_zeros(files, &path, &*file, bytes) {
+            // Remove the incomplete file, because it may use the last free space. If that fails, later starts
+            // ignore the file because it is too short.
+            files.remove(&path).unwrap_or_default();
+            return Err(error);
+        }
+        Ok(Self { path, file })
+    }
+
+    fn fill_with_zeros(files: &dyn Files, path: &Path, file: &dyn File, bytes: u32) -> io::Result<()> {
+        let zeros = vec![0; FILL_BYTES.min(bytes as usize)];
+        let mut at = 0;
+        while at < u64::from(bytes) {
+            let piece = zeros.len().min(usize::try_from(u64::from(bytes) - at).unwrap_or(usize::MAX));
+            file.write_at(&zeros[..piece], at)?;
+            at += piece as u64;
+        }
+        file.sync_all()?;
+        path.parent().map_or(Ok(()), |directory| files.sync_directory(directory))
+    }
+    /// Opens a segment and returns its length. If the segment is too short, its creation was interrupted.
+    pub(crate) fn open(files: &dyn Files, path: PathBuf) -> io::Result<(Self, u64)> {
+        let file = files.open(&path, Open::Existing)?;
+        let bytes = file.len()?;
+        Ok((Self { path, file }, bytes))
+    }
+    pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<()> {
+        fault::try_at("store::log::before_write")
+            .and_then(|()| self.file.write_at(bytes, offset))
+            .map_err(|error| Error::failed(&self.path, "writing the log", &error))
+    }
+    /// Reads a range and writes the same bytes again.
+    fn rewrite_range(&self, start: u64, end: u64) -> Result<()> {
+        let mut window = vec![0; usize::try_from(WINDOW_BYTES.min(end - start)).unwrap_or(0)];
+        let mut at = start;
+        while at < end {
+            let piece = window.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
+            let read = self.file.read_at(&mut window[..piece], at);
+            let read = read.map_err(|error| Error::failed(&self.path, "reading the log", &error))?;
+            if read == 0 {
+                break;
+            }
+            self.write(&window[..read], at)?;
+            at += read as u64;
+        }
+        Ok(())
+    }
+    pub(crate) fn sync(&self) -> Result<()> {
+        fault::try_at("store::log::before_sync")
+            .and_then(|()| self.file.sync_data())
+            .map_err(|error| Error::failed(&self.path, "syncing the log", &error))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct PartPosition {
+    sequence: u64,
+    part: u16,
+    last: bool,
+    segment: u32,
+    offset: u64,
+    length: u32,
+}
+
+/// The records that the previous process wrote to the log, in order and without gaps. They all have the same
+/// `life`: a random id that is chosen each time the log is opened.
+pub(crate) struct Replay {
+    segments: Vec<Arc<Segment>>,
+    places: Vec<PartPosition>,
+    next: usize,
+    /// One more than the highest sequence number that the previous process wrote to the log. Records after a gap
+    /// count too, although they are not replayed.
+    pub(crate) next_unused_sequence: u64,
+    /// Whether the log ends cleanly ([`ends_clean`]). Otherwise its last records may be lost, even if they
+    /// were durable.
+    pub(crate) ends_clean: bool,
+    window: Vec<u8>,
+    window_at: (u32, u64),
+}
+
+/// The log is damaged before its end: a durable record is missing.
+#[derive(Debug)]
+pub(crate) struct MissingDurableRecord;
+
+impl Replay {
+    /// Finds the log's records from sequence number `from` on. Ignores records with another `life` (the random id of
+    /// one opening of the log).
+    ///
+    /// Each part of a record has a checksum, so the parts that are found are intact. The log ends before the first
+    /// missing record. If a later record says that the missing one was durable, the log is damaged, not just cut
+    /// short by the crash (trap T32).
+    pub(crate) fn scan(
+        segments: Vec<Arc<Segment>>,
+        life: u64,
+        from: u64,
+    ) -> io::Result<Result<Self, MissingDurableRecord>> {
+        let mut places = Vec::new();
+        let mut beyond = from;
+        let mut durable = 0;
+        // The end of the newest record before `from`: the log continues there.
+        let mut before = (0, (0, 0));
+        for (index, segment) in (0u32..).zip(&segments) {
+            let bytes = read_all(&*segment.file)?;
+            for_each_part(&bytes, life, |offset, head| {
+                beyond = beyond.max(head.sequence + 1);
+                if head.sequence < from && head.last && head.sequence >= before.0 {
+                    before = (head.sequence, (index, offset + part_bytes(head.length as usize) as u64));
+                }
+                if head.sequence >= from {
+                    durable = durable.max(head.durable);
+                    let PartHead { sequence, part, last, length, .. } = head;
+                    places.push(PartPosition { sequence, part, last, segment: index, offset, length });
+                }
+            });
+        }
+        places.sort_unstable_by_key(|place| (place.sequence, place.part));
+        let mut expected = (from, 0_u32);
+        let mut whole = 0;
+        for (index, place) in places.iter().enumerate() {
+            let part = u32::from(place.part);
+            if (place.sequence, part) != expected {
+                break;
+            }
+            expected = if place.last { (place.sequence + 1, 0) } else { (place.sequence, part + 1) };
+            if place.last {
+                whole = index + 1;
+            }
+        }
+        let end = places[..whole].last().map_or(from, |place| place.sequence + 1);
+        if durable >= end {
+            return Ok(Err(MissingDurableRecord));
+        }
+        places.truncate(whole);
+        let last = places.last();
+        let last = last.map(|place| (place.segment, place.offset + part_bytes(place.length as usize) as u64));
+        let (last_segment, last_end) = last.unwrap_or(before.1);
+        let ends_clean = ends_clean(&segments, last_segment, last_end)?;
+        Ok(Ok(Self {
+            segments,
+            places,
+            next: 0,
+            next_unused_sequence: beyond,
+            ends_clean,
+            window: Vec::new(),
+            window_at: (0, 0),
+        }))
+    }
+
+    /// Makes the valid records durable. They are written again: after a failed sync the kernel considers
+    /// their pages written, and the next sync skips them (trap T32). Rewriting equal bytes can't damage them.
+    pub(crate) fn make_durable(&self) -> Result<()> {
+        for (index, segment) in (0u32..).zip(&self.segments) {
+            let here = || self.places.iter().filter(|place| place.segment == index);
+            let ends = here().map(|place| place.offset + part_bytes(place.length as usize) as u64);
+            if let (Some(start), Some(end)) = (here().map(|place| place.offset).min(), ends.max()) {
+                // Also rewrite the zeros after the last record, which mark the end of the log.
+                segment.rewrite_range(start, end + HEAD_BYTES as u64)?;
+            }
+            segment.sync()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn rewind(&mut self) {
+        self.next = 0;
+    }
+
+    /// The next record, with its sequence.
+    pub(crate) fn next_record(&mut self) -> io::Result<Option<(u64, Vec<u8>)>> {
+        let mut record = Vec::new();
+        while let Some(place) = self.places.get(self.next).copied() {
+            self.next += 1;
+            self.read_part(place, &mut record)?;
+            if place.last {
+                return Ok(Some((place.sequence, record)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_part(&mut self, place: PartPosition, record: &mut Vec<u8>) -> io::Result<()> {
+        let (segment, start) = self.window_at;
+        let from = place.offset + HEAD_BYTES as u64;
+        let end = from + u64::from(place.length);
+        if segment != place.segment || from < start || end > start + self.window.len() as u64 {
+            let bytes = WINDOW_BYTES.max(u64::from(place.length));
+            self.window.resize(usize::try_from(bytes).unwrap_or(usize::MAX), 0);
+            let read = self.segments[place.segment as usize].file.read_at(&mut self.window, from)?;
+            self.window.truncate(read);
+            self.window_at = (place.segment, from);
+        }
+        let at = usize::try_from(from - self.window_at.1).unwrap_or(usize::MAX);
+        let piece = self.window.get(at..at + place.length as usize);
+        record.extend_from_slice(piece.ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+}
+
+/// Whether the log ends cleanly: its last record is followed by zeros or by an old record. Anything else may
+/// be the damaged rest of a newer record. If the segment is full, the newer record would be in another
+/// segment, so all others are checked.
+fn ends_clean(segments: &[Arc<Segment>], index: u32, end: u64) -> io::Result<bool> {
+    let nothing = |segment: &Segment, at: u64| -> io::Result<bool> {
+        let bytes = read_all(&*segment.file)?;
+        let rest = usize::try_from(at).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
+        // A valid record at this position is an old one: from another opening of the log, or from before the
+        // first needed record.
+        Ok(rest.iter().take(HEAD_BYTES).all(|byte| *byte == 0) || parse_part(rest).is_some())
+    };
+    let Some(segment) = segments.get(index as usize) else { return Ok(true) };
+    if end + (HEAD_BYTES + ALIGN) as u64 <= segment.file.len()? {
+        return nothing(segment, end);
+    }
+    let others = segments.iter().zip(0..).filter(|(_, other)| *other != index);
+    others.map(|(segment, _)| nothing(segment, 0)).try_fold(true, |all, one| Ok(all && one?))
+}
+
+/// Calls `found` for every part of a record in a segment that has this `life`, the log's random id. Client data
+/// may look like a part, but clients can't know the id, so such data is skipped without computing its checksum.
+fn for_each_part(bytes: &[u8], life: u64, mut found: impl FnMut(u64, PartHead)) {
+    let mut at = 0;
+    while at + HEAD_BYTES <= bytes.len() {
+        if let Some(head) = parse_part_with_life(life, &bytes[at..]) {
+            found(at as u64, head);
+            at += part_bytes(head.length as usize);
+        } else {
+            at += ALIGN;
+        }
+    }
+}
+
+pub(crate) fn segment_name(index: usize) -> String {
+    format!("log-{index:02}")
+}
+pub(crate) fn segment_path(directory: &Path, index: usize) -> PathBuf {
+    directory.join(segment_name(index))
+}

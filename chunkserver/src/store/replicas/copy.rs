@@ -1,0 +1,114 @@
+//! Copies a replica to another handle on the same server: all of it for copy on write (GFS §3.4), or the
+//! first bytes for a truncated file.
+
+use bytes::Bytes;
+use gfs_proto::fault;
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
+use gfs_proto::size::BLOCK_BYTES;
+
+use super::adopt::Origin;
+use crate::store::Store;
+use crate::store::formats::checksums;
+use crate::store::types::content::{Content, Membership, REQUESTS_MAX, ReplicaState};
+use crate::store::types::error::{Error, Result};
+
+/// Bytes copied at a time.
+const PIECE_BYTES: u32 = 1 << 20;
+
+#[derive(Clone, Copy, Debug)]
+pub struct VersionedChunk {
+    pub handle: ChunkHandle,
+    pub version: ChunkVersion,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+pub struct CopyOptions {
+    /// The copy is truncated, or extended with zeros, to this many bytes. `None` copies all.
+    pub length: Option<u32>,
+    /// The file that gets the copy, and the index of the chunk in that file.
+    pub place: Option<(EntryId, ChunkIndex)>,
+}
+
+/// Copies a replica that is not being written. Every byte is verified, and the copy keeps the checksums of
+/// the source, so that damage never gets new checksums (trap T20).
+pub(crate) fn copy(
+    store: &Store,
+    source: VersionedChunk,
+    target: VersionedChunk,
+    options: CopyOptions,
+) -> Result<ReplicaState> {
+    let VersionedChunk { handle, version } = source;
+    check_copy_source(store, handle, version)?;
+    let made = store.store_version(target.handle, target.version, Membership::Joiner)?;
+    if made.adopted == target.version {
+        return Ok(made);
+    }
+    fault::at("store::copy::begin");
+    let content = store.content(handle)?;
+    let mut kept = match options.length {
+        Some(length) => resized_content(store, handle, &content, length)?,
+        None => content.clone(),
+    };
+    kept.requests.set_file_position(options.place.filter(|_| kept.requests.len() < REQUESTS_MAX));
+    let mut adoption = store.begin_adoption(target.handle, target.version, kept, Origin::Unknown)?;
+    for range in adoption.missing_ranges() {
+        for at in range.clone().step_by(PIECE_BYTES as usize) {
+            let length = PIECE_BYTES.min(range.end - at);
+            let here = length.min(content.length.saturating_sub(at));
+            let data = if here > 0 { store.read(handle, at, here)?.data } else { Bytes::new() };
+            if here == length {
+                adoption.write(at, &data)?;
+            } else {
+                let mut padded = data.to_vec();
+                padded.resize(length as usize, 0);
+                adoption.write(at, &padded)?;
+            }
+        }
+    }
+    // Fail if the source was changed meanwhile: then its version or its content differs.
+    let source = check_copy_source(store, handle, version)?;
+    if source.serial != content.serial || source.length != content.length || source.sealed != content.sealed {
+        return Err(Error::BadContent { handle, what: "the chunk changed while it was copied" });
+    }
+    fault::at("store::copy::before_commit");
+    adoption.commit()
+}
+
+/// The replica's content, truncated or extended with zeros to this length. The copy takes appends, even if
+/// the chunk was sealed.
+fn resized_content(store: &Store, handle: ChunkHandle, content: &Content, length: u32) -> Result<Content> {
+    let limit = store.find(handle)?.0.options.chunk_bytes_max.raw();
+    if length > limit {
+        return Err(Error::OutOfRange { handle, offset: 0, length: length.into(), end: limit.into() });
+    }
+    let mut block_crcs = content.block_crcs.clone();
+    if length > content.length {
+        let (first, changed) =
+            checksums::crcs_after_append(&block_crcs, content.length, length - content.length, &[]);
+        checksums::replace_crcs(&mut block_crcs, first, &changed);
+    } else {
+        block_crcs.truncate(length.div_ceil(BLOCK_BYTES) as usize);
+        let start = checksums::start_of(checksums::block_of(length));
+        if let Some(last) = block_crcs.last_mut().filter(|_| start < length && length < content.length) {
+            // Reading verifies the whole block against its stored checksum.
+            *last = crc32fast::hash(&store.read(handle, start, length - start)?.data);
+        }
+    }
+    let requests = content.requests.truncated_to(length);
+    Ok(Content { length, block_crcs, requests, sealed: false, serial: content.serial })
+}
+
+/// Checks that the replica has everything that was acknowledged up to this version.
+fn check_copy_source(store: &Store, handle: ChunkHandle, version: ChunkVersion) -> Result<ReplicaState> {
+    let state = store.state(handle)?;
+    if state.version != version {
+        return Err(Error::VersionMismatch { handle, asked: version, here: state.version });
+    }
+    if state.partial || state.restored || state.adopted != version {
+        return Err(Error::NotAdopted { handle, version });
+    }
+    if state.corrupt {
+        return Err(Error::Corrupt { handle, block: 0 });
+    }
+    Ok(state)
+}

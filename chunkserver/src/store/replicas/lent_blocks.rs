@@ -1,0 +1,72 @@
+//! Copies a chunk's file before overwriting blocks that may still be being sent from it (*lent* blocks). Readers of the
+//! old file keep the old bytes (guard `sent_and_overwritten`, docs/develop/decisions/0022).
+
+use std::io;
+use std::path::Path;
+
+use gfs_proto::size::BLOCK_BYTES;
+
+use crate::store::disk::chunk::{Chunk, LentBlocks, State};
+use crate::store::disk::state::Disk;
+use crate::store::files::{File, Open};
+use crate::store::types::error::{Error, Result};
+
+impl Disk {
+    /// Replaces the file of a locked chunk by a copy. The chunk stays locked: a mutation written to the old
+    /// file meanwhile would be missing in the new one.
+    pub(crate) fn replace_file_by_copy(&self, chunk: &Chunk, state: &mut State) -> Result<()> {
+        let path = self.path_of(chunk.handle, state.meta.generation);
+        let beside = self.path_of(chunk.handle, self.next_generation());
+        // Copy one file at a time, so that the space for one copy is enough.
+        let turn = self.renewing.lock();
+        let file = self.open_file_or_stop(chunk, state)?;
+        // Sync the old file first: the kernel reports failed writes only to processes that have it open (trap T32).
+        file.sync_data().map_err(|error| self.fail("syncing a chunk", &error))?;
+        // The copy may use the space that is kept free for the log. Check first that it fits: a failing attempt
+        // would fill the disk, and take the space that other acknowledged changes need.
+        let space =
+            self.files.space(&self.directory).map_err(|error| self.fail("reading the free space", &error))?;
+        if space.free_bytes < u64::from(state.length()) {
+            return Err(Error::DiskFull { disk: self.name() });
+        }
+        let renewed = self.copy_file(&*file, &beside).and_then(|()| self.open_files.rename(&beside, &path));
+        if let Err(error) = renewed {
+            self.remove_file(&beside)?;
+            return Err(self.stop_disk_unless_full("copying a chunk", &error));
+        }
+        drop(turn);
+        // Make the new name durable before anything is written to the file: a power cut could bring back the
+        // old file, which lacks those writes.
+        state.name_change = self.count_name_change();
+        self.sync_chunk_directory(state.name_change)?;
+        state.lent_blocks = LentBlocks::Over(0..0);
+        tracing::debug!(handle = %chunk.handle, "copied a chunk file before a change, because readers may still be receiving it");
+        Ok(())
+    }
+
+    /// Copies a file, durably. Unreadable blocks are skipped, because readers notice them by their checksums.
+    fn copy_file(&self, from: &dyn File, to: &Path) -> io::Result<()> {
+        let to = self.files.open(to, Open::Create)?;
+        if let (Some(from), Some(to)) = (from.descriptor(), to.descriptor())
+            && rustix::fs::ioctl_ficlone(to, from).is_ok()
+        {
+            return rustix::fs::fsync(to).map_err(io::Error::from);
+        }
+        let length = from.len()?;
+        to.set_len(length)?;
+        let mut block = vec![0; BLOCK_BYTES as usize];
+        for offset in (0..length).step_by(block.len()) {
+            match from.read_at(&mut block, offset) {
+                // Don't write zeros, so that holes stay holes.
+                Ok(read) if block[..read].iter().any(|byte| *byte != 0) => {
+                    to.write_at(&block[..read], offset)?;
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(disk = %self.name(), %error, offset, "skipping an unreadable block while copying a chunk file")
+                }
+            }
+        }
+        to.sync_all()
+    }
+}

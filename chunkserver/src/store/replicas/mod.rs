@@ -1,0 +1,12 @@
+//! The operations on a replica, from its creation to its deletion.
+
+pub(crate) mod adopt;
+pub(crate) mod apply;
+pub(crate) mod copy;
+pub(crate) mod deletions;
+pub(crate) mod draft;
+pub(crate) mod forget_sessions;
+pub(crate) mod lent_blocks;
+pub(crate) mod life_cycle;
+pub(crate) mod read;
+pub(crate) mod replacement;

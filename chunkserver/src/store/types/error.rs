@@ -1,0 +1,184 @@
+//! Errors of the store, grouped by what the caller does next.
+
+use std::io;
+use std::path::Path;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
+use rustix::io::Errno;
+
+use super::permission_hint;
+
+/// The `what` of [`Error::Busy`] if the process or the machine has too many open files.
+pub(crate) const OPEN_FILES: &str = "the table of open files";
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// An error of the store. Nothing was changed, unless a variant says otherwise.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    // ---- about one chunk ----
+    /// This server has no replica of the chunk.
+    #[error("{handle}: no replica on this server")]
+    NoSuchChunk { handle: ChunkHandle },
+    /// The stored version is not the requested one, or it is newer than the version to store.
+    #[error("{handle}: the request is for {asked}, but {here} is stored")]
+    VersionMismatch {
+        handle: ChunkHandle,
+        asked: ChunkVersion,
+        /// The version that is stored here.
+        here: ChunkVersion,
+    },
+    /// The replica has not adopted the content of its version, so it can't be changed.
+    #[error("{handle}: the replica is not up to date with {version} yet")]
+    NotAdopted { handle: ChunkHandle, version: ChunkVersion },
+    /// The replica has adopted the content of this version before. It does so only once per version.
+    #[error("{handle}: the replica is already up to date with {version}")]
+    AlreadyAdopted { handle: ChunkHandle, version: ChunkVersion },
+    /// A newer version or another adoption replaced this adoption.
+    #[error("{handle}: a newer adoption or version has replaced this adoption")]
+    AdoptionOvertaken { handle: ChunkHandle },
+    /// The mutation is not the next one.
+    #[error("{handle}: mutation {asked} is out of order, {expected} is next")]
+    Gap {
+        handle: ChunkHandle,
+        asked: Serial,
+        /// The serial that must come next.
+        expected: Serial,
+    },
+    /// A request with this id was applied before.
+    #[error("{handle}: the request was already applied, at offset {offset}")]
+    DuplicateRequest { handle: ChunkHandle, offset: u32, length: u32 },
+    /// The chunk takes no more appends.
+    #[error("{handle}: the chunk is sealed and takes no more appends")]
+    Sealed { handle: ChunkHandle },
+    /// The range ends past the end of the chunk or of its content.
+    #[error("{handle}: {length} bytes at offset {offset} reach past the end at {end}")]
+    OutOfRange {
+        handle: ChunkHandle,
+        offset: u64,
+        length: u64,
+        /// The highest end that a range may have.
+        end: u64,
+    },
+    /// A block does not match its checksum.
+    #[error("{handle}: checksum mismatch in block {block}")]
+    Corrupt {
+        handle: ChunkHandle,
+        /// Index of the 64 KiB block.
+        block: u32,
+    },
+    /// The content to adopt is inconsistent, or blocks of it are missing at the commit.
+    #[error("can't store {handle}: {what}")]
+    BadContent { handle: ChunkHandle, what: &'static str },
+    /// The range can't be sent directly from the file now. Read it instead.
+    #[error("{handle}: the range can't be sent directly from the file now, read it instead")]
+    NotFromFile { handle: ChunkHandle },
+    /// A limit of the store is reached. Try again later.
+    #[error("{what} is full or busy")]
+    Busy { what: &'static str },
+
+    // ---- about a disk ----
+    /// The disk is full, except for the space that is kept free for the log and its checkpoints.
+    #[error("no space left on {disk}")]
+    DiskFull { disk: String },
+    /// The disk failed and stays stopped until the server restarts. Its chunks are not served.
+    #[error("disk {disk} failed: {cause}")]
+    DiskFailed {
+        disk: String,
+        /// The first failure.
+        cause: String,
+    },
+    /// The disk does not answer. It may answer again later.
+    #[error("disk {disk} does not answer")]
+    DiskHangs { disk: String },
+    #[error("the store is closed")]
+    Closed,
+
+    // ---- a directory that must not be opened ----
+    /// Another process uses the directory.
+    #[error("{disk}: in use by another process")]
+    Locked { disk: String },
+    /// The user of this server may not use the directory.
+    #[error("{disk}: {reason}")]
+    NoAccess {
+        disk: String,
+        /// Which user owns what, and what to do.
+        reason: String,
+    },
+    /// The directory was written by a newer version of this program.
+    #[error("{disk}: has format {found}, but this version reads only up to {known}: start a newer version")]
+    NewerFormat {
+        disk: String,
+        found: u32,
+        /// The newest format that this version knows.
+        known: u32,
+    },
+    /// The directory must not be used here: it was emptied, or belongs to another server.
+    #[error("{disk}: {reason}")]
+    WrongDirectory { disk: String, reason: String },
+    /// A metadata file of the store is damaged.
+    #[error("{disk}: {what} is damaged")]
+    Damaged { disk: String, what: String },
+}
+
+impl Error {
+    /// Makes an [`Error::DiskFailed`] from an I/O error, or [`Error::NoAccess`] if the cause is "permission
+    /// denied".
+    pub(crate) fn failed(disk: &Path, doing: &str, cause: &io::Error) -> Self {
+        if cause.kind() == io::ErrorKind::PermissionDenied {
+            let reason = permission_hint::explain_permission_denied(disk);
+            return Self::NoAccess { disk: disk.display().to_string(), reason };
+        }
+        Self::DiskFailed { disk: disk.display().to_string(), cause: format!("{doing}: {cause}") }
+    }
+
+    /// [`Error::Busy`] if the cause is too many open files, which says nothing about the disk. Only opening a
+    /// file fails this way, and a failed attempt has changed nothing.
+    pub(crate) fn busy_if_too_many_files(cause: &io::Error) -> Option<Self> {
+        let too_many = matches!(Errno::from_io_error(cause), Some(Errno::MFILE | Errno::NFILE));
+        too_many.then_some(Self::Busy { what: OPEN_FILES })
+    }
+
+    /// Converts to an error of the protocol. `server` is this server.
+    pub fn to_wire(&self, server: ServerId) -> gfs_proto::Error {
+        use gfs_proto::Error as Wire;
+        match self {
+            Self::NoSuchChunk { handle } => Wire::NoSuchChunk { handle: *handle },
+            Self::VersionMismatch { handle, asked, here } => {
+                Wire::VersionMismatch { handle: *handle, asked: *asked, here: *here }
+            }
+            Self::NotAdopted { handle, .. } => Wire::NotValidated { handle: *handle, damaged: false },
+            Self::Sealed { handle } => Wire::Sealed { handle: *handle },
+            Self::Corrupt { handle, block } => Wire::Corrupt { handle: *handle, block: *block },
+            Self::OutOfRange { .. } | Self::BadContent { .. } => Wire::bad_argument(self),
+            Self::Busy { what } => Wire::Busy { what: (*what).to_owned() },
+            Self::DiskFull { .. } => Wire::DiskFull { server },
+            Self::AlreadyAdopted { .. }
+            | Self::AdoptionOvertaken { .. }
+            | Self::Gap { .. }
+            | Self::DuplicateRequest { .. }
+            | Self::NotFromFile { .. }
+            | Self::DiskFailed { .. }
+            | Self::DiskHangs { .. }
+            | Self::Closed
+            | Self::Locked { .. }
+            | Self::NoAccess { .. }
+            | Self::NewerFormat { .. }
+            | Self::WrongDirectory { .. }
+            | Self::Damaged { .. } => Wire::unavailable(self),
+        }
+    }
+}
+
+impl From<Error> for gfs_proto::Error {
+    /// Like [`Error::to_wire`], without the server's id.
+    fn from(error: Error) -> Self {
+        error.to_wire(ServerId::default())
+    }
+}
+
+/// Whether the disk is full, or the quota used up.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
