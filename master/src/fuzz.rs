@@ -15,8 +15,8 @@ use crate::leader::fuzz as leader;
 use crate::plan;
 use crate::raft::fuzz as raft;
 use crate::service::fuzz as service;
-use crate::state::codec::{self, Encodable};
-use crate::state::format::{self, StoredReply, system};
+use crate::state::schema::codec::{self, Encodable};
+use crate::state::schema::format::{self, StoredReply, system};
 use crate::state::{
     Chunk, CopyOrigin, Counters, Entry, Master, MemoryState, Proposal, Reply, Server, Session, Settings,
     Sums, TrashRecord, UncountedEntries, View, WatchedChunk, apply as apply_one, invariant,

@@ -6,14 +6,14 @@
 
 mod access;
 mod audit;
+mod cache_size;
 mod cluster;
 mod config;
-mod existing;
+mod existing_cluster;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod identity;
 mod leader;
-mod memory;
 mod plan;
 pub mod raft;
 mod service;
@@ -97,11 +97,12 @@ async fn check_and_make_node_config(
         None => listener.local_address().map_err(Error::unavailable)?.to_string(),
     };
     if config.start == Start::Bootstrap && !identity::read_started_flag(&config.data)? {
-        existing::check_no_cluster_at_address(listener, &address, &config.known_masters, environment).await?;
+        existing_cluster::check_no_cluster_at_address(listener, &address, &config.known_masters, environment)
+            .await?;
     }
     let connections_max = connections_max();
     let release = config.release.clone();
-    let block_cache_bytes = memory::cache_bytes();
+    let block_cache_bytes = cache_size::cache_bytes();
     let defaults = NodeConfig::new(&config.data, address);
     let headroom_bytes = defaults.headroom_bytes.unwrap_or_default();
     let audit =

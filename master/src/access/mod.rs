@@ -1,8 +1,8 @@
 //! A master's part in access control: it updates its [`Gate`] (its credentials and access policy) from the
 //! replicated state, signs its own certificates, and finds the users of tokens (docs/run/security.md).
 
-mod invitations;
-mod programs;
+mod invitation_files;
+mod known_authorities;
 mod start;
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,10 +20,11 @@ use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 
 use crate::raft::Node;
-use crate::state::access::{self, AccessChange, AccessSettings, SecretBytes};
-use crate::state::{View, read};
+use crate::state::View;
+use crate::state::admin::access::{self, AccessChange, AccessSettings, SecretBytes};
+use crate::state::lookup::read;
 
-pub(crate) use programs::{LISTED_USERS_MAX, Programs};
+pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs};
 pub(crate) use start::open_gate;
 
 /// How often this master checks the validity dates of its certificates.

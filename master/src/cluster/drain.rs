@@ -7,7 +7,8 @@ use gfs_proto::id::{ChunkHandle, ServerId};
 use gfs_proto::time::Moment;
 
 use super::Cluster;
-use crate::state::{Chunk, View, read};
+use crate::state::lookup::read;
+use crate::state::{Chunk, View};
 
 /// Maximum number of chunks of a drained server that are examined to learn what the drain waits for.
 const LOOKED_AT_MAX: usize = 1000;

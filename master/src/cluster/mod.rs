@@ -1,17 +1,17 @@
 //! The soft state (GFS §2.6.2): which chunkservers are alive and what they hold, from their reports. Every
 //! master and shadow keeps it, so a new leader has it at once. None of it is in the log.
 
-mod admission;
-mod check;
 mod drain;
+mod duplicate_servers;
 mod fence;
+mod handle_map;
 mod orphans;
-mod pace;
-mod packed;
-mod reach;
+mod reachability;
+mod replica_health;
 mod server;
-mod watch;
-mod weak;
+mod silent_servers;
+mod slow_servers;
+mod weak_chunks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,18 +19,19 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::time::{Moment, UnixMs};
 
+use crate::plan::garbage::Membership;
 use crate::plan::placement::Candidate;
-use crate::plan::sweep::Membership;
-use crate::state::{Chunk, View, read};
-use reach::Reachability;
+use crate::state::lookup::read;
+use crate::state::{Chunk, View};
+use reachability::Reachability;
 
-pub(crate) use admission::Admission;
-pub(crate) use check::{KnownReplica, chunk_health};
 pub(crate) use drain::{Drain, DrainProgress};
+pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
-pub(crate) use pace::Pace;
+pub(crate) use replica_health::{KnownReplica, chunk_health};
 pub(crate) use server::{Disk, DiskSpace, Registration, Report, ReportPart, ReportedReplica, Server};
-pub(crate) use weak::is_only_in_trash;
+pub(crate) use slow_servers::Pace;
+pub(crate) use weak_chunks::is_only_in_trash;
 
 /// A server without a heartbeat for this long is silent.
 pub(crate) const SILENCE: Duration = Duration::from_secs(3);
@@ -55,9 +56,9 @@ const RECENT_HALVING: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     servers: BTreeMap<ServerId, Server>,
-    processes: BTreeMap<ServerId, admission::ServerProcesses>,
+    processes: BTreeMap<ServerId, duplicate_servers::ServerProcesses>,
     /// Chunks with fewer or more live current replicas than wanted.
-    counted: weak::MiscountedChunks,
+    counted: weak_chunks::MiscountedChunks,
     /// Chunks that need a grant, because a data directory or the masters' state was restored from an older copy.
     restored: BTreeSet<ChunkHandle>,
     /// Chunks with enough replicas, but in fewer racks than live servers allow.
@@ -74,7 +75,7 @@ pub(crate) struct Cluster {
     /// Whether the scan over all chunks takes larger steps, because the racks or the drained servers have changed.
     scans_fast: bool,
     /// Which servers are far slower than their peers.
-    paces: pace::PaceTracker,
+    paces: slow_servers::PaceTracker,
     last_tick: Option<Moment>,
     last_halving: Moment,
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 
 use super::Cluster;
-use crate::state::{Chunk, Rejected, View, read};
+use crate::state::lookup::read;
+use crate::state::{Chunk, Rejected, View};
 
 impl Cluster {
     /// The highest version of a whole replica, if it is newer than the chunk's version in the state;

@@ -7,8 +7,8 @@ use gfs_proto::pb;
 use gfs_proto::time::Moment;
 
 use super::SILENCE;
-use super::packed::{Packable, PackedMap, PackedSet};
-use super::reach::Reachability;
+use super::handle_map::{Packable, PackedMap, PackedSet};
+use super::reachability::Reachability;
 use crate::plan::placement::Candidate;
 use crate::state::Chunk;
 

@@ -359,7 +359,7 @@ fn member_is_current_until_reported_corrupt() {
 
 #[test]
 fn only_reported_replicas_on_live_servers_count_as_good() {
-    use crate::plan::sweep::Membership;
+    use crate::plan::garbage::Membership;
     let mut cluster = cluster();
     register(&mut cluster, 4, EPOCH);
     let outsider = ServerId::from_raw(4);

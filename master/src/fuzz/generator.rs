@@ -13,8 +13,9 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId, Uuid};
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
-use crate::state::command::LEVEL;
-use crate::state::{Command, Proposal, View, read};
+use crate::state::lookup::read;
+use crate::state::schema::command::LEVEL;
+use crate::state::{Command, Proposal, View};
 use pick::Pick;
 
 /// Number of recent proposals that may be repeated.

@@ -13,14 +13,15 @@ use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 use prost::Message;
 
-use super::chunkservers::GarbageReplica;
-use super::copy::{ChunkPosition, chunk_at};
-use super::duties::Duties;
-use super::lease::{ClientLease, FailureHint};
+use super::background::Duties;
+use super::leases::client_leases::{ClientLease, FailureHint};
+use super::leases::copy_on_write::{ChunkPosition, chunk_at};
 use super::parts::LeaderParts;
-use super::seams::{Log as _, Orders, ServerAddress};
+use super::shared::chunkserver_calls::GarbageReplica;
+use super::shared::interfaces::{Log as _, Orders, ServerAddress};
 use super::testing::{CLUSTER, PlainLog, Stage};
-use crate::state::{Command, read};
+use crate::state::Command;
+use crate::state::lookup::read;
 
 /// Number of chunkservers.
 const SERVERS: u64 = 4;

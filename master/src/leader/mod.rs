@@ -1,40 +1,15 @@
 //! The leader's work: granting leases, repair, deletion of garbage, expiry of trash and sessions. It runs
 //! while this master leads; everything that the next leader needs is in the replicated state.
 
-mod abandoned;
-mod accept;
-mod agenda;
-pub(crate) mod balance;
-mod chunkservers;
-mod compare;
-mod context;
-mod copy;
-mod drafts;
-mod driver;
-mod duties;
-mod fence;
-mod freeze;
+mod address_probe;
+mod background;
+mod files;
+mod garbage;
 mod grants;
-mod lease;
-mod lengths;
-mod level;
-mod lost;
-mod older;
-mod options;
-mod orders;
+mod leases;
 mod parts;
-mod primaries;
-mod reach;
-mod readers;
-mod repair;
-mod seams;
-mod snapshot;
-mod sweep;
-mod tasks;
-mod trash;
-mod truncate;
-mod unlink;
-mod writers;
+pub(crate) mod repair;
+mod shared;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -48,15 +23,15 @@ use tokio_util::task::TaskTracker;
 
 use crate::cluster::Reign;
 use crate::raft::{Leadership, Node};
-use duties::Duties;
+use background::Duties;
 
-pub(crate) use copy::ChunkPosition;
-pub(crate) use duties::lease_extension_threshold;
-pub(crate) use lease::{ClientLease, FailureHint};
+pub(crate) use background::lease_extension_threshold;
+pub(crate) use files::snapshot::explain_if_frozen;
+pub(crate) use files::truncate::Truncation;
+pub(crate) use leases::client_leases::{ClientLease, FailureHint};
+pub(crate) use leases::copy_on_write::ChunkPosition;
 pub(crate) use parts::LeaderParts;
-pub(crate) use seams::{ClientRequest, SoftState};
-pub(crate) use snapshot::explain_if_frozen;
-pub(crate) use truncate::Truncation;
+pub(crate) use shared::interfaces::{ClientRequest, SoftState};
 
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
@@ -78,9 +53,9 @@ pub(crate) struct Leader {
 impl Leader {
     pub(crate) fn new(node: Node, environment: &Environment) -> Arc<Self> {
         let clock = environment.clock.clone();
-        let log = Arc::new(seams::RaftLog { node: node.clone() });
+        let log = Arc::new(shared::interfaces::RaftLog { node: node.clone() });
         let soft = Arc::new(SoftState::new(log.clone(), clock.clone()));
-        let orders = Arc::new(orders::GrpcOrders::new(environment.net.clone()));
+        let orders = Arc::new(shared::grpc_orders::GrpcOrders::new(environment.net.clone()));
         let parts = LeaderParts::new(log, orders, soft.clone(), clock, node.cluster());
         let duties = Duties::new(parts.clone());
         Arc::new(Self { node, soft, parts, duties, reign: watch::Sender::new(None) })
@@ -104,7 +79,7 @@ impl Leader {
 
     /// Fails unless all masters know the commands of this cluster version.
     pub(crate) fn check_level(&self, version: u32) -> Result<()> {
-        level::check_level(&*self.parts.context.log, version)
+        shared::cluster_version::check_level(&*self.parts.context.log, version)
     }
 
     /// Sets the reign without starting its background work.

@@ -6,20 +6,20 @@ use gfs_proto::id::ClusterId;
 use gfs_proto::time::Clock;
 use tokio_util::task::TaskTracker;
 
-use super::accept::OperatorDecisions;
-use super::chunkservers::Chunkservers;
-use super::context::Context;
-use super::copy::Copies;
-use super::drafts::DraftHandles;
-use super::grants::Grants;
-use super::lease::Leases;
-use super::lengths::Lengths;
-use super::primaries::Primaries;
-use super::seams::{Log, Orders, SoftState};
-use super::snapshot::Snapshots;
-use super::truncate::Truncations;
-use super::unlink::Unlinks;
-use super::writers::Writers;
+use super::files::draft_handles::DraftHandles;
+use super::files::lengths::Lengths;
+use super::files::snapshot::Snapshots;
+use super::files::truncate::Truncations;
+use super::files::unlink::Unlinks;
+use super::grants::start::Grants;
+use super::leases::client_leases::Leases;
+use super::leases::copy_on_write::Copies;
+use super::leases::primaries::Primaries;
+use super::leases::writers::Writers;
+use super::repair::fsck_accept::OperatorDecisions;
+use super::shared::chunkserver_calls::Chunkservers;
+use super::shared::context::Context;
+use super::shared::interfaces::{Log, Orders, SoftState};
 
 /// The parts that handlers and background work call.
 pub(crate) struct LeaderParts {

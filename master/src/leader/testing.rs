@@ -15,12 +15,13 @@ use tokio_util::sync::CancellationToken;
 
 mod servers;
 
-use super::duties::Duties;
+use super::background::Duties;
 use super::parts::LeaderParts;
-use super::seams::{ClientRequest, CommandOutcome, Log, SoftState};
+use super::shared::interfaces::{ClientRequest, CommandOutcome, Log, SoftState};
 use crate::cluster::{DiskSpace, Registration, Reign, Report, ReportPart, ReportedReplica};
 use crate::raft::ChangedChunks;
-use crate::state::{self, Applied, Chunk, Command, MemoryState, Proposal, Rejected, View, read};
+use crate::state::lookup::read;
+use crate::state::{self, Applied, Chunk, Command, MemoryState, Proposal, Rejected, View};
 pub(super) use servers::{Mood, Servers};
 
 /// The invariants are checked after each of the first 100 commands, then after every hundredth.
@@ -89,7 +90,7 @@ impl Log for PlainLog {
         if masters.is_empty() { Ok(()) } else { Err(gfs_proto::Error::MastersFull { masters }) }
     }
     fn common_level(&self) -> u32 {
-        state::command::LEVEL
+        state::schema::command::LEVEL
     }
     fn version_too_low_error(&self, version: u32) -> gfs_proto::Error {
         gfs_proto::Error::NotUpgraded { what: format!("version {version}") }
@@ -160,7 +161,7 @@ impl Stage {
             address: "m:1".into(),
         })
         .unwrap();
-        log.apply(Command::RaiseLevel { level: state::command::LEVEL }).unwrap();
+        log.apply(Command::RaiseLevel { level: state::schema::command::LEVEL }).unwrap();
         let Ok(Applied::Entry { entry }) = log.apply(Command::Create { path, replication: 0 }) else {
             panic!("no file")
         };

@@ -1,27 +1,12 @@
 //! Tests of the grant driver: which orders it sends, in which order, and when it waits.
 
-mod attempts;
-mod balance;
-mod build;
-mod care;
-mod counting;
-mod cut_off;
-mod decision;
-mod drain;
-mod exclusion;
-mod expiry;
-mod lost;
-mod older;
-mod order;
-mod reach;
-mod readers;
-mod record;
+mod address_probe;
+pub(crate) mod files;
+pub(crate) mod grants;
 mod reign;
-mod repair;
-mod snapshot;
+pub(crate) mod repair;
+mod session_expiry;
 mod sweep;
-mod truncate;
-mod unlink;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,13 +15,13 @@ use expect_test::{Expect, expect};
 use gfs_proto::Error;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 
-use super::copy::ChunkPosition;
-use super::duties::Duties;
-use super::lease::FailureHint;
-use super::options::GrantOptions;
+use super::background::Duties;
+use super::grants::options::GrantOptions;
+use super::leases::client_leases::FailureHint;
+use super::leases::copy_on_write::ChunkPosition;
 use super::testing::{Mood, Stage};
 use crate::cluster::ReportedReplica;
-use crate::plan::grant::WantedMembers;
+use crate::plan::grant_members::WantedMembers;
 use crate::state::{Applied, Command};
 
 fn server(raw: u64) -> ServerId {

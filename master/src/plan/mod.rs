@@ -2,14 +2,14 @@
 //! Ties are broken by a hash, so the same input gives the same plan.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub(crate) mod balance;
-pub(crate) mod grant;
+pub(crate) mod copy_limits;
+pub(crate) mod drain_space;
+pub(crate) mod garbage;
+pub(crate) mod grant_members;
 pub(crate) mod health;
 pub(crate) mod placement;
+pub(crate) mod rebalance;
 pub(crate) mod repair;
-pub(crate) mod room;
-pub(crate) mod sweep;
-pub(crate) mod traffic;
 
 /// Hashes two numbers, to break ties evenly.
 pub(crate) fn tie_break_hash(salt: u64, value: u64) -> u64 {

@@ -13,18 +13,22 @@ use gfs_proto::time::{Clock as _, ManualClock, UnixMs};
 use pb::snapshot_frame::Part;
 use prost::Message;
 
-use super::backup::{self, BackupHeader, BackupReader};
-use super::clock::{GroupClock, MASTERS_MAX, VoterSource};
-use super::codec::{self, EntryRow, FORMAT, LogIdRow, SnapshotMetaRow, StoredMembershipRow, VoteRow};
-use super::message::{
+use super::admin::backup::{self, BackupHeader, BackupReader};
+use super::reports::clock::{GroupClock, MASTERS_MAX, VoterSource};
+use super::reports::disk_space::FreeSpace;
+use super::storage::codec::{
+    self, EntryRow, FORMAT, LogIdRow, SnapshotMetaRow, StoredMembershipRow, VoteRow,
+};
+use super::storage::store::{
+    check_file_name, clean_up_and_open_checkpoint, current_live_directory, open_checkpoint,
+};
+use super::storage::types::{LogId, Vote};
+use super::transport::checkpoint_transfer::CheckpointReceiver;
+use super::transport::message::{
     AppendBody, AppendReply, SnapshotReply, SnapshotStart, TransferBody, TransferReply, VoteBody, VoteReply,
     decode_body,
 };
-use super::network;
-use super::room::FreeSpace;
-use super::store::{check_file_name, clean_up_and_open_checkpoint, current_live_directory, open_checkpoint};
-use super::transfer::CheckpointReceiver;
-use super::types::{LogId, Vote};
+use super::transport::network;
 
 /// Decodes the input as every kind of stored row and message body. Checks that each decoded value is
 /// unchanged after it is written and read again, and that unknown formats are refused.

@@ -8,35 +8,22 @@
 //! Only this module uses openraft, and all bytes on disk and on the wire are in our own encoding: an upgrade
 //! of openraft can't change a format (docs/develop/decisions/0001).
 
-mod addresses;
-mod backup;
-mod clock;
-mod codec;
-mod combine;
-mod found;
+mod admin;
+mod failover;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod gate;
-mod group;
-pub(crate) mod level;
-mod log;
-mod machine;
-mod members;
-mod message;
-mod network;
+mod id_skip;
+mod membership;
+mod moved_masters;
 mod node;
-mod poison;
-mod restart;
-mod room;
+pub(crate) mod reports;
 mod service;
 mod start;
-mod store;
-mod succession;
+mod storage;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod transfer;
-mod types;
+mod transport;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,14 +33,14 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, LogIndex, MasterId, Term};
 use gfs_proto::size::ChunkBytes;
 
-pub use backup::backup_read_error;
-pub use found::{
+pub use admin::backup::backup_read_error;
+pub use admin::new_group::{
     FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory, restore_backup,
     restore_with_access,
 };
 pub use node::Node;
 pub use service::RaftService;
-pub use store::ReadView;
+pub use storage::store::ReadView;
 #[cfg(test)]
 use tests::fault;
 

@@ -15,24 +15,25 @@ use openraft::errors::{
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::clock::GroupClock;
-use super::gate::{RequestCoalescer, make_round_asking_leader};
-use super::level::{self, VersionReport, VersionReports};
-use super::log;
-use super::machine::Notifiers;
-use super::members::{self, Members, convert_write_error};
-use super::network::{self, Network};
-use super::poison::Poison;
-use super::restart;
-use super::room::FreeSpace;
+use super::failover::Succession;
+use super::id_skip;
+use super::membership::{self, Members, convert_write_error};
+use super::reports::clock::GroupClock;
+use super::reports::cluster_version::{self, VersionReport, VersionReports};
+use super::reports::disk_space::FreeSpace;
 use super::service::RaftService;
 use super::start;
-use super::store::{ReadView, StateStore};
-use super::succession::Succession;
-use super::types::{EncodedProposal, Metrics, Raft, TypeConfig};
+use super::storage::log;
+use super::storage::poison::Poison;
+use super::storage::state_machine::Notifiers;
+use super::storage::store::{ReadView, StateStore};
+use super::storage::types::{EncodedProposal, Metrics, Raft, TypeConfig};
+use super::transport::network::{self, Network};
+use super::transport::shared_rounds::{RequestCoalescer, make_round_asking_leader};
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
 use crate::identity::DataDir;
-use crate::state::{Applied, Command, Proposal, Rejected, read};
+use crate::state::lookup::read;
+use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Maximum size of an encoded proposal: a larger log entry would delay all others (GFS §2.6.3).
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;
@@ -235,7 +236,7 @@ impl Node {
     /// Refuses to give out new ids until this leader has skipped those that may be in use already
     /// (docs/develop/decisions/0026).
     pub(super) fn check_ids_are_safe(&self) -> Result<()> {
-        let must_wait = !self.inner.network.restart.ids_are_safe() && restart::is_leader(&self.metrics());
+        let must_wait = !self.inner.network.restart.ids_are_safe() && id_skip::is_leader(&self.metrics());
         if must_wait { Err(Error::NotLeader { leader: None }) } else { Ok(()) }
     }
 
@@ -408,7 +409,7 @@ impl Node {
     pub fn version_too_low_error(&self, version: u32) -> Error {
         let with_report = |member: Member| (member.clone(), self.version_report_of(member.id));
         let masters: Vec<_> = self.membership().into_iter().map(with_report).collect();
-        level::version_too_low_error(version, &masters)
+        cluster_version::version_too_low_error(version, &masters)
     }
 
     /// Keeps the cluster version from rising (`hold`), or lets it rise again. Returns the present version.
@@ -457,22 +458,22 @@ impl Node {
     }
 
     pub fn membership(&self) -> Vec<Member> {
-        members::list_members(&self.metrics())
+        membership::list_members(&self.metrics())
     }
 
     /// Whether a master votes. During a membership change: whether it votes in both the old and the new membership.
     pub fn is_voter(&self, master: MasterId) -> bool {
-        members::is_voter(&self.metrics(), master)
+        membership::is_voter(&self.metrics(), master)
     }
 
     /// On the leader: how many entries each other member is behind.
     pub fn replication_lags(&self) -> Vec<(MasterId, u64)> {
-        members::replication_lags(&self.metrics())
+        membership::replication_lags(&self.metrics())
     }
 
     /// On the leader: how long ago each other member answered. Members that never answered are left out.
     pub fn times_since_answer(&self) -> Vec<(MasterId, Duration)> {
-        members::times_since_answer(&self.metrics())
+        membership::times_since_answer(&self.metrics())
     }
 
     /// Answers `Peer.Join`: gives the caller an id and adds it as a learner. A repeated call returns the same

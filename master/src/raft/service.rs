@@ -10,18 +10,18 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::codec::FORMAT;
-use super::log;
-use super::members::Members;
-use super::message::{
+use super::failover::Succession;
+use super::membership::Members;
+use super::node::NodeInner;
+use super::storage::codec::FORMAT;
+use super::storage::log;
+use super::storage::store::{CheckpointHandle, StateStore};
+use super::storage::types::{Raft, TypeConfig};
+use super::transport::checkpoint_transfer::{self, CheckpointReceiver};
+use super::transport::message::{
     self, AppendBody, AppendReply, GoneBody, SnapshotReply, SnapshotStart, TransferBody, TransferReply,
     VoteBody, VoteReply,
 };
-use super::node::NodeInner;
-use super::store::{CheckpointHandle, StateStore};
-use super::succession::Succession;
-use super::transfer::{self, CheckpointReceiver};
-use super::types::{Raft, TypeConfig};
 
 /// Maximum number of checkpoints received at once. Two masters may believe that they lead, and each may send one.
 const RECEIVE_MAX: usize = 2;
@@ -202,7 +202,7 @@ impl pb::raft_server::Raft for RaftService {
         request: Request<tonic::Streaming<pb::SnapshotFrame>>,
     ) -> Result<Response<pb::RaftMessage>, Status> {
         let mut stream = request.into_inner();
-        let first = transfer::next_frame(&mut stream).await?.and_then(|frame| frame.part);
+        let first = checkpoint_transfer::next_frame(&mut stream).await?.and_then(|frame| frame.part);
         let Some(pb::snapshot_frame::Part::Start(start)) = first else {
             return Err(Error::bad_argument("the first frame of a checkpoint must be its start").into());
         };

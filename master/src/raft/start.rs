@@ -17,23 +17,25 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::clock::{GroupClock, voter_source};
-use super::gate::RequestCoalescer;
-use super::level::{BEFORE_FILES, OwnReleaseAndVersionLimit, VersionReports};
-use super::log::LogStore;
-use super::machine::{Notifiers, StateMachine};
-use super::members::{Members, list_members};
-use super::network::{ClientFactory, Network};
+use super::failover::Succession;
+use super::id_skip::{self, IdSkipState};
+use super::membership::{Members, list_members};
 use super::node::{self, NodeInner, propose};
-use super::restart::{self, IdSkipState};
-use super::room::{FreeSpace, OwnDisk};
-use super::store::{self, StateStore};
-use super::succession::Succession;
-use super::types::{LogId, MasterNode, Raft};
-use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, room, tasks};
+use super::reports::clock::{GroupClock, voter_source};
+use super::reports::cluster_version::{BEFORE_FILES, OwnReleaseAndVersionLimit, VersionReports};
+use super::reports::disk_space;
+use super::reports::disk_space::{FreeSpace, OwnDisk};
+use super::storage::log::LogStore;
+use super::storage::state_machine::{Notifiers, StateMachine};
+use super::storage::store::{self, StateStore};
+use super::storage::types::{LogId, MasterNode, Raft};
+use super::transport::network::{ClientFactory, Network};
+use super::transport::shared_rounds::RequestCoalescer;
+use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
 use crate::identity::{DataDir, MemberIdentity};
-use crate::state::command::LEVEL;
-use crate::state::{Command, Proposal, Rejected, read};
+use crate::state::lookup::read;
+use crate::state::schema::command::LEVEL;
+use crate::state::{Command, Proposal, Rejected};
 
 /// Id of the first master. The id of every other master is the index of the log entry that registers it.
 const FIRST: MasterId = MasterId::from_raw(1);
@@ -253,7 +255,7 @@ async fn start_raft(
     ));
     let levels = Arc::new(VersionReports::default());
     let knows = make_skip_ids_check(raft.clone(), network.clone(), levels.clone(), Arc::downgrade(&state));
-    tokio::spawn(restart::skip_ids_when_leading(
+    tokio::spawn(id_skip::skip_ids_when_leading(
         raft.clone(),
         network.clone(),
         clock.clone(),
@@ -269,7 +271,7 @@ async fn start_raft(
         config.log_bytes_max,
         stop.clone(),
     ));
-    tokio::spawn(room::watch_own_disk(Arc::new(disk), stop.clone()));
+    tokio::spawn(disk_space::watch_own_disk(Arc::new(disk), stop.clone()));
     let clients = ClientFactory(network.clone());
     let succession = Succession::new(raft.clone(), clients, log_shared.clone(), config.timers);
     tokio::spawn(stop.clone().run_until_cancelled_owned(succession.clone().watch_leader()));

@@ -10,14 +10,15 @@ use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::members::{CHECK_PERIOD, Members, MembershipObservations};
-use super::network::Network;
-use super::restart::{IdSkipState, is_leader};
-use super::room::FreeSpace;
-use super::store::StateStore;
-use super::types::{Metrics, Raft, TypeConfig};
-use super::{Leadership, log};
-use crate::state::read;
+use super::Leadership;
+use super::id_skip::{IdSkipState, is_leader};
+use super::membership::{CHECK_PERIOD, Members, MembershipObservations};
+use super::reports::disk_space::FreeSpace;
+use super::storage::log;
+use super::storage::store::StateStore;
+use super::storage::types::{Metrics, Raft, TypeConfig};
+use super::transport::network::Network;
+use crate::state::lookup::read;
 
 /// How often the size of the log is checked.
 const SHORTEN_PERIOD: Duration = Duration::from_secs(1);

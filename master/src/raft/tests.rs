@@ -1,19 +1,19 @@
 //! Tests of the whole module: openraft's own suite, crashes at every write, groups over loopback.
 
+mod bit_flips;
 mod clocks;
 mod crash;
 pub(super) mod fault;
-mod flip;
+mod full_disks;
 mod group;
 mod hooks;
-mod large;
+mod large_snapshot;
+mod openraft_suite;
 mod operator;
 mod replace;
 mod restore;
-mod room;
-mod slow;
-mod suite;
-mod torn;
+mod slow_disks;
+mod torn_writes;
 
 use std::time::Duration;
 

@@ -11,7 +11,8 @@ use gfs_proto::id::{EntryId, LogIndex};
 
 use super::Service;
 use crate::audit::Audited;
-use crate::state::{Address, Command, Condition, SmallFile, walk};
+use crate::state::lookup::path_walk;
+use crate::state::{Address, Command, Condition, SmallFile};
 
 #[expect(clippy::too_many_lines, reason = "a line for each call")]
 fn audited(method: Method) -> Audited {
@@ -264,6 +265,6 @@ impl Service {
     }
 
     fn real_path(&self, at: &Address) -> Option<String> {
-        walk::real_path(&self.node.view(), at)
+        path_walk::real_path(&self.node.view(), at)
     }
 }

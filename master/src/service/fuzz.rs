@@ -12,11 +12,12 @@ use gfs_proto::time::UnixMs;
 use gfs_proto::{Result, pb};
 use prost::Message;
 
-use super::convert;
+use super::messages::convert;
 pub(crate) use questions::questions;
 
 use crate::cluster::Report;
-use crate::state::{Command, MemoryState, Proposal, apply, invariant, read};
+use crate::state::lookup::read;
+use crate::state::{Command, MemoryState, Proposal, apply, invariant};
 
 /// Converts one batch of a chunkserver's report.
 ///

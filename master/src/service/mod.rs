@@ -1,31 +1,14 @@
 //! The gRPC services of a master. The handlers parse requests, call the code that does the work, and answer.
 
-mod access;
-mod attributes;
+mod admin;
 mod audit;
-mod check;
-mod claims;
-mod client;
-mod closing;
-mod convert;
-mod directories;
-mod drafts;
-mod files;
+mod clients;
+mod connections;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod incoming;
-mod look;
-mod masters;
+mod members;
+mod messages;
 mod monitor;
-mod moving;
-mod passes;
-mod peer;
-mod refusal;
-mod registry;
-mod rights;
-mod servers;
-mod status;
-mod survey;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,9 +37,9 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
-use claims::ClaimHolders;
-use refusal::Refusal;
-use rights::SearchedDirectories;
+use clients::caller::SearchedDirectories;
+use clients::claims::ClaimHolders;
+use messages::refusal::Refusal;
 
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
@@ -79,7 +62,7 @@ const STOP_PATIENCE: Duration = Duration::from_secs(2);
 type Answer<T> = Result<Response<T>, Status>;
 
 /// The answer to a command that was carried out.
-struct CommittedCommand {
+pub(crate) struct CommittedCommand {
     /// Index of the log entry that decided the command.
     rev: u64,
     applied: Applied,
@@ -98,7 +81,7 @@ pub(crate) struct Service {
     calls: Arc<Semaphore>,
     /// Lets only one call at a time read the whole state.
     hashing: Arc<Semaphore>,
-    last_issuer: Arc<passes::LastIssuer>,
+    last_issuer: Arc<clients::passes::LastIssuer>,
     /// The last moment at which this master's state was known to be the newest.
     fresh_at: Arc<Mutex<Option<Moment>>>,
     claim_holders: Arc<ClaimHolders>,
@@ -178,11 +161,11 @@ impl Service {
             .initial_connection_window_size(2 * WINDOW_BYTES)
             .http2_keepalive_interval(Some(Duration::from_secs(10)))
             .accept_http1(true);
-        let connections = incoming::accept_connections(
+        let connections = connections::accept_connections(
             listener,
             self.access.gate.clone(),
             connections_max,
-            incoming::SILENCE_MAX,
+            connections::SILENCE_MAX,
         );
         let serving =
             server.serve_with_incoming_shutdown(services, connections, stop.clone().cancelled_owned());
@@ -302,7 +285,7 @@ impl Service {
     }
 
     fn check_cluster(&self, theirs: &str) -> Result<()> {
-        convert::check_cluster(self.node.cluster(), theirs)
+        messages::convert::check_cluster(self.node.cluster(), theirs)
     }
 
     /// Checks that this master leads, and that the cluster has this version. Each proposal checks its own level, so
@@ -321,7 +304,7 @@ impl Service {
 /// the paths in such a call would mean something else here.
 fn check_request_cluster(ours: ClusterId, request: Request<()>) -> Result<Request<()>, Status> {
     let meant = request.metadata().get(CLUSTER_KEY).and_then(|value| value.to_str().ok());
-    convert::check_cluster(ours, meant.unwrap_or_default())?;
+    messages::convert::check_cluster(ours, meant.unwrap_or_default())?;
     Ok(request)
 }
 

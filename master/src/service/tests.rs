@@ -1,8 +1,8 @@
 //! Tests of the gRPC services, with a real master on a real port and fake chunkservers.
 
-mod alone;
 mod files;
 mod leases;
+mod single_master;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::incoming::{SILENCE_MAX, accept_connections};
+use super::connections::{SILENCE_MAX, accept_connections};
 use super::is_fresh_enough;
 use crate::{MasterConfig, Start, run};
 

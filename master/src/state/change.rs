@@ -8,20 +8,20 @@ use gfs_proto::id::{
 };
 use gfs_proto::time::UnixMs;
 
-use crate::state::actor::Actor;
-use crate::state::claim;
-use crate::state::codec::encode;
-use crate::state::command::{ATTRIBUTES_LEVEL, DATES_LEVEL};
-use crate::state::format::{
+use crate::state::lookup::read;
+use crate::state::metadata::quota;
+use crate::state::namespace::claimed_directories;
+use crate::state::schema::actor::Actor;
+use crate::state::schema::codec::encode;
+use crate::state::schema::command::{ATTRIBUTES_LEVEL, DATES_LEVEL};
+use crate::state::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, DraftRange, Entry, EntryKind, Master, Place, Point,
     Server, ServerDirectories, Session, Settings, SnapshotBuild, Sums, TrashRecord, UncountedEntries,
     WatchedChunk, system,
 };
-use crate::state::quota;
-use crate::state::read;
-use crate::state::reply::{Applied, Rejected, Reply};
+use crate::state::schema::reply::{Applied, Rejected, Reply};
+use crate::state::schema::table::{Overlay, Table, View, Writes};
 use crate::state::session;
-use crate::state::table::{Overlay, Table, View, Writes};
 
 /// The state as one running command sees and changes it.
 pub(crate) struct Change<'a> {
@@ -309,7 +309,7 @@ impl<'a> Change<'a> {
         if entry.is_file() && self.level_allows_attributes() {
             self.put_or_remove_goal_progress(entry.id, None);
         }
-        if entry.is_directory() && claim::claiming_session(self.view(), entry.id)?.is_some() {
+        if entry.is_directory() && claimed_directories::claiming_session(self.view(), entry.id)?.is_some() {
             self.put_or_remove_claim(entry.id, None);
         }
         self.update_counters(|counters| {
@@ -413,7 +413,7 @@ impl<'a> Change<'a> {
     pub(crate) fn put_cluster_level(&mut self, level: u32) {
         self.overlay.put(Table::System, system::LEVEL.to_vec(), encode(&level));
     }
-    pub(crate) fn put_system_row(&mut self, key: Vec<u8>, value: &impl super::codec::Encodable) {
+    pub(crate) fn put_system_row(&mut self, key: Vec<u8>, value: &impl super::schema::codec::Encodable) {
         self.overlay.put(Table::System, key, encode(value));
     }
     /// Removes a system row only if it exists: a needless tombstone would slow down scans.

@@ -9,16 +9,16 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, EntryId, MasterId, Serv
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
 
-use crate::state::codec::{Encodable, decode};
-use crate::state::format::{
+use crate::state::chunks::lease::POINTS_MAX;
+use crate::state::lookup::read;
+use crate::state::schema::codec::{Encodable, decode};
+use crate::state::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, Entry, Master, Place, Point, Server, Session,
     StoredReply, TrashRecord, system,
 };
-use crate::state::lease::POINTS_MAX;
-use crate::state::read;
-use crate::state::reply::Rejected;
+use crate::state::schema::reply::Rejected;
+use crate::state::schema::table::{Row, Table, View};
 use crate::state::session::WINDOW_REQUESTS;
-use crate::state::table::{Row, Table, View};
 
 /// Checks the whole state. The error describes the first broken invariant.
 pub fn check(view: &dyn View) -> Result<(), String> {
@@ -40,7 +40,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_drafts(view, &counters)?;
     check_operator_decisions(view)?;
     check_sessions(view, &counters)?;
-    super::access::check_invariants(view)?;
+    super::admin::access::check_invariants(view)?;
     check_members(view, &counters)
 }
 

@@ -1,48 +1,19 @@
 //! The replicated state: a pure function of the command log (GFS §2.6.1, §2.6.3). It uses no disk, network,
 //! clock or randomness.
 //!
-//! [`apply`] is the only way to change the state. Lookups are in [`read`], keys and values in [`format`](mod@format).
+//! [`apply`] is the only way to change the state. Lookups are in [`lookup`], keys and values in [`schema`].
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub mod access;
-pub mod actor;
-mod adjust;
-pub mod attributes;
-pub(crate) mod border;
-pub mod build;
+pub mod admin;
 mod change;
-mod chunk;
-pub mod claim;
-pub(crate) mod codec;
-pub mod command;
-pub mod draft;
-pub mod extended;
-pub mod fill;
-pub mod find;
-pub mod format;
-pub mod goal;
-pub mod hash;
-pub mod hold;
+pub mod chunks;
+mod id_skip;
 pub mod invariant;
-pub mod lease;
-mod links;
-mod lost;
-mod member;
-mod namespace;
-pub mod quota;
-pub mod reach;
-pub mod read;
-pub mod reply;
-pub mod rights;
+pub mod lookup;
+pub mod metadata;
+pub mod namespace;
+pub mod schema;
 pub mod session;
-mod skip;
-pub mod snapshot;
-pub mod table;
-mod trash;
-mod tree;
-pub mod truncate;
-pub mod walk;
-pub mod writes;
 
 #[cfg(test)]
 mod tests;
@@ -50,24 +21,24 @@ mod tests;
 use gfs_proto::id::{ChunkHandle, LogIndex};
 use gfs_proto::time::UnixMs;
 
-use actor::Actor;
 use change::Change;
-use lease::BaseMembers;
-use namespace::MissingParents;
+use chunks::lease::BaseMembers;
+use namespace::entries::MissingParents;
+use schema::actor::Actor;
 use session::Admission;
 
-pub use attributes::{Attributes, Changes, Condition, Sums};
-pub use codec::{DecodeError, Framed};
-pub use command::{Command, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport};
-pub use format::{
+pub use lookup::path_walk::Address;
+pub(crate) use metadata::directory_sums::replication_and_quota_left;
+pub use schema::attributes::{Attributes, Changes, Condition, Sums};
+pub use schema::codec::{DecodeError, Framed};
+pub use schema::command::{Command, KindFilter, Proposal, SmallFile, TruncatedCopy, WriteReport};
+pub use schema::format::{
     AcceptedReplica, Chunk, CopyOrigin, Counters, DataDirectory, DraftRange, Entry, EntryKind, Lease, Master,
     PendingGrant, Place, Point, Server, ServerDirectories, ServerPlans, Session, Settings, SnapshotBuild,
     TrashRecord, UncountedEntries, WatchedChunk,
 };
-pub use reply::{Applied, Rejected, Reply};
-pub use table::{MemoryState, Overlay, Row, Table, View, Writes};
-pub(crate) use tree::replication_and_quota_left;
-pub use walk::Address;
+pub use schema::reply::{Applied, Rejected, Reply};
+pub use schema::table::{MemoryState, Overlay, Row, Table, View, Writes};
 
 /// Result of a command: the changes to the state, and the answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -119,12 +90,15 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
         None => actor_of_internal_command(&overlay, &proposal.command)?,
     };
     let actor = actor.filter(|actor| {
-        !border::is_use_of_own_lock(&Overlay::new(&overlay).acting_for(Some(actor)), &proposal.command)
+        !namespace::append_lock::is_use_of_own_lock(
+            &Overlay::new(&overlay).acting_for(Some(actor)),
+            &proposal.command,
+        )
     });
     let client = proposal.request.map(|request| request.client);
     let change = Change::new(&overlay, index, now)?.with_client(client).with_date(proposal.now);
     let mut change = change.with_actor(actor.as_ref());
-    let reply = rights::check_command(change.view(), &proposal.command)
+    let reply = lookup::permissions::check_command(change.view(), &proposal.command)
         .and_then(|()| execute_command(&mut change, proposal));
     let mut touched = Vec::new();
     match &reply {
@@ -149,10 +123,10 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
 /// commands, and uses the rights of the user who asked for the snapshot.
 fn actor_of_internal_command(view: &dyn View, command: &Command) -> Result<Option<Actor>, Rejected> {
     if let Command::BeginSnapshot { request, .. } = command {
-        return Ok(read::session(view, request.client)?.owner.actor);
+        return Ok(lookup::read::session(view, request.client)?.owner.actor);
     }
     if let Command::BuildSnapshot { .. } = command {
-        return Ok(read::running_snapshot(view)?.and_then(|build| build.owner.actor));
+        return Ok(lookup::read::running_snapshot(view)?.and_then(|build| build.owner.actor));
     }
     Ok(None)
 }
@@ -160,11 +134,15 @@ fn actor_of_internal_command(view: &dyn View, command: &Command) -> Result<Optio
 /// Advances the state's clock, which never goes back (traps T31), and returns the new time.
 fn advance_clock(overlay: &mut Overlay<'_>, proposal: &Proposal) -> Result<UnixMs, Rejected> {
     if !matches!(proposal.command, Command::Bootstrap { .. }) {
-        read::settings(overlay)?;
+        lookup::read::settings(overlay)?;
     }
-    let clock = read::clock(overlay)?;
+    let clock = lookup::read::clock(overlay)?;
     if proposal.now > clock {
-        overlay.put(Table::System, format::system::CLOCK.to_vec(), codec::encode(&proposal.now));
+        overlay.put(
+            Table::System,
+            schema::format::system::CLOCK.to_vec(),
+            schema::codec::encode(&proposal.now),
+        );
     }
     Ok(clock.max(proposal.now))
 }
@@ -185,21 +163,23 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             let created_at = change.now();
             let settings = Settings { cluster, chunk_bytes, replication, trash_ms, session_ms, created_at };
             let first = Master { master, uuid, address: address.clone(), shadow: false };
-            member::bootstrap(change, &settings, &first)
+            admin::registration::bootstrap(change, &settings, &first)
         }
         Command::OpenSession { nonce } => session::open(change, *nonce, None),
         Command::RenewSession { client } => session::renew(change, *client, proposal.first_unacked),
         Command::ExpireSessions { limit } => session::expire(change, *limit),
         Command::CloseSession { client } => session::close(change, *client),
-        Command::Mkdir { path, parents } => namespace::mkdir(change, path, *parents),
-        Command::Create { path, replication } => namespace::create_file(change, path, *replication),
-        Command::Delete { path, recursive } => namespace::delete(change, path, *recursive),
-        Command::Rename { source, target, replace } => namespace::rename(change, source, target, *replace),
-        Command::Undelete { entry, target } => trash::undelete(change, *entry, target),
-        Command::Expedite { entry } => trash::expire_now(change, *entry),
-        Command::CollectTrash { limit } => trash::collect_expired(change, *limit),
+        Command::Mkdir { path, parents } => namespace::entries::mkdir(change, path, *parents),
+        Command::Create { path, replication } => namespace::entries::create_file(change, path, *replication),
+        Command::Delete { path, recursive } => namespace::entries::delete(change, path, *recursive),
+        Command::Rename { source, target, replace } => {
+            namespace::entries::rename(change, source, target, *replace)
+        }
+        Command::Undelete { entry, target } => namespace::trash::undelete(change, *entry, target),
+        Command::Expedite { entry } => namespace::trash::expire_now(change, *entry),
+        Command::CollectTrash { limit } => namespace::trash::collect_expired(change, *limit),
         Command::AddChunk { file, expected_count, members, primary } => {
-            chunk::add_chunk(change, *file, *expected_count, members, *primary)
+            chunks::add_chunk::add_chunk(change, *file, *expected_count, members, *primary)
         }
         &Command::PrepareGrant {
             handle,
@@ -211,7 +191,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             fresh,
         } => {
             let allowed = BaseMembers::Confirmed;
-            let grant = lease::GrantRequest {
+            let grant = chunks::lease::GrantRequest {
                 handle,
                 expected_version,
                 members,
@@ -221,19 +201,19 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
                 fresh,
                 allowed,
             };
-            lease::prepare_grant(change, &grant)
+            chunks::lease::prepare_grant(change, &grant)
         }
         Command::AcceptReplica { handle, expected_version, server } => {
-            lease::accept_replica(change, *handle, *expected_version, *server, BaseMembers::Confirmed)
+            chunks::lease::accept_replica(change, *handle, *expected_version, *server, BaseMembers::Confirmed)
         }
         Command::ConfirmGrant { handle, version, lease_expires_at } => {
-            lease::confirm_grant(change, *handle, *version, *lease_expires_at, &[])
+            chunks::lease::confirm_grant(change, *handle, *version, *lease_expires_at, &[])
         }
         Command::ConfirmUnasked { handle, version, lease_expires_at, sources } => {
-            lease::confirm_grant(change, *handle, *version, *lease_expires_at, sources)
+            chunks::lease::confirm_grant(change, *handle, *version, *lease_expires_at, sources)
         }
         &Command::PrepareOlder { handle, expected_version, ref members, ref base, primary } => {
-            let grant = lease::GrantRequest {
+            let grant = chunks::lease::GrantRequest {
                 handle,
                 expected_version,
                 members,
@@ -243,108 +223,155 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
                 fresh: false,
                 allowed: BaseMembers::ConfirmedOrFormer,
             };
-            lease::prepare_grant(change, &grant)
+            chunks::lease::prepare_grant(change, &grant)
         }
-        Command::AcceptOlder { handle, expected_version, server } => {
-            lease::accept_replica(change, *handle, *expected_version, *server, BaseMembers::ConfirmedOrFormer)
-        }
+        Command::AcceptOlder { handle, expected_version, server } => chunks::lease::accept_replica(
+            change,
+            *handle,
+            *expected_version,
+            *server,
+            BaseMembers::ConfirmedOrFormer,
+        ),
         Command::SetMinReplicas { replicas } => {
             change.put_min_replicas(*replicas);
             Ok(Applied::Done {})
         }
-        Command::RaiseLevel { level } => fill::raise_level(change, *level),
-        Command::ExtendLeases { leases, expires_at } => lease::extend_leases(change, leases, *expires_at),
+        Command::RaiseLevel { level } => admin::version_upgrade::raise_level(change, *level),
+        Command::ExtendLeases { leases, expires_at } => {
+            chunks::lease::extend_leases(change, leases, *expires_at)
+        }
         Command::RegisterServer { uuid, address, rack } => {
-            member::register_server(change, *uuid, address, rack)
+            admin::registration::register_server(change, *uuid, address, rack)
         }
         Command::NoteDirectories { server, directories } => {
-            member::store_directories(change, *server, directories)
+            admin::registration::store_directories(change, *server, directories)
         }
         Command::RegisterMaster { uuid, address, shadow } => {
-            member::register_master(change, *uuid, address, *shadow)
+            admin::registration::register_master(change, *uuid, address, *shadow)
         }
         Command::Snapshot { source, target } => {
-            snapshot::make_snapshot(change, source, target, proposal.request)
+            namespace::snapshot::make_snapshot(change, source, target, proposal.request)
         }
         Command::BeginSnapshot { source, target, request } => {
-            build::begin_snapshot(change, source, target, *request)
+            namespace::large_snapshot::begin_snapshot(change, source, target, *request)
         }
-        Command::BuildSnapshot { root, limit } => build::continue_snapshot(change, *root, *limit),
-        Command::AbandonSnapshot { root, handle } => build::abandon_snapshot(change, *root, *handle),
-        Command::SkipIds {} => skip::skip_ids(change),
-        Command::ReleaseSkipped {} => skip::forget_skipped_handles(change),
+        Command::BuildSnapshot { root, limit } => {
+            namespace::large_snapshot::continue_snapshot(change, *root, *limit)
+        }
+        Command::AbandonSnapshot { root, handle } => {
+            namespace::large_snapshot::abandon_snapshot(change, *root, *handle)
+        }
+        Command::SkipIds {} => id_skip::skip_ids(change),
+        Command::ReleaseSkipped {} => id_skip::forget_skipped_handles(change),
         &Command::ReadmitServer { server, uuid, ref address, ref rack } => {
-            member::readmit_server(change, server, uuid, address, rack)
+            admin::registration::readmit_server(change, server, uuid, address, rack)
         }
         Command::ReserveChunk {} => Ok(Applied::Reserved { handle: change.reserve_handle()? }),
         &Command::CopyChunk { file, index, old, version, copy, ref members } => {
-            snapshot::copy_on_write(change, &snapshot::ChunkCopy { file, index, old, version, copy, members })
+            namespace::snapshot::copy_on_write(
+                change,
+                &namespace::snapshot::ChunkCopy { file, index, old, version, copy, members },
+            )
         }
         command if command.required_level() > change.level() => Err(Rejected::TooEarly {}),
-        Command::Make { at, kind, parents, changes } => {
-            namespace::make_entry(change, at, kind.clone(), changes, MissingParents::make_if(*parents))
-        }
+        Command::Make { at, kind, parents, changes } => namespace::entries::make_entry(
+            change,
+            at,
+            kind.clone(),
+            changes,
+            MissingParents::make_if(*parents),
+        ),
         Command::OpenUserSession { nonce, actor } => session::open(change, *nonce, Some(actor)),
-        Command::Link { at, target } => links::add_hard_link(change, at, target),
-        &Command::Remove { ref at, recursive, ref only, forever, condition } => {
-            namespace::remove(change, at, &namespace::RemoveOptions { recursive, only, forever, condition })
-        }
+        Command::Link { at, target } => namespace::links::add_hard_link(change, at, target),
+        &Command::Remove { ref at, recursive, ref only, forever, condition } => namespace::entries::remove(
+            change,
+            at,
+            &namespace::entries::RemoveOptions { recursive, only, forever, condition },
+        ),
         Command::Move { source, target, replace, condition, length, changes }
         | Command::MoveIf { source, target, replace, condition, length, changes, .. } => {
             if let Command::MoveIf { source_condition, .. } = &proposal.command {
                 let named = Address { follow: false, ..source.clone() };
-                source_condition.check(&walk::look_up(change.view(), &named)?)?;
+                source_condition.check(&lookup::path_walk::look_up(change.view(), &named)?)?;
             }
-            let moved = namespace::move_entry(change, source, target, *replace, *condition)?;
-            adjust::finish_move(change, moved, *length, changes)
+            let moved = namespace::entries::move_entry(change, source, target, *replace, *condition)?;
+            namespace::set_attributes::finish_move(change, moved, *length, changes)
         }
         Command::Change { at, condition, changes } => {
-            adjust::change_attributes(change, at, *condition, changes)
+            namespace::set_attributes::change_attributes(change, at, *condition, changes)
         }
-        Command::FollowGoal { limit } => goal::continue_replication_changes(change, *limit),
-        Command::OpenDrafts { count, given_up } => draft::reserve_handles(change, *count, given_up),
+        Command::FollowGoal { limit } => {
+            chunks::set_replication::continue_replication_changes(change, *limit)
+        }
+        Command::OpenDrafts { count, given_up } => {
+            namespace::small_files::reserve_handles(change, *count, given_up)
+        }
         &Command::Publish { ref at, replace, condition, length, handle, ref members, ref changes } => {
-            let file = draft::NewFile { at, id: None, replace, condition, length, handle, members, changes };
-            draft::publish_file(change, &file)
+            let file = namespace::small_files::NewFile {
+                at,
+                id: None,
+                replace,
+                condition,
+                length,
+                handle,
+                members,
+                changes,
+            };
+            namespace::small_files::publish_file(change, &file)
         }
         &Command::Add { ref at, entry, length, handle, ref members, ref changes } => {
             let id = Some(entry);
             let condition = Condition::default();
-            let file = draft::NewFile { at, id, replace: false, condition, length, handle, members, changes };
-            draft::publish_file(change, &file)
+            let file = namespace::small_files::NewFile {
+                at,
+                id,
+                replace: false,
+                condition,
+                length,
+                handle,
+                members,
+                changes,
+            };
+            namespace::small_files::publish_file(change, &file)
         }
-        Command::PublishAll { files } => draft::publish_new_files(change, files),
+        Command::PublishAll { files } => namespace::small_files::publish_new_files(change, files),
         Command::Claim { directory, client, ids } => {
-            claim::claim_directory(change, *directory, *client, *ids)
+            namespace::claimed_directories::claim_directory(change, *directory, *client, *ids)
         }
-        Command::Unclaim { client, directories } => claim::end_claims(change, *client, directories),
+        Command::Unclaim { client, directories } => {
+            namespace::claimed_directories::end_claims(change, *client, directories)
+        }
         Command::PublishInto { file, length, handle, members } => {
-            draft::publish_into_empty_file(change, *file, *length, *handle, members)
+            namespace::small_files::publish_into_empty_file(change, *file, *length, *handle, members)
         }
         &Command::ReplaceLost { file, index, lost, copy, ref members, is_last } => {
-            let replacement = lost::Replacement { file, index, lost, copy, members, is_last };
-            lost::replace_lost_chunk(change, &replacement)
+            let replacement = chunks::replace_lost::Replacement { file, index, lost, copy, members, is_last };
+            chunks::replace_lost::replace_lost_chunk(change, &replacement)
         }
         &Command::SetExtended { ref at, ref name, ref value, must_be_new, must_exist } => {
             let value = value.as_ref();
-            extended::set_or_remove_attribute(
+            metadata::extended_attributes::set_or_remove_attribute(
                 change,
                 at,
-                &extended::AttributeUpdate { name, value, must_be_new, must_exist },
+                &metadata::extended_attributes::AttributeUpdate { name, value, must_be_new, must_exist },
             )
         }
-        Command::NoteWrites { writes, is_final } => writes::apply_reports(change, writes, *is_final),
-        Command::Truncate { file, length, cut } => truncate::truncate(change, *file, *length, cut.as_ref()),
-        Command::Hold { file, client } => hold::hold_file(change, *file, *client),
-        Command::Release { file, client } => hold::release_file(change, *file, *client),
-        Command::Fill { limit } => fill::add_old_entries_to_sums(change, *limit),
+        Command::NoteWrites { writes, is_final } => {
+            chunks::write_tracking::apply_reports(change, writes, *is_final)
+        }
+        Command::Truncate { file, length, cut } => {
+            chunks::truncate::truncate(change, *file, *length, cut.as_ref())
+        }
+        Command::Hold { file, client } => namespace::held_files::hold_file(change, *file, *client),
+        Command::Release { file, client } => namespace::held_files::release_file(change, *file, *client),
+        Command::Fill { limit } => admin::version_upgrade::add_old_entries_to_sums(change, *limit),
         Command::ExpectWrites { file, index, handle } => {
-            writes::expect_writes(change, *file, *index, *handle)
+            chunks::write_tracking::expect_writes(change, *file, *index, *handle)
         }
         &Command::PlanServer { server, drains, maintenance_until } => {
-            member::set_server_plans(change, server, drains, maintenance_until)
+            admin::registration::set_server_plans(change, server, drains, maintenance_until)
         }
-        Command::ChangeAccess { change: wanted } => access::change_access(change, wanted),
+        Command::ChangeAccess { change: wanted } => admin::access::change_access(change, wanted),
         Command::SetLostAfter { lost_after_ms } => {
             change.put_lost_after(*lost_after_ms);
             Ok(Applied::Done {})

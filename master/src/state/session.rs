@@ -5,15 +5,15 @@ use std::time::Duration;
 use gfs_proto::id::{ClientId, RequestId};
 use gfs_proto::time::UnixMs;
 
-use crate::state::actor::{Actor, Ownership};
 use crate::state::change::{self, Change};
-use crate::state::codec::encode;
-use crate::state::command::Proposal;
-use crate::state::format::{self, Session, StoredReply, system};
-use crate::state::read;
-use crate::state::reply::{Applied, Denial, Limit, Rejected, Reply};
-use crate::state::skip;
-use crate::state::table::{Overlay, Table, View};
+use crate::state::id_skip;
+use crate::state::lookup::read;
+use crate::state::schema::actor::{Actor, Ownership};
+use crate::state::schema::codec::encode;
+use crate::state::schema::command::Proposal;
+use crate::state::schema::format::{self, Session, StoredReply, system};
+use crate::state::schema::reply::{Applied, Denial, Limit, Rejected, Reply};
+use crate::state::schema::table::{Overlay, Table, View};
 
 /// Maximum number of unacknowledged requests of a session. This also limits the stored replies.
 pub const WINDOW_REQUESTS: u32 = 1024;
@@ -122,7 +122,7 @@ pub(crate) fn open(
     }
     let sessions = read::counters(change.view())?.sessions;
     Limit::Sessions {}.check_u64(sessions.saturating_add(1), SESSIONS_MAX)?;
-    let client = ClientId::from_raw(skip::id_from_log_index(change)?);
+    let client = ClientId::from_raw(id_skip::id_from_log_index(change)?);
     let session_ms = read::settings(change.view())?.session_ms;
     let expires_at = change.now().plus(Duration::from_millis(session_ms));
     let owner = Ownership { actor: actor.cloned(), ..Ownership::default() };

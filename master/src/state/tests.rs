@@ -1,41 +1,17 @@
 //! Tests of the whole state, each written as a script.
 
 mod access;
-mod anything;
-mod attributes;
-mod border;
-mod build;
-mod building;
-mod claims;
-mod conditions;
-mod dates;
-mod decision;
-mod drafts;
-mod golden;
-mod grants;
-mod kernel;
-mod lengths;
-mod level;
-mod links;
-mod lost;
+pub(crate) mod chunks;
+pub(crate) mod compatibility;
+mod drain_plans;
+pub(crate) mod generated;
+mod id_skip;
+pub(crate) mod metadata;
 mod model;
-mod names;
-mod older;
-mod plans;
-mod quotas;
-mod random;
-mod released;
-mod restorable;
-mod rights;
-mod robust;
+pub(crate) mod namespace;
 mod script;
-mod search;
 mod sessions;
-mod skip;
-mod snapshot;
-mod trash;
-mod tree;
-mod users;
+mod user_sessions;
 
 use expect_test::{Expect, expect};
 

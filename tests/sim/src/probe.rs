@@ -5,8 +5,9 @@ use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 use gfs_chunkserver::store::ReplicaState;
-use gfs_master::state::format::END;
-use gfs_master::state::{Table, View, invariant, read};
+use gfs_master::state::lookup::read;
+use gfs_master::state::schema::format::END;
+use gfs_master::state::{Table, View, invariant};
 use gfs_proto::id::ChunkVersion;
 use gfs_proto::time::UnixMs;
 

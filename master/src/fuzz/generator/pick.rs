@@ -5,9 +5,10 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, Re
 use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
-use crate::state::codec::{Encodable, decode};
-use crate::state::format::END;
-use crate::state::{Address, Changes, Chunk, Condition, Entry, EntryKind, Point, Session, Table, View, read};
+use crate::state::lookup::read;
+use crate::state::schema::codec::{Encodable, decode};
+use crate::state::schema::format::END;
+use crate::state::{Address, Changes, Chunk, Condition, Entry, EntryKind, Point, Session, Table, View};
 
 /// Existing things are picked among this many first rows of their table.
 const ROWS_MAX: usize = 100;

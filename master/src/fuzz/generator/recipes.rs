@@ -6,10 +6,11 @@ use gfs_proto::time::UnixMs;
 
 use super::Scope;
 use super::pick::Pick;
-use crate::state::actor::{Actor, ActorKind};
-use crate::state::command::{ATTRIBUTES_LEVEL, LEVEL};
+use crate::state::lookup::read;
+use crate::state::schema::actor::{Actor, ActorKind};
+use crate::state::schema::command::{ATTRIBUTES_LEVEL, LEVEL};
 use crate::state::{
-    Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy, WriteReport, read,
+    Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy, WriteReport,
 };
 
 /// How often a command is made, relative to the others, and the function that makes it.
@@ -352,11 +353,11 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
     }
 }
 
-fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::access::AccessChange {
+fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::admin::access::AccessChange {
     use gfs_proto::access::certificate::{Authority, PrivateKey};
     use gfs_proto::access::{Fingerprint, User, UserKind};
 
-    use crate::state::access::{AccessChange, KeyProof, SecretBytes};
+    use crate::state::admin::access::{AccessChange, KeyProof, SecretBytes};
 
     let few = pick.number(4).to_le_bytes()[0];
     let hash = Fingerprint([few; 32]);

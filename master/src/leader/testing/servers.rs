@@ -8,7 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 
-use crate::leader::seams::{Orders, ServerAddress};
+use crate::leader::shared::interfaces::{Orders, ServerAddress};
 
 /// How a chunkserver behaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

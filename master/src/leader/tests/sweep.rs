@@ -7,10 +7,11 @@ use gfs_proto::time::UnixMs;
 
 use super::*;
 use crate::cluster::{self, DELETION_PATIENCE, DeletionBacklog};
-use crate::leader::sweep::PAGES_MAX;
+use crate::leader::garbage::sweep::PAGES_MAX;
 use crate::plan::health::Health;
-use crate::state::command::LEVEL;
-use crate::state::{Address, Changes, Condition, read};
+use crate::state::lookup::read;
+use crate::state::schema::command::LEVEL;
+use crate::state::{Address, Changes, Condition};
 
 const VERSION: ChunkVersion = ChunkVersion::from_raw(1);
 

@@ -17,12 +17,12 @@ use openraft::storage::{
 };
 use openraft::type_config::TypeConfigExt;
 
-use crate::raft::log::LogStore;
-use crate::raft::machine::{Notifiers, StateMachine};
 use crate::raft::start::BOOTSTRAP_PATIENCE;
-use crate::raft::store::StateStore;
+use crate::raft::storage::log::LogStore;
+use crate::raft::storage::state_machine::{Notifiers, StateMachine};
+use crate::raft::storage::store::StateStore;
+use crate::raft::storage::types::{EncodedProposal, Entry, LogId, LogLeader, TypeConfig, Vote};
 use crate::raft::tests::group::bootstrap;
-use crate::raft::types::{EncodedProposal, Entry, LogId, LogLeader, TypeConfig, Vote};
 use crate::raft::{Node, NodeConfig};
 use crate::state::{MemoryState, Overlay, Table, View};
 

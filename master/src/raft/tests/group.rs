@@ -20,12 +20,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use crate::identity::{DataDir, MemberIdentity};
-use crate::raft::log::LogStore;
-use crate::raft::members::CHECK_PERIOD;
+use crate::raft::membership::CHECK_PERIOD;
 use crate::raft::start::log_owner;
-use crate::raft::types::{Entry, LogId, Vote};
+use crate::raft::storage::log::LogStore;
+use crate::raft::storage::types::{Entry, LogId, Vote};
 use crate::raft::{BootstrapConfig, Node, NodeConfig, StartMode};
-use crate::state::{Applied, Command, Proposal, Rejected, read};
+use crate::state::lookup::read;
+use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Timeout for each step on a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);

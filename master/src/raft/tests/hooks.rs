@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::raft::network::Network;
-use crate::raft::poison::Poison;
-use crate::raft::room::FreeSpace;
+use crate::raft::reports::disk_space::FreeSpace;
+use crate::raft::storage::poison::Poison;
+use crate::raft::transport::network::Network;
 use crate::raft::{Node, RaftService};
 
 impl Node {

@@ -13,7 +13,8 @@ use super::group::{
     PATIENCE, Running, bootstrap, exists, group, leader, make, start, start_at, until, voters,
 };
 use crate::identity::DataDir;
-use crate::raft::{Node, StartMode, found};
+use crate::raft::admin::new_group;
+use crate::raft::{Node, StartMode};
 
 /// Requests a change from the current leader, again and again, until the change is done or refused.
 async fn ask_leader(
@@ -112,9 +113,9 @@ async fn back_up(node: &Node) -> Vec<u8> {
     bytes
 }
 
-async fn restore(bytes: Vec<u8>, dir: &TempDir) -> gfs_proto::Result<found::FoundedGroup> {
+async fn restore(bytes: Vec<u8>, dir: &TempDir) -> gfs_proto::Result<new_group::FoundedGroup> {
     let source = std::io::Cursor::new(bytes);
-    found::restore_backup(source, dir.path(), "127.0.0.1:1", &Environment::real()).await
+    new_group::restore_backup(source, dir.path(), "127.0.0.1:1", &Environment::real()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -193,12 +194,12 @@ async fn surviving_master_founds_a_new_group() {
     let environment = Environment::real();
     until("the directory is unlocked", || DataDir::open(survivor.dir.path(), &SeededRandom::new(1)).is_ok())
         .await;
-    let found = found::inspect_directory(survivor.dir.path(), &environment).await.unwrap();
+    let found = new_group::inspect_directory(survivor.dir.path(), &environment).await.unwrap();
     assert!(found.id == survivor.id && found.members.len() == 3 && found.last.1 >= last, "{found:?}");
     assert!(found.date <= environment.clock.wall());
     // Recover twice: a second attempt must also work, because the first one may be interrupted.
-    found::recover_from_directory(survivor.dir.path(), &environment).await.unwrap();
-    let founded = found::recover_from_directory(survivor.dir.path(), &environment).await.unwrap();
+    new_group::recover_from_directory(survivor.dir.path(), &environment).await.unwrap();
+    let founded = new_group::recover_from_directory(survivor.dir.path(), &environment).await.unwrap();
     let first = start_at(survivor.dir, &survivor.address, survivor.start_mode).await;
     assert_eq!(first.id(), founded.master);
     let next = make(std::slice::from_ref(&first), "after").await;

@@ -13,7 +13,7 @@ use super::group::{
 };
 use crate::identity::{DataDir, MemberIdentity};
 use crate::raft::StartMode;
-use crate::raft::members::CHECK_PERIOD;
+use crate::raft::membership::CHECK_PERIOD;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_master_at_same_address_replaces_dead_voter() {

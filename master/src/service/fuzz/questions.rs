@@ -12,10 +12,12 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
 use prost::Message;
 
-use super::super::{check, convert};
+use super::super::admin::fsck;
+use super::super::messages::convert;
 use crate::cluster::{self, Cluster, Registration};
 use crate::raft::fuzz::check_peer_reports;
-use crate::state::{Applied, Chunk, Command, MemoryState, Outcome, Proposal, apply, invariant, read};
+use crate::state::lookup::read;
+use crate::state::{Applied, Chunk, Command, MemoryState, Outcome, Proposal, apply, invariant};
 
 /// Largest error: it must fit into the headers of a reply.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
@@ -168,7 +170,7 @@ impl Stage {
 
     fn chunks(&self, bytes: Bytes) -> Result<()> {
         let request: pb::CheckChunksRequest = decoded(bytes)?;
-        let (file, first, count) = check::requested_chunk_range(&request);
+        let (file, first, count) = fsck::requested_chunk_range(&request);
         assert!(count > 0 && count <= 1024);
         for (index, chunk) in read::file_chunks(&self.state, file, first, count)? {
             assert!(index >= first);
@@ -189,7 +191,7 @@ impl Stage {
         let replicas = self.servers.known_replicas(chunk, &self.state, self.now);
         let health = cluster::chunk_health(chunk, &replicas);
         let at = |server: ServerId| pb::Replica { server: server.raw(), ..pb::Replica::default() };
-        let message = check::checked_chunk_message(index, chunk, health, &replicas, at);
+        let message = fsck::checked_chunk_message(index, chunk, health, &replicas, at);
         let members = message.replicas.iter().filter(|replica| replica.member);
         let members: Vec<u64> = members.filter_map(|member| Some(member.replica.as_ref()?.server)).collect();
         assert_eq!(

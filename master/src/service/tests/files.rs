@@ -4,7 +4,7 @@ use gfs_proto::pb::files_client::FilesClient;
 use gfs_proto::pb::{Changes, FileKind};
 
 use super::*;
-use crate::state::command::LEVEL;
+use crate::state::schema::command::LEVEL;
 
 fn at(path: &str) -> Option<pb::Address> {
     Some(pb::Address { base: 0, path: path.into(), follow: false })

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use gfs_proto::id::EntryId;
 
 use super::{all_rows, decode_row, ensure};
-use crate::state::attributes::{Attributes, Sums};
-use crate::state::command::ATTRIBUTES_LEVEL;
-use crate::state::format::{self, Entry, Place, UncountedEntries, WatchedChunk, system};
-use crate::state::quota;
-use crate::state::read;
-use crate::state::table::{Table, View};
+use crate::state::lookup::read;
+use crate::state::metadata::quota;
+use crate::state::schema::attributes::{Attributes, Sums};
+use crate::state::schema::command::ATTRIBUTES_LEVEL;
+use crate::state::schema::format::{self, Entry, Place, UncountedEntries, WatchedChunk, system};
+use crate::state::schema::table::{Table, View};
 
 type Entries = BTreeMap<u64, Entry>;
 

@@ -6,9 +6,9 @@ use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_proto::id::Uuid;
 use gfs_proto::time::UnixMs;
 
-use super::golden::golden_enum;
+use super::compatibility::golden_level_1::golden_enum;
 use super::script::World;
-use crate::state::access::{self, AccessChange, AccessRefusal, KeyProof, SecretBytes, renewal};
+use crate::state::admin::access::{self, AccessChange, AccessRefusal, KeyProof, SecretBytes, renewal};
 use crate::state::{Command, Proposal, Rejected, Table, View};
 
 const LISTED: Uuid = Uuid::from_bytes([1; 16]);

@@ -11,7 +11,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use super::script::{SESSION_MS, TRASH_MS};
-use crate::state::reply::GrantRule;
+use crate::state::schema::reply::GrantRule;
 use crate::state::{Applied, Attributes, Command, Entry, EntryKind, Place, Proposal, Rejected};
 
 type Answer = Result<Applied, Rejected>;

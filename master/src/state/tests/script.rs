@@ -13,8 +13,9 @@ use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 
+use crate::state::lookup::read;
 use crate::state::{
-    Command, MemoryState, Outcome, Point, Proposal, Rejected, Reply, Row, Table, View, apply, invariant, read,
+    Command, MemoryState, Outcome, Point, Proposal, Rejected, Reply, Row, Table, View, apply, invariant,
 };
 
 /// How long deleted entries can be restored in tests, in milliseconds.

@@ -8,7 +8,7 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use super::{Answer, Model, ModelChunk, Node, has_twice, known, raw};
-use crate::state::reply::GrantRule;
+use crate::state::schema::reply::GrantRule;
 use crate::state::{Applied, Command, Rejected};
 
 impl Model {

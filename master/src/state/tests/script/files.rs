@@ -3,9 +3,11 @@
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId};
 
 use super::{chunk, entry, number, path, servers, version};
+use crate::state::lookup::{path_walk, read};
+use crate::state::metadata::extended_attributes;
 use crate::state::{
     Address, Changes, Command, Condition, EntryKind, KindFilter, Point, Rejected, TruncatedCopy, View,
-    WriteReport, extended, read, walk,
+    WriteReport,
 };
 
 /// Parses an address: `/a`, or `e5:/a` for a path in the directory `e5`. With `@` before the address, a link
@@ -145,7 +147,7 @@ fn kind_of(text: &str) -> EntryKind {
 /// Runs a line that only reads the state; `None` if the line is a command.
 pub(super) fn lookup(view: &dyn View, words: &[&str]) -> Option<Result<String, Rejected>> {
     Some(match words {
-        ["look", from] => walk::look_up(view, &at(from)).map(|entry| {
+        ["look", from] => path_walk::look_up(view, &at(from)).map(|entry| {
             let length = entry.length().map_or("?".to_owned(), |length| length.to_string());
             let (mode, links, name) = (entry.mode(), entry.link_count(), entry.name());
             let times = (entry.modified_ns() / 1_000_000, entry.changed_ns() / 1_000_000);
@@ -154,15 +156,15 @@ pub(super) fn lookup(view: &dyn View, words: &[&str]) -> Option<Result<String, R
                 "{entry} {name:?} {length} bytes, {mode:o}, {links} links, times {times:?}, change {change}"
             )
         }),
-        ["sums", from] => walk::look_up(view, &at(from)).and_then(|entry| {
+        ["sums", from] => path_walk::look_up(view, &at(from)).and_then(|entry| {
             let sums = read::directory_sums(view, entry.id)?;
             let of = if read::uncounted_entries(view)?.is_some() { " so far" } else { "" };
             Ok(format!("{} files, {} directories, {} bytes{of}", sums.files, sums.directories, sums.bytes))
         }),
-        ["xattrs", from] => walk::look_up(view, &at(from)).and_then(|entry| {
+        ["xattrs", from] => path_walk::look_up(view, &at(from)).and_then(|entry| {
             let one =
                 |(name, value): (String, Vec<u8>)| format!("{name}={}", String::from_utf8_lossy(&value));
-            Ok(extended::list(view, entry.id)?.into_iter().map(one).collect::<Vec<_>>().join(" "))
+            Ok(extended_attributes::list(view, entry.id)?.into_iter().map(one).collect::<Vec<_>>().join(" "))
         }),
         ["browse", from, prefix] => {
             read::list_entries(view, &at(from), read::NameFilter { after: "", prefix }, 100).map(|page| {
@@ -171,7 +173,8 @@ pub(super) fn lookup(view: &dyn View, words: &[&str]) -> Option<Result<String, R
             })
         }
         ["inexact"] => {
-            let page = crate::state::writes::watched_chunks(view, ChunkHandle::default(), 100);
+            let page =
+                crate::state::chunks::write_tracking::watched_chunks(view, ChunkHandle::default(), 100);
             page.map(|page| format!("{:?}", page.items))
         }
         _ => return None,

@@ -1,0 +1,92 @@
+//! What is known of the replicas of one chunk, for `gfs fsck`.
+
+use std::collections::BTreeSet;
+
+use gfs_proto::id::{ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
+
+use super::{Cluster, Server};
+use crate::plan::health::{Health, ReplicaState, judge_health};
+use crate::state::lookup::read;
+use crate::state::{Chunk, View};
+
+/// What is known of one server's replica of a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct KnownReplica {
+    pub(crate) server: ServerId,
+    /// Whether the server is a confirmed member of the chunk.
+    pub(crate) member: bool,
+    pub(crate) state: ReplicaState,
+    /// The version that the server reported; [`ChunkVersion::NONE`] if it has reported no replica.
+    pub(crate) version: ChunkVersion,
+}
+
+impl Cluster {
+    /// Live servers that have reported a whole replica of the chunk without being confirmed members, with their racks.
+    /// If the masters were restored from a backup and don't know the newest version, only replicas of that one count.
+    pub(crate) fn non_members_with_whole_replica(
+        &self,
+        chunk: &Chunk,
+        avoid: &BTreeSet<ServerId>,
+        now: Moment,
+    ) -> Vec<(ServerId, String)> {
+        let newest = self.version_newer_than_state(chunk);
+        let is_whole = |(id, server): &(&ServerId, &Server)| {
+            let replica = server.replicas.get(chunk.handle).filter(|replica| replica.version >= newest);
+            server.is_usable(now)
+                && !avoid.contains(id)
+                && !chunk.members.contains(id)
+                && replica.is_some_and(|replica| replica.is_intact())
+        };
+        self.servers.iter().filter(is_whole).map(|(id, server)| (*id, server.rack.clone())).collect()
+    }
+
+    /// The confirmed members of a chunk and all other servers that hold a replica of it, by id. A silent server that
+    /// an operator has removed is listed without a replica, because its replicas won't come back.
+    pub(crate) fn known_replicas(&self, chunk: &Chunk, view: &dyn View, now: Moment) -> Vec<KnownReplica> {
+        let is_forgotten = |id| read::server(view, id).ok().flatten().is_some_and(|row| row.is_forgotten());
+        let holds = |server: &Server| server.replicas.contains(chunk.handle);
+        let others = self.servers.iter().filter(|(_, server)| holds(server)).map(|(id, _)| *id);
+        let all: BTreeSet<ServerId> = chunk.members.iter().copied().chain(others).collect();
+        let known = |id: ServerId| {
+            let server = self.servers.get(&id);
+            let version =
+                server.and_then(|server| server.replicas.get(chunk.handle)).map(|replica| replica.version);
+            let mut state = replica_state(chunk, id, server.filter(|server| server.is_alive(now)));
+            if state == ReplicaState::Away && is_forgotten(id) {
+                state = ReplicaState::Missing;
+            }
+            let member = chunk.members.contains(&id);
+            KnownReplica { server: id, member, state, version: version.unwrap_or_default() }
+        };
+        all.into_iter().map(known).collect()
+    }
+}
+
+/// The health of a chunk. A chunk that was never confirmed has no content to lose.
+pub(crate) fn chunk_health(chunk: &Chunk, replicas: &[KnownReplica]) -> Health {
+    if chunk.confirmed == ChunkVersion::NONE {
+        return Health::Healthy;
+    }
+    let members: Vec<ReplicaState> =
+        replicas.iter().filter(|replica| replica.member).map(|replica| replica.state).collect();
+    judge_health(chunk.goal, &members)
+}
+
+/// State of a server's replica of a chunk; `server` is `None` if the server is not alive.
+fn replica_state(chunk: &Chunk, id: ServerId, server: Option<&Server>) -> ReplicaState {
+    let Some(server) = server else { return ReplicaState::Away };
+    // What a server reported before a restart does not count: a power cut may have damaged its replicas.
+    if !server.has_full_report() {
+        return ReplicaState::Unreported;
+    }
+    match server.replicas.get(chunk.handle) {
+        None => ReplicaState::Missing,
+        Some(replica) if replica.is_current(chunk, id) => ReplicaState::Whole,
+        Some(replica) if replica.corrupt => ReplicaState::Corrupt,
+        Some(replica) if !chunk.members.contains(&id) || replica.version < chunk.confirmed => {
+            ReplicaState::Stale
+        }
+        Some(_) => ReplicaState::Partial,
+    }
+}

@@ -1,0 +1,232 @@
+//! Tracks weak chunks (those with too few live replicas) in the order of their repair, and chunks with too many.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::time::{Moment, UnixMs};
+
+use super::handle_map::{Packable, PackedMap, PackedSet};
+use super::{Cluster, SILENCE, Server};
+use crate::plan::repair::RepairRank;
+use crate::state::lookup::read;
+use crate::state::{Chunk, View};
+
+/// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
+const SINCE_STEP: Duration = Duration::from_secs(1);
+
+/// A chunk's lack of replicas: how many it has, and how many are wanted (`goal`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Weakness {
+    /// Number of current replicas on live servers.
+    pub(crate) live: u32,
+    pub(crate) goal: u32,
+    /// Number of current replicas on silent servers in maintenance.
+    pub(crate) in_maintenance: u32,
+    /// Since when the chunk has had too few replicas; up to [`SINCE_STEP`] too early.
+    pub(crate) since: Moment,
+    /// End of the chunk's lease, if it has one. Until then a client may be waiting for a working primary.
+    pub(crate) leased_until: Option<UnixMs>,
+    /// Whether the chunk belongs only to deleted files; false until this was checked.
+    pub(crate) deleted: bool,
+}
+
+impl Packable for Weakness {
+    type Kind = Self;
+
+    fn split(self) -> (Self, u64) {
+        let has_lease = self.leased_until.map(|_| UnixMs::default());
+        (Self { leased_until: has_lease, ..self }, self.leased_until.map_or(0, UnixMs::raw))
+    }
+    fn join(kind: Self, number: u64) -> Self {
+        Self { leased_until: kind.leased_until.map(|_| UnixMs::from_raw(number)), ..kind }
+    }
+}
+
+impl Weakness {
+    /// Whether repair adds a replica, as soon as a server can take it.
+    pub(crate) fn needs_repair(&self) -> bool {
+        self.repair_rank().is_some()
+    }
+
+    /// The chunk's place in the order of repairs; `None` if repair can't or needn't add a replica. Replicas on silent
+    /// servers in maintenance are not replaced.
+    fn repair_rank(&self) -> Option<RepairRank> {
+        let is_short = self.live + self.in_maintenance < self.goal;
+        RepairRank::new(self.live, self.goal, self.deleted).filter(|_| is_short)
+    }
+}
+
+/// The chunks with the wrong number of replicas.
+#[derive(Debug, Default)]
+pub(super) struct MiscountedChunks {
+    pub(super) weak: PackedMap<Weakness>,
+    /// The weak chunks that can be repaired, by rank. Within a rank, the chunk that has been weak for the
+    /// longest time comes first. A step of the repair looks only at the first ones.
+    queue: BTreeMap<RepairRank, BTreeMap<Moment, PackedSet>>,
+    /// Chunks without a live current replica.
+    unreadable: PackedSet,
+    /// Chunks with more live current replicas than wanted.
+    surplus: BTreeSet<ChunkHandle>,
+    /// The `since` of the chunk that became weak last.
+    newest_since: Option<Moment>,
+}
+
+/// Whether a chunk belongs only to a deleted file.
+pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
+    read::chunk(view, handle)
+        .is_ok_and(|chunk| chunk.references == 1 && matches!(read::path_of(view, chunk.file), Ok(None)))
+}
+
+impl MiscountedChunks {
+    /// Since when a chunk counts as weak that is weak now.
+    fn weak_since(&mut self, handle: ChunkHandle, now: Moment) -> Moment {
+        if let Some(weakness) = self.weak.get(handle) {
+            return weakness.since;
+        }
+        let shared = self.newest_since.filter(|newest| now.since(*newest) < SINCE_STEP);
+        *self.newest_since.insert(shared.unwrap_or(now))
+    }
+
+    fn set_weakness(&mut self, handle: ChunkHandle, weakness: Option<Weakness>) {
+        let place = |weakness: Weakness| weakness.repair_rank().map(|rank| (rank, weakness.since));
+        let before = self.weak.set(handle, weakness).and_then(place);
+        self.unreadable.set(handle, weakness.is_some_and(|weakness| weakness.live == 0).then_some(()));
+        let after = weakness.and_then(place);
+        if before == after {
+            return;
+        }
+        if let Some((rank, since)) = before
+            && let Some(queue) = self.queue.get_mut(&rank)
+            && let Some(chunks) = queue.get_mut(&since)
+        {
+            chunks.remove(handle);
+            if chunks.is_empty() {
+                queue.remove(&since);
+            }
+            if queue.is_empty() {
+                self.queue.remove(&rank);
+            }
+        }
+        if let Some((rank, since)) = after {
+            self.queue.entry(rank).or_default().entry(since).or_default().insert(handle, ());
+        }
+    }
+}
+
+impl Cluster {
+    pub(crate) fn weak_chunks(&self) -> &PackedMap<Weakness> {
+        &self.counted.weak
+    }
+
+    /// Whether no server has restarted or fallen silent within the last `lost_after`. Then no missing replica is about
+    /// to come back (a disk was lost, or a file's replication was raised), and repair can start at once.
+    fn expects_no_server_back(&self, lost_after: Duration, now: Moment) -> bool {
+        self.servers.values().all(|server| {
+            let since = if server.is_alive(now) { server.registered } else { server.last_heard };
+            now.since(since) >= lost_after
+        })
+    }
+
+    /// The chunks to repair now, the most urgent first.
+    pub(crate) fn chunks_due_for_repair(
+        &self,
+        lost_after: Duration,
+        now: Moment,
+    ) -> impl Iterator<Item = (RepairRank, ChunkHandle)> {
+        let lost_after =
+            if self.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
+        // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.
+        let has_just_left = |server: &Server| server.has_left && now.since(server.last_heard) < SILENCE;
+        let weak_for_min = if self.servers.values().any(has_just_left) { SILENCE } else { Duration::ZERO };
+        self.counted.queue.iter().flat_map(move |(rank, chunks)| {
+            let is_due = move |weak_for| weak_for >= weak_for_min && rank.is_due(weak_for, lost_after);
+            let due = chunks.iter().take_while(move |(since, _)| is_due(now.since(**since)));
+            due.flat_map(|(_, chunks)| chunks.handles()).map(move |handle| (*rank, handle))
+        })
+    }
+
+    /// Notes whether a weak chunk belongs only to deleted files.
+    pub(crate) fn set_only_in_trash(&mut self, handle: ChunkHandle, deleted: bool) {
+        if let Some(weakness) = self.counted.weak.get(handle) {
+            self.counted.set_weakness(handle, Some(Weakness { deleted, ..weakness }));
+        }
+    }
+
+    /// Corrects the rank of a weak chunk if its deleted file has been undeleted.
+    pub(super) fn rerank_if_undeleted(&mut self, handle: ChunkHandle, view: &dyn View) {
+        let is_marked = self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted);
+        if is_marked && !is_only_in_trash(view, handle) {
+            self.set_only_in_trash(handle, false);
+        }
+    }
+
+    pub(crate) fn unreadable_chunks(&self) -> &PackedSet {
+        &self.counted.unreadable
+    }
+
+    pub(crate) fn over_replicated_chunks(&self) -> &BTreeSet<ChunkHandle> {
+        &self.counted.surplus
+    }
+
+    /// Whether a replica is certainly whole: its server is alive, and has listed the replica in a full report.
+    pub(crate) fn has_whole_replica(&self, chunk: &Chunk, id: ServerId, now: Moment) -> bool {
+        let server = self.servers.get(&id).filter(|server| server.is_alive(now) && server.has_full_report());
+        let replica = server.and_then(|server| server.replicas.get(chunk.handle));
+        replica.is_some_and(|replica| {
+            replica.version >= self.version_newer_than_state(chunk) && replica.is_current(chunk, id)
+        })
+    }
+
+    /// Whether a chunk has all its replicas, and none of them is damaged.
+    pub(crate) fn is_healthy(&self, chunk: &Chunk, now: Moment) -> bool {
+        let has_all = chunk.members.len() >= chunk.goal as usize;
+        chunk.confirmed == ChunkVersion::NONE
+            || (has_all && chunk.members.iter().all(|server| self.has_whole_replica(chunk, *server, now)))
+    }
+
+    /// Length of a chunk in bytes, to within half a percent: the greatest that a member has reported.
+    pub(crate) fn chunk_length(&self, chunk: &Chunk) -> u32 {
+        let length = |id: &ServerId| Some(self.servers.get(id)?.replicas.get(chunk.handle)?.length);
+        chunk.members.iter().filter_map(length).max().unwrap_or_default()
+    }
+
+    /// Whether one of `servers`, which are alive, has no usable replica of a chunk yet, so that it could take one.
+    /// `live` is the number of current replicas.
+    pub(crate) fn any_can_take_replica(&self, handle: ChunkHandle, live: u32, servers: &[ServerId]) -> bool {
+        let holds = |id: &ServerId| {
+            self.servers.get(id).is_some_and(|server: &Server| {
+                let replica = server.replicas.get(handle);
+                replica.is_some_and(|replica| replica.is_intact()) && !server.denied.contains(&handle)
+            })
+        };
+        // With more servers than replicas, at least one server has none. Then the replicas need not be checked.
+        u32::try_from(servers.len()).unwrap_or(u32::MAX) > live || !servers.iter().all(holds)
+    }
+
+    /// Records whether `live`, the number of current replicas on live servers, is too low or too high.
+    pub(super) fn update_replica_count(
+        &mut self,
+        handle: ChunkHandle,
+        chunk: Option<&Chunk>,
+        live: u32,
+        now: Moment,
+    ) {
+        // A chunk that was never confirmed has no content to lose.
+        let confirmed = chunk.filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
+        let weakness = confirmed.filter(|chunk| live < chunk.goal).map(|chunk| Weakness {
+            live,
+            goal: chunk.goal,
+            in_maintenance: self.count_replicas_in_maintenance(chunk, now),
+            since: self.counted.weak_since(handle, now),
+            leased_until: chunk.lease.as_ref().map(|lease| lease.expires_at),
+            deleted: self.counted.weak.get(handle).is_some_and(|weakness| weakness.deleted),
+        });
+        self.counted.set_weakness(handle, weakness);
+        if confirmed.is_some_and(|chunk| live > chunk.goal) {
+            self.counted.surplus.insert(handle);
+        } else {
+            self.counted.surplus.remove(&handle);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Operations on files that need chunkservers or the end of leases, and so take more than one command.
+
+pub(crate) mod draft_handles;
+pub(crate) mod lengths;
+pub(crate) mod snapshot;
+pub(crate) mod truncate;
+pub(crate) mod unlink;

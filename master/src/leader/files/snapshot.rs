@@ -1,0 +1,151 @@
+//! The leader's part of snapshots (GFS §3.4; docs/develop/decisions/0013): it revokes the leases on the files to copy.
+//! The replicated state refuses to copy a chunk that may still be written.
+//!
+//! Snapshots of large trees are built in steps (docs/develop/decisions/0014). Their progress is in the replicated state,
+//! so a new leader continues where the old one stopped.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, EntryId};
+use gfs_proto::path::FilePath;
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
+
+use crate::cluster::Reign;
+use crate::leader::grants::start::{Grants, REVOKE_PATIENCE};
+use crate::leader::leases::writers::{LeaseBlock, Writers};
+use crate::leader::shared::context::Context;
+use crate::state::lookup::read;
+use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
+use crate::state::namespace::snapshot::{is_read_only, list_snapshot_content};
+use crate::state::{Applied, Command, Rejected, SnapshotBuild, View};
+
+/// Maximum time that one tick spends on a snapshot.
+const TURN: Duration = Duration::from_secs(1);
+/// A snapshot is abandoned if it makes no progress for this long, because a chunk's lease can't be revoked or the
+/// masters' disks are nearly full. This is long enough for the leader to replace a lost chunkserver meanwhile.
+pub(crate) const STUCK_MAX: Duration = Duration::from_secs(60);
+
+/// Converts a refusal to an error. If a running snapshot has frozen the entry, the error names that snapshot and
+/// its progress.
+pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
+    match (&rejected, read::running_snapshot(view)) {
+        (Rejected::Frozen { .. }, Ok(Some(build))) => {
+            // Show the source path only to administrators and the snapshot's owner. Other users get the entry's id.
+            let is_known = view.actor().is_none() || view.actor() == build.owner.actor.as_ref();
+            let tree = if is_known { build.source_path.to_string() } else { build.source.to_string() };
+            Error::SnapshotRuns { tree, copied: build.rows }
+        }
+        _ => rejected.into(),
+    }
+}
+
+/// Prepares snapshots, and builds the large ones.
+pub(crate) struct Snapshots {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    writers: Arc<Writers>,
+    /// Set while the running snapshot makes no progress: its root entry, and the time since which it is stuck.
+    stuck: Mutex<Option<(EntryId, Moment)>>,
+}
+
+impl Snapshots {
+    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>, writers: Arc<Writers>) -> Self {
+        Self { context, grants, writers, stuck: Mutex::default() }
+    }
+
+    pub(crate) fn begin_reign(&self) {
+        *self.stuck.lock() = None;
+    }
+
+    /// Revokes every lease on the files that a snapshot of this path covers, and finishes their pending
+    /// grants. The files get no new leases until the returned `LeaseBlock` is dropped.
+    /// After [`Error::GrantPending`], the grants continue in the background, so a later attempt succeeds.
+    pub(crate) async fn revoke_and_block_leases_below(
+        &self,
+        reign: &Reign,
+        source: &FilePath,
+    ) -> Result<LeaseBlock> {
+        let (files, chunks) = {
+            let view = self.context.log.view();
+            let covered = list_snapshot_content(&*view, read::stat(&*view, source)?)?;
+            let mut writable = BTreeSet::new();
+            for (_, chunk) in &covered.chunks {
+                if !is_read_only(&*view, chunk)? {
+                    writable.insert(chunk.handle);
+                }
+            }
+            let files = covered.entries.iter().filter(|entry| entry.is_file()).map(|entry| entry.id);
+            (files.collect(), writable)
+        };
+        let block = self.writers.block_leases(files);
+        let first = chunks.first().copied().unwrap_or_default();
+        match tokio::time::timeout(REVOKE_PATIENCE, self.grants.revoke_leases(reign, chunks)).await {
+            Ok(revoked) => revoked.map(|()| block).map_err(|(_, error)| error),
+            Err(_) => Err(Error::GrantPending { handle: first }),
+        }
+    }
+
+    pub(crate) async fn continue_large_snapshot(&self, reign: &Reign) -> Result<()> {
+        let begun = self.context.clock.moment();
+        while !reign.over.is_cancelled() && self.context.clock.moment().since(begun) < TURN {
+            let Some(build) = read::running_snapshot(&*self.context.log.view())? else { return Ok(()) };
+            if !self.build_next_step(reign, &build).await? {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes one step of a snapshot. Returns whether another step may follow.
+    async fn build_next_step(&self, reign: &Reign, build: &SnapshotBuild) -> Result<bool> {
+        if let Err(error) = self.context.log.check_room_to_grow() {
+            // Fail early: don't revoke leases for a step that would be refused.
+            tracing::debug!(%error, "snapshot waits for room on the masters' disks");
+            return self.abandon_if_stuck(build, ChunkHandle::default()).await;
+        }
+        let ahead = writable_chunks_ahead(&*self.context.log.view(), build)?;
+        let (files, chunks) = ahead.iter().copied().unzip();
+        // Guard snapshot_under_lease: clients get no lease on these files until this step of the snapshot is done.
+        let block = self.writers.block_leases(files);
+        if let Err((handle, error)) = self.grants.revoke_leases(reign, chunks).await {
+            tracing::debug!(%handle, %error, "snapshot waits until a lease is revoked");
+            drop(block);
+            return self.abandon_if_stuck(build, handle).await;
+        }
+        let command = Command::BuildSnapshot { root: build.root, limit: BUILD_ROWS_MAX };
+        let applied = match self.context.log.propose(command).await? {
+            Ok(applied) => applied,
+            // The snapshot has ended meanwhile.
+            Err(Rejected::NoSuchEntry { .. }) => return Ok(false),
+            Err(rejected) => return Err(rejected.into()),
+        };
+        *self.stuck.lock() = None;
+        if applied == (Applied::Built { rows: 0, more: false, still_writable: None }) {
+            tracing::info!(source = %build.source_path, target = %build.target, rows = build.rows, "snapshot built");
+        }
+        Ok(true)
+    }
+
+    async fn abandon_if_stuck(&self, build: &SnapshotBuild, handle: ChunkHandle) -> Result<bool> {
+        let now = self.context.clock.moment();
+        let since = {
+            let mut stuck = self.stuck.lock();
+            stuck.take_if(|(root, _)| *root != build.root);
+            stuck.get_or_insert((build.root, now)).1
+        };
+        if now.since(since) >= STUCK_MAX {
+            let source = &build.source_path;
+            if handle == ChunkHandle::default() {
+                tracing::info!(%source, "snapshot abandoned: the masters' disks are nearly full");
+            } else {
+                tracing::info!(%source, %handle, "snapshot abandoned: can't revoke the lease of this chunk");
+            }
+            self.context.log.propose(Command::AbandonSnapshot { root: build.root, handle }).await??;
+        }
+        Ok(false)
+    }
+}

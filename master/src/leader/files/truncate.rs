@@ -1,0 +1,185 @@
+//! Makes files shorter (docs/develop/protocol.md, Truncation). First the leader freezes all chunks that the file
+//! loses or shortens: it starts a grant that revokes the chunk's lease, but does not confirm this grant yet.
+//! While a chunk is frozen, its servers refuse readers with an old location, and the masters give out no new
+//! location. So all readers see the same length at any time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, EntryId, RequestId, ServerId};
+use gfs_proto::{Error, Result, fault};
+
+use super::lengths::Lengths;
+use crate::cluster::Reign;
+use crate::leader::busy_error;
+use crate::leader::grants::freeze::FrozenChunks;
+use crate::leader::grants::start::{GRANT_PATIENCE, Grants};
+use crate::leader::leases::copy_on_write::{ChunkPosition, Copies, CopySource};
+use crate::leader::leases::writers::Writers;
+use crate::leader::shared::context::Context;
+use crate::leader::shared::interfaces::{ClientRequest, CommandOutcome};
+use crate::leader::shared::single_flight::{SharedTasks, wait_for_outcome};
+use crate::state::chunks::truncate::TAIL_CHUNKS_MAX;
+use crate::state::lookup::read;
+use crate::state::schema::command::TruncatedCopy;
+use crate::state::{Applied, Command, Entry};
+
+/// Maximum number of chunks cut off by one command. They are unreadable until the command is committed, so a file
+/// with more chunks gets shorter in steps.
+const STEP_CHUNKS_MAX: u32 = 256;
+/// Maximum number of truncations under way at one time.
+const TRUNCATIONS_MAX: usize = 256;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Truncation {
+    pub(crate) request: ClientRequest,
+    pub(crate) file: EntryId,
+    pub(crate) length: u64,
+}
+
+pub(crate) struct Truncations {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    copies: Arc<Copies>,
+    lengths: Arc<Lengths>,
+    writers: Arc<Writers>,
+    /// The running truncations by request id, so that a repeated request waits for the one that it started.
+    running: SharedTasks<RequestId, CommandOutcome>,
+}
+
+impl Truncations {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        grants: Arc<Grants>,
+        copies: Arc<Copies>,
+        lengths: Arc<Lengths>,
+        writers: Arc<Writers>,
+    ) -> Self {
+        Self { running: SharedTasks::new(context.tasks.clone()), context, grants, copies, lengths, writers }
+    }
+
+    /// Makes a file shorter, and returns the result of the `Truncate` command. If that takes long, fails with
+    /// [`Error::Busy`], but the truncation continues: the client repeats the request to get the result.
+    pub(crate) async fn truncate_file(
+        self: &Arc<Self>,
+        reign: &Reign,
+        truncation: Truncation,
+    ) -> Result<CommandOutcome> {
+        let Truncation { request, file, .. } = truncation;
+        let truncations = self.clone();
+        let own_reign = reign.clone();
+        let work = async move {
+            let decided = truncations.shorten_in_steps(&own_reign, truncation).await;
+            decided.inspect_err(|error| tracing::debug!(%file, %error, "truncation failed"))
+        };
+        let outcome =
+            self.running.join_or_spawn(reign, request.id, |running| running >= TRUNCATIONS_MAX, work);
+        let outcome =
+            outcome.ok_or_else(|| busy_error("the leader", "too many files are being truncated"))?;
+        let in_time = tokio::time::timeout(GRANT_PATIENCE, wait_for_outcome(outcome)).await;
+        in_time.unwrap_or_else(|_| Err(busy_error(file, "a truncation is under way")))
+    }
+    /// Shortens a file in as many steps as it takes. Only the last step answers the client's request.
+    async fn shorten_in_steps(&self, reign: &Reign, truncation: Truncation) -> Result<CommandOutcome> {
+        let Truncation { request, file, length } = truncation;
+        let uncut = Command::Truncate { file, length, cut: None };
+        // If this request was executed before, only return its stored result: cutting again could remove newer data.
+        if read::stored_reply(&*self.context.log.view(), request.id.client, request.id.sequence)?.is_some() {
+            return self.context.log.propose_request(request, uncut).await;
+        }
+        let _block = self.writers.block_leases(BTreeSet::from([file]));
+        if length > 0 || read::file_by_id(&*self.context.log.view(), file)?.length().is_none() {
+            self.lengths.revoke_and_record_exact_length(reign, file).await?;
+        }
+        let chunk_bytes = read::settings(&*self.context.log.view())?.chunk_bytes.raw();
+        loop {
+            let entry = read::file_by_id(&*self.context.log.view(), file)?;
+            let Some(step) = TruncationStep::next(&entry, length, chunk_bytes) else {
+                // There is nothing to cut off, so no chunk needs freezing: just propose the command.
+                return self.context.log.propose_request(request, uncut).await;
+            };
+            let from = ChunkIndex::from_raw(step.kept - u32::from(step.rest > 0));
+            let count = entry.chunk_count.saturating_sub(from.raw()) as usize;
+            let chunks = read::file_chunks(&*self.context.log.view(), file, from, count)?;
+            let frozen =
+                self.grants.freeze_chunks(reign, chunks.iter().map(|(_, chunk)| chunk.handle)).await?;
+            let cut = match chunks.first().filter(|_| step.rest > 0) {
+                Some((index, chunk)) => {
+                    let position = ChunkPosition { file, index: *index };
+                    Some(self.copy_first_bytes(reign, chunk.handle, &frozen, step.rest, position).await?)
+                }
+                None => None,
+            };
+            fault::try_reach("leader::before_truncate").await?;
+            let is_last = step.length == length;
+            let since = self.context.clock.moment();
+            let command = Command::Truncate { file, length: step.length, cut: cut.clone() };
+            let decided = if is_last {
+                self.context.log.propose_request(request, command).await
+            } else {
+                self.context.log.propose(command).await.map(|applied| (Default::default(), applied))
+            };
+            // After `Unavailable` the command may still be committed and add the shortened chunk to the file. So keep
+            // that chunk's handle reserved, which protects its replicas from garbage collection.
+            if let Some(cut) = cut.filter(|_| !matches!(decided, Err(Error::Unavailable { .. }))) {
+                self.copies.release_handle(cut.copy);
+                self.copies.start_detaching_copy(reign, cut.copy);
+                self.copies.record_copy_holders(cut.copy, &cut.members, since);
+            }
+            drop(frozen);
+            match decided? {
+                (_, Ok(Applied::Truncated { .. })) if !is_last => {}
+                decided => return Ok(decided),
+            }
+        }
+    }
+    /// Copies the first bytes of a frozen chunk on each of its members.
+    async fn copy_first_bytes(
+        &self,
+        reign: &Reign,
+        old: ChunkHandle,
+        frozen: &FrozenChunks,
+        length: u32,
+        position: ChunkPosition,
+    ) -> Result<TruncatedCopy> {
+        let version = frozen.chunks.get(&old).and_then(|gate| *gate.arrived.borrow());
+        let version = version.ok_or(Error::NoReplica { handle: old })?;
+        let chunk = self.context.chunk(old)?;
+        let pending = chunk.pending.as_ref().filter(|pending| pending.version == version);
+        let pending = pending.ok_or(Error::GrantPending { handle: old })?;
+        let holders = pending.members.iter().copied().filter(|server| chunk.members.contains(server));
+        let holders: Vec<ServerId> = holders.collect();
+        let copy = self.copies.reserve_handle().await?;
+        let original = CopySource { chunk: &chunk, version, length: Some(length), position };
+        let copied = self.copies.copy_replicas(reign, original, copy, &holders).await;
+        let members = copied.inspect_err(|_| self.copies.release_handle(copy))?;
+        Ok(TruncatedCopy { old, version, copy, members })
+    }
+}
+
+/// The next step of a truncation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct TruncationStep {
+    /// The length of the file after this step.
+    length: u64,
+    /// Number of chunks that stay.
+    kept: u32,
+    /// Length to which the last of these chunks is cut; 0 if it is not cut.
+    rest: u32,
+}
+
+impl TruncationStep {
+    /// The next step of a truncation to `length`; `None` if the file is already shorter.
+    fn next(entry: &Entry, length: u64, chunk_bytes: u32) -> Option<Self> {
+        let chunk_bytes = u64::from(chunk_bytes);
+        let present = entry.length().filter(|present| *present >= length)?;
+        let least = u64::from(entry.chunk_count.saturating_sub(STEP_CHUNKS_MAX)) * chunk_bytes;
+        let next = length.max(least).min(present);
+        let rest = if next < present { u32::try_from(next % chunk_bytes).ok()? } else { 0 };
+        let kept = u32::try_from(next.div_ceil(chunk_bytes)).ok()?;
+        // A file can end with chunks without data. One command cuts off at most `TAIL_CHUNKS_MAX` of them.
+        let kept =
+            if next < present { kept } else { kept.max(entry.chunk_count.saturating_sub(TAIL_CHUNKS_MAX)) };
+        Some(Self { length: next, kept, rest })
+    }
+}

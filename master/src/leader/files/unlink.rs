@@ -1,0 +1,104 @@
+//! Ends the leases of a file before it is deleted or replaced, so that no write to it is acknowledged
+//! afterwards (GFS §3.1, §4.4; docs/develop/decisions/0015; traps T14, T17).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
+
+use crate::cluster::Reign;
+use crate::leader::grants::driver::LEASE;
+use crate::leader::grants::start::{Grants, REVOKE_PATIENCE};
+use crate::leader::leases::writers::{LEASE_GRACE, LeaseBlock, Writers};
+use crate::leader::shared::context::Context;
+use crate::state::Rejected;
+use crate::state::lookup::read;
+
+/// Maximum number of files in `Unlinks::waited`. At this size the map is cleared, so these deletions restart
+/// their wait for the leases to expire.
+const WAITED_MAX: usize = 10_000;
+/// Number of chunks of a file that are read at once.
+const CHUNKS_PAGE: usize = 1000;
+
+pub(crate) struct Unlinks {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    writers: Arc<Writers>,
+    /// Files whose deletion waits for unreachable servers, and since when.
+    waited: Mutex<BTreeMap<EntryId, Moment>>,
+}
+
+impl Unlinks {
+    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>, writers: Arc<Writers>) -> Self {
+        Self { context, grants, writers, waited: Mutex::default() }
+    }
+
+    /// Restarts each deletion's wait for leases to expire: another leader may have given out new ones meanwhile.
+    pub(crate) fn begin_reign(&self) {
+        self.waited.lock().clear();
+    }
+
+    /// Ends every lease on a file and gives out no new one until the returned `LeaseBlock` is dropped. If the file
+    /// was not written lately, the call only reads the state. Does nothing for a directory.
+    ///
+    /// # Errors
+    /// [`Error::GrantPending`] if the grants take longer than a request may. They continue, so a later
+    /// attempt succeeds. If servers can't be reached, every attempt fails until all leases that clients got
+    /// have certainly ended.
+    pub(crate) async fn end_and_block_leases(&self, reign: &Reign, file: EntryId) -> Result<LeaseBlock> {
+        let block = self.writers.block_leases(BTreeSet::from([file]));
+        let ending = self.grants.revoke_leases(reign, self.chunks_in_use(reign, file)?);
+        let left = match tokio::time::timeout(REVOKE_PATIENCE, ending).await {
+            Ok(Ok(())) => BTreeSet::new(),
+            Ok(Err(_)) | Err(_) => self.chunks_in_use(reign, file)?,
+        };
+        // Only confirmed chunks matter: no client ever got a lease on a chunk that was never confirmed.
+        let Some(handle) = left.iter().copied().find(|handle| self.has_confirmed_version(*handle)) else {
+            self.waited.lock().remove(&file);
+            return Ok(block);
+        };
+        let has_ended = self.start_or_check_lease_wait(file, &left);
+        if has_ended { Ok(block) } else { Err(Error::GrantPending { handle }) }
+    }
+
+    fn has_confirmed_version(&self, handle: ChunkHandle) -> bool {
+        self.context.chunk(handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
+    }
+
+    /// Whether every lease on the chunks `in_use` has certainly expired: a lease's duration must have passed since the
+    /// first attempt to delete the file, and since a client last got a lease (it may have done so between attempts).
+    fn start_or_check_lease_wait(&self, file: EntryId, in_use: &BTreeSet<ChunkHandle>) -> bool {
+        let now = self.context.clock.moment();
+        let leased_at = self.writers.last_lease_time(in_use);
+        let mut waited = self.waited.lock();
+        if waited.len() >= WAITED_MAX {
+            waited.clear();
+        }
+        let begun = *waited.entry(file).or_insert(now);
+        now.since(begun.max(leased_at)) >= LEASE + LEASE_GRACE
+    }
+
+    /// The chunks of a file that a client may be writing or may be about to write. Chunks with a pending
+    /// grant count, because the previous primary may not know of the grant yet.
+    fn chunks_in_use(&self, reign: &Reign, file: EntryId) -> Result<BTreeSet<ChunkHandle>> {
+        let view = self.context.log.view();
+        let mut found = BTreeSet::new();
+        let mut from = 0;
+        loop {
+            let page = match read::file_chunks(&*view, file, ChunkIndex::from_raw(from), CHUNKS_PAGE) {
+                Ok(page) => page,
+                Err(Rejected::NotAFile { .. } | Rejected::NoSuchEntry { .. }) => return Ok(found),
+                Err(rejected) => return Err(rejected.into()),
+            };
+            let in_use = page.iter().filter(|(_, chunk)| self.writers.may_have_writer(reign, chunk));
+            found.extend(in_use.map(|(_, chunk)| chunk.handle));
+            match page.last() {
+                Some((index, _)) if page.len() == CHUNKS_PAGE => from = index.raw() + 1,
+                Some(_) | None => return Ok(found),
+            }
+        }
+    }
+}

@@ -1,0 +1,522 @@
+//! The grant driver: takes one chunk through the steps of a grant (GFS §3.1, §4.5; docs/develop/protocol.md, Grant;
+//! docs/develop/decisions/0008). `grants.rs` makes sure that only one grant of a chunk is under way.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result, fault, pb};
+use parking_lot::Mutex;
+
+use super::earlier_readers::EarlierReaders;
+use super::fence::wait_for_exclusions;
+use super::freeze::FreezeGates;
+use super::older_replicas::OlderReplicas;
+use super::options::{AvailableServers, GrantOptions, plan_grant};
+use crate::cluster::Reign;
+use crate::leader::shared::cluster_version::check_level;
+use crate::leader::shared::context::Context;
+use crate::plan::grant_members::ChosenMembers;
+use crate::raft::reports::cluster_version::BEFORE_FILES;
+use crate::state::lookup::read;
+use crate::state::{Applied, Chunk, Command, PendingGrant, Point, Rejected};
+
+/// Length of a lease (GFS §3.1).
+pub(crate) const LEASE: Duration = Duration::from_secs(60);
+/// How many times one driver may prepare a grant. Each time members fail, the driver prepares a grant without them.
+const ATTEMPTS_MAX: usize = 8;
+/// Pause before a driver prepares a grant for the second time. Later pauses are longer.
+const PAUSE: Duration = Duration::from_millis(20);
+/// Maximum number of chunks for which the last grant that allows no writes is remembered.
+const READ_ONLY_GRANTS_MAX: usize = 10_000;
+
+/// Why an attempt at a grant failed, and what the grant driver does next.
+#[derive(Debug)]
+enum Setback {
+    /// These members failed: prepare anew without them.
+    Members(Vec<(ServerId, Error)>),
+    /// This primary has reported all other members as failed, but they work, so the primary is cut off: prepare anew
+    /// with them and without this primary.
+    CutOff(ServerId, Error),
+    /// The chunk has a newer version, or the primary restarted after the confirm: read the chunk again, and
+    /// prepare a new grant. The members are still good.
+    Overtaken(Error),
+    /// The primary restarted after it had stored the version. It is still a good member, but only a new
+    /// version can make it the primary again.
+    Restarted(Error),
+    /// This driver gives up.
+    End(Error),
+}
+
+#[derive(Default)]
+struct EarlierAttempts {
+    /// Servers that must not be members.
+    avoid: BTreeSet<ServerId>,
+    /// A pending grant that must not be resumed.
+    unusable_version: Option<ChunkVersion>,
+}
+
+impl From<Error> for Setback {
+    fn from(error: Error) -> Self {
+        Self::End(error)
+    }
+}
+impl From<Rejected> for Setback {
+    fn from(rejected: Rejected) -> Self {
+        Self::End(rejected.into())
+    }
+}
+
+pub(crate) struct GrantDriver {
+    context: Arc<Context>,
+    gates: Arc<FreezeGates>,
+    older: OlderReplicas,
+    /// For each chunk: the version and primary of its last grant without writes. The driver makes no further grant
+    /// without writes while that primary is active.
+    read_only_grants: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, ServerId)>>,
+}
+
+impl GrantDriver {
+    pub(crate) fn new(context: Arc<Context>, gates: Arc<FreezeGates>) -> Self {
+        let older = OlderReplicas::new(context.clone());
+        Self { context, gates, older, read_only_grants: Mutex::default() }
+    }
+
+    /// Makes a grant. If members fail, tries again without them.
+    pub(crate) async fn drive_grant(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        options: &GrantOptions,
+    ) -> Result<()> {
+        let mut past = EarlierAttempts { avoid: options.avoid.clone(), unusable_version: None };
+        let mut last_error = Error::NoReplica { handle };
+        for attempt in 0..ATTEMPTS_MAX {
+            tokio::time::sleep(PAUSE * u32::try_from(attempt).unwrap_or(u32::MAX)).await;
+            let chunk = self.context.chunk(handle)?;
+            let pending = chunk.pending.as_ref().map(|pending| pending.version);
+            let Err(setback) = self.attempt_grant(reign, chunk, options, &past).await else { return Ok(()) };
+            match setback {
+                Setback::Members(failed) => {
+                    for (server, error) in failed {
+                        tracing::debug!(%handle, %server, %error, "member failed in a grant");
+                        past.avoid.insert(server);
+                        last_error = error;
+                    }
+                }
+                Setback::CutOff(primary, error) => {
+                    past.avoid = BTreeSet::from([primary]);
+                    last_error = error;
+                }
+                Setback::Restarted(error) => {
+                    past.unusable_version = pending;
+                    last_error = error;
+                }
+                Setback::Overtaken(error) => last_error = error,
+                Setback::End(error) => return Err(error),
+            }
+        }
+        Err(last_error)
+    }
+
+    async fn attempt_grant(
+        &self,
+        reign: &Reign,
+        chunk: Chunk,
+        options: &GrantOptions,
+        past: &EarlierAttempts,
+    ) -> Result<(), Setback> {
+        let handle = chunk.handle;
+        let avoid = &past.avoid;
+        if !self.can_resume(&chunk, options, past) {
+            let older = self.older.find_usable(reign, &chunk, options, avoid).await?;
+            match self.prepare_grant(&chunk, options, avoid, &older).await {
+                // There are too few servers for writes, so make a grant that only allows reads.
+                Err(Setback::End(error @ Error::NotEnoughServers { .. }))
+                    if chunk.confirmed != ChunkVersion::NONE =>
+                {
+                    if self.has_active_primary(reign, &chunk).await {
+                        return Err(Setback::End(error));
+                    }
+                    let read_only = GrantOptions { writer: false, for_client: false, ..options.clone() };
+                    self.prepare_grant(&chunk, &read_only, avoid, &older).await?;
+                    self.complete_pending_grant(reign, handle, &read_only).await?;
+                    return Err(Setback::End(error));
+                }
+                prepared => prepared?,
+            }
+        }
+        self.complete_pending_grant(reign, handle, options).await
+    }
+
+    /// Whether the pending grant suits the caller and can be resumed. A new leader finds such grants in the log.
+    fn can_resume(&self, chunk: &Chunk, options: &GrantOptions, past: &EarlierAttempts) -> bool {
+        let Some(pending) = &chunk.pending else { return false };
+        past.unusable_version != Some(pending.version)
+            && (pending.writer || !options.writer)
+            && self.context.soft.with(|cluster, _, now| {
+                pending
+                    .members
+                    .iter()
+                    .all(|server| !past.avoid.contains(server) && cluster.is_alive(*server, now))
+            })
+    }
+
+    /// Whether the chunk has an active primary, which can tell readers what is committed.
+    async fn has_active_primary(&self, reign: &Reign, chunk: &Chunk) -> bool {
+        let Some(primary) = self.last_activated_primary(chunk) else { return false };
+        self.context.servers.activate_primary(reign, primary, chunk.handle, chunk.confirmed).await.is_ok()
+    }
+
+    /// The server that was activated last as the primary of a chunk, if no new grant is pending.
+    pub(crate) fn last_activated_primary(&self, chunk: &Chunk) -> Option<ServerId> {
+        if chunk.pending.is_some() {
+            return None;
+        }
+        let read_only = self.read_only_grants.lock().get(&chunk.handle).copied();
+        let by_revocation =
+            read_only.filter(|(version, _)| *version == chunk.version).map(|(_, primary)| primary);
+        chunk.lease.as_ref().map(|lease| lease.primary).or(by_revocation)
+    }
+
+    /// Grant step 1: chooses the members and commits them under a new version. `older` lists servers that are
+    /// not confirmed members, but whose replicas hold all acknowledged data.
+    async fn prepare_grant(
+        &self,
+        chunk: &Chunk,
+        options: &GrantOptions,
+        avoid: &BTreeSet<ServerId>,
+        older: &[(ServerId, String)],
+    ) -> Result<(), Setback> {
+        let fresh = chunk.confirmed == ChunkVersion::NONE;
+        let writer = options.writer && older.is_empty();
+        let choice = self.context.soft.with(|cluster, view, now| {
+            let mut candidates =
+                cluster.placement_candidates(read::settings(view)?.chunk_bytes.raw(), avoid, now);
+            if let Some(joiners) = &options.joiners {
+                candidates.retain(|candidate| joiners.contains(&candidate.server));
+            }
+            let servers = AvailableServers { avoid, older, candidates: &candidates };
+            let choice = plan_grant(cluster, chunk, options, &servers, read::min_replicas(view)?, now)?;
+            cluster.count_placements(&choice.joiners());
+            Ok::<_, Error>(choice)
+        })?;
+        let ChosenMembers { members, base, primary } = choice;
+        debug_assert!(base.iter().chain([&primary]).all(|server| members.contains(server)));
+        debug_assert!(if fresh { base.is_empty() } else { base.contains(&primary) });
+        debug_assert!(!fresh || older.is_empty(), "a chunk that was never confirmed has no older replicas");
+        // Guard version_reuse: the state accepts this command only at `expected_version`, and then raises the
+        // version by 1.
+        let expected_version = chunk.version;
+        let handle = chunk.handle;
+        let command = if older.is_empty() {
+            Command::PrepareGrant { handle, expected_version, members, base, primary, writer, fresh }
+        } else {
+            Command::PrepareOlder { handle, expected_version, members, base, primary }
+        };
+        fault::try_reach("grant::before_prepare").await?;
+        let applied = self.commit_step(command).await?;
+        fault::try_reach("grant::prepared").await?;
+        tracing::debug!(%handle, %applied, "grant prepared");
+        Ok(())
+    }
+
+    /// Commits a command that the state accepts only at one version of the chunk.
+    async fn commit_step(&self, command: Command) -> Result<Applied, Setback> {
+        match self.context.log.propose(command).await? {
+            Err(rejected @ Rejected::VersionMismatch { .. }) => Err(Setback::Overtaken(rejected.into())),
+            decided => Ok(decided?),
+        }
+    }
+
+    /// Steps 2 to 6 of the pending grant.
+    async fn complete_pending_grant(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        options: &GrantOptions,
+    ) -> Result<(), Setback> {
+        // From here on, our heartbeat answers forbid the left-out servers to serve the chunk: the grant's prepare is
+        // applied, and `update_chunk` runs under the same lock as the code that computes these answers.
+        let (chunk, denied_since) = self.context.soft.with(|cluster, view, now| {
+            let chunk = read::chunk(view, handle)?;
+            cluster.update_chunk(handle, Some(&chunk), now);
+            Ok::<_, Error>((chunk, now))
+        })?;
+        let Some(pending) = chunk.pending.clone() else {
+            return Err(Setback::Overtaken(Error::NoReplica { handle }));
+        };
+        let readers = EarlierReaders::decide(&*self.context.log.view(), &self.gates, &chunk, &pending)?;
+        self.store_version_on_all(reign, &chunk, &pending, readers).await?;
+        fault::try_reach("grant::stored").await?;
+        let mut sources = Vec::new();
+        if !pending.fresh {
+            let fences = async {
+                wait_for_exclusions(&self.context, reign, &chunk, &pending, denied_since).await;
+                Ok(())
+            };
+            sources = futures::try_join!(self.reconcile_members(reign, &chunk, &pending), fences)?.0;
+            fault::try_reach("grant::reconciled").await?;
+        }
+        // Guard cut_with_some_left_out: a truncation of the chunk makes its grant wait here, before the confirm. A
+        // grant that leaves out a server must not wait: if it were abandoned meanwhile, that server could serve its old
+        // version again. So it goes on, and the truncation starts another grant.
+        let leaves_out = chunk.members.iter().any(|server| !pending.members.contains(server));
+        // Guard cut_with_readers_kept: nor does a grant wait that began before the truncation, and has kept the readers.
+        if !pending.writer && !leaves_out && readers == EarlierReaders::Refused {
+            self.gates.check_in_and_wait_if_frozen(handle, pending.version).await;
+        }
+        if options.for_client {
+            sources.clear();
+        }
+        self.confirm_grant(handle, &pending, denied_since, sources).await?;
+        self.activate_primary(reign, &chunk, &pending).await
+    }
+
+    /// Grant step 2: all members store the version. A joining member drops its content when it does so. So it gets the
+    /// order only after every base member has stored the version and has answered that its replica is whole (trap
+    /// T21). Otherwise the joining member might drop the last good copy.
+    async fn store_version_on_all(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+        readers: EarlierReaders,
+    ) -> Result<(), Setback> {
+        let is_base = |server: &ServerId| pending.fresh || pending.base.contains(server);
+        let (base, joiners): (Vec<ServerId>, Vec<ServerId>) =
+            pending.members.iter().partition(|at| is_base(at));
+        self.store_version_on(reign, chunk, pending, readers, &base).await?;
+        self.store_version_on(reign, chunk, pending, readers, &joiners).await
+    }
+
+    /// Grant step 2 for some members: tells them in parallel to store the version.
+    async fn store_version_on(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+        readers: EarlierReaders,
+        servers: &[ServerId],
+    ) -> Result<(), Setback> {
+        let members: Vec<pb::Replica> =
+            pending.members.iter().map(|server| self.context.soft.describe_server(*server)).collect();
+        let mut member_uuids = Vec::new();
+        for server in &pending.members {
+            let row = read::server(&*self.context.log.view(), *server)?;
+            member_uuids.extend(row.map(|row| row.uuid.bytes().to_vec().into()));
+        }
+        let chunk_bytes = read::settings(&*self.context.log.view())?.chunk_bytes.raw();
+        // An operator may have decided to accept a partial replica. The decision holds only for one version,
+        // on one server.
+        let accepted = read::accepted_replica(&*self.context.log.view(), chunk.handle)?;
+        let accepted = accepted.filter(|it| it.version == pending.version).map(|it| it.server);
+        let replies = futures::future::join_all(servers.iter().map(|server| {
+            let request = pb::StoreVersionRequest {
+                head: None,
+                handle: chunk.handle.raw(),
+                version: pending.version.raw(),
+                members: members.clone(),
+                member_uuids: member_uuids.clone(),
+                base: pending.base.iter().map(|server| server.raw()).collect(),
+                primary: pending.primary.raw(),
+                writer: pending.writer,
+                fresh: pending.fresh,
+                chunk_bytes,
+                accepted: accepted == Some(*server),
+                keeps_readers: readers.are_kept_by(chunk, *server),
+            };
+            self.context.servers.store_version(reign, *server, request)
+        }))
+        .await;
+        // A replica from an older copy of a data directory reports itself as partial. It may still be in the base if
+        // another member is whole, or if the chunk has no other kind of replica left.
+        let has_whole = replies.iter().any(|reply| reply.as_ref().is_ok_and(|reply| !reply.partial));
+        let may_compare = has_whole
+            || self.context.soft.with(|cluster, _, now| cluster.has_only_restored_replicas(chunk, now));
+        let mut failed = Vec::new();
+        for (server, reply) in servers.iter().zip(replies) {
+            match reply {
+                Ok(reply) if reply.version > pending.version.raw() => {
+                    return Err(Setback::Overtaken(Error::NoReplica { handle: chunk.handle }));
+                }
+                // Guard partial_forgotten: a member that says it may have lost bytes can't be in the base.
+                Ok(reply)
+                    if reply.partial
+                        && !(reply.restored && may_compare)
+                        && accepted != Some(*server)
+                        && !pending.fresh
+                        && pending.base.contains(server) =>
+                {
+                    failed.push((*server, Error::NotValidated { handle: chunk.handle, damaged: false }));
+                }
+                // Guard version_not_durable: only a member that has stored the version counts.
+                Ok(reply) if reply.version == pending.version.raw() => {}
+                Ok(_) => failed.push((*server, Error::internal("the version was not stored"))),
+                Err(error) => failed.push((*server, self.suspect_if_unusable(*server, error)?)),
+            }
+        }
+        if failed.is_empty() { Ok(()) } else { Err(Setback::Members(failed)) }
+    }
+
+    /// Grant steps 3 and 4: the primary answers when every member has adopted the content. Returns the points (version
+    /// and mutation count) that a left-out replica must have reached to hold the same content.
+    async fn reconcile_members(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+    ) -> Result<Vec<Point>, Setback> {
+        // Guard alone_unverified: if the base has only one member, that member must verify its checksums first, because
+        // after the confirm the other replicas no longer count (docs/develop/decisions/0021).
+        let alone = pending.base.len() == 1 && chunk.members.len() > 1;
+        let request = pb::ReconcileRequest {
+            head: None,
+            handle: chunk.handle.raw(),
+            version: pending.version.raw(),
+            verify: alone,
+            copy_bytes_per_second: self.copy_rate(pending)?,
+        };
+        let answer = tokio::select! {
+            answer = self.context.servers.reconcile(reign, pending.primary, request) => answer,
+            () = self.wait_until_silent(pending.primary) => Err(Error::unavailable("the primary sends no heartbeats")),
+        };
+        match answer {
+            Ok(reply) => Ok(self.older.record_sources(chunk.handle, pending.version, &reply)),
+            // Guard late_activation: the primary restarted, and this version can't make it the primary again.
+            Err(error @ Error::NotPrimary { .. }) => Err(Setback::Restarted(error)),
+            Err(error) => Err(self.blame_server(reign, chunk, pending, error).await),
+        }
+    }
+
+    /// How many bytes per second the members of a grant may copy; 0 means no limit. Only grants that
+    /// allow no writes are limited, because no client waits for them.
+    fn copy_rate(&self, pending: &PendingGrant) -> Result<u64> {
+        let rate = read::repair_rate(&*self.context.log.view())?;
+        Ok(if pending.writer { 0 } else { rate })
+    }
+
+    /// Grant step 5: commits the confirm. `sources` lists the points (version and mutation count) that have the same
+    /// content as the members. A left-out replica at one of these points stays usable until a client gets the lease.
+    async fn confirm_grant(
+        &self,
+        handle: ChunkHandle,
+        pending: &PendingGrant,
+        since: Moment,
+        sources: Vec<Point>,
+    ) -> Result<(), Setback> {
+        fault::try_reach("grant::before_confirm").await?;
+        let lease_expires_at = self.context.clock.wall().plus(LEASE);
+        // Guard confirm_not_cas: the state refuses the confirm unless this version is still the pending one.
+        let version = pending.version;
+        let command = if sources.is_empty() || check_level(&*self.context.log, BEFORE_FILES).is_err() {
+            Command::ConfirmGrant { handle, version, lease_expires_at }
+        } else {
+            Command::ConfirmUnasked { handle, version, lease_expires_at, sources }
+        };
+        let applied = self.commit_step(command).await?;
+        if applied != (Applied::Confirmed { version }) {
+            return Err(Setback::End(Error::internal(applied)));
+        }
+        fault::try_reach("grant::confirmed").await?;
+        self.context.soft.with(|cluster, view, now| {
+            cluster.record_adoption(handle, pending.version, &pending.members, since);
+            cluster.refresh_chunk(handle, view, now);
+        });
+        tracing::debug!(%handle, version = %pending.version, members = ?pending.members, "grant confirmed");
+        Ok(())
+    }
+
+    /// Grant step 6, after the confirm is committed: activates the primary.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`blame_server` decides what any other error means")]
+    async fn activate_primary(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+    ) -> Result<(), Setback> {
+        let handle = chunk.handle;
+        let primary = pending.primary;
+        if let Err(error) =
+            self.context.servers.activate_primary(reign, primary, handle, pending.version).await
+        {
+            return Err(match error {
+                Error::NotPrimary { .. } => Setback::Overtaken(error),
+                _ => self.blame_server(reign, chunk, pending, error).await,
+            });
+        }
+        fault::try_reach("grant::activated").await?;
+        if !pending.writer {
+            let mut grants = self.read_only_grants.lock();
+            if grants.len() >= READ_ONLY_GRANTS_MAX {
+                grants.clear();
+            }
+            grants.insert(handle, (pending.version, primary));
+        }
+        Ok(())
+    }
+
+    /// Marks an unreachable or full server as suspect: no new replicas until its next heartbeat. Returns `error`, or
+    /// ends the grant if the server has seen a newer leader.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "after any other error, the server can take replicas")]
+    fn suspect_if_unusable(&self, server: ServerId, error: Error) -> Result<Error, Setback> {
+        match error {
+            Error::StaleTerm { .. } => Err(Setback::End(Error::NotLeader { leader: None })),
+            error @ (Error::Unavailable { .. } | Error::WrongServer { .. } | Error::DiskFull { .. }) => {
+                self.context.soft.with(|cluster, _, _| cluster.mark_suspect(server));
+                Ok(error)
+            }
+            error => Ok(error),
+        }
+    }
+
+    /// Decides which server is at fault when the primary of a pending grant returns an error: the member that the
+    /// error names, or the primary itself.
+    async fn blame_server(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        pending: &PendingGrant,
+        error: Error,
+    ) -> Setback {
+        let primary = pending.primary;
+        if matches!(error, Error::CutOff { .. }) {
+            let PendingGrant { members, base, .. } = pending;
+            let failed =
+                self.context.servers.find_cut_off_servers(reign, chunk.handle, members, base, primary).await;
+            return Setback::Members(failed.into_iter().map(|server| (server, error.clone())).collect());
+        }
+        if let Error::MemberFailed { server, .. } = error
+            && pending.members.contains(&server)
+        {
+            // A primary that is cut off from the network may report the other members as failed, one by one. So after
+            // it has reported the last one, check whether the primary itself is cut off.
+            let is_last = pending.base.iter().all(|member| *member == primary || *member == server);
+            if is_last && server != primary && chunk.members.len() > 2 {
+                let Chunk { handle, members, .. } = chunk;
+                let failed = self
+                    .context
+                    .servers
+                    .find_cut_off_servers(reign, *handle, members, members, primary)
+                    .await;
+                if failed == BTreeSet::from([primary]) {
+                    return Setback::CutOff(primary, error);
+                }
+            }
+            return Setback::Members(vec![(server, error)]);
+        }
+        match self.suspect_if_unusable(primary, error) {
+            Ok(error) => Setback::Members(vec![(primary, error)]),
+            Err(over) => over,
+        }
+    }
+
+    /// Waits until a server has sent no heartbeat for so long that it counts as dead.
+    async fn wait_until_silent(&self, server: ServerId) {
+        while self.context.soft.with(|cluster, _, now| cluster.is_alive(server, now)) {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Grants: each gives a chunk a new version, its members and a primary (docs/develop/protocol.md, Grant). Leases,
+//! repair and truncation all work through them.
+
+pub(crate) mod driver;
+pub(crate) mod earlier_readers;
+pub(crate) mod fence;
+pub(crate) mod freeze;
+pub(crate) mod older_replicas;
+pub(crate) mod options;
+pub(crate) mod start;

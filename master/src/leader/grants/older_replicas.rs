@@ -1,0 +1,144 @@
+//! Older replicas that are still current (docs/develop/protocol.md, Older replicas): their servers were left out of a
+//! grant, and no client has got a lease since. Such replicas can be in the base of the next grant. So can those on a
+//! disk that has moved from a member to another server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
+use gfs_proto::{Result, pb};
+use parking_lot::Mutex;
+
+use super::options::GrantOptions;
+use crate::cluster::{Cluster, Reign};
+use crate::leader::shared::chunkserver_calls::is_intact;
+use crate::leader::shared::cluster_version::check_level;
+use crate::leader::shared::context::Context;
+use crate::plan::grant_members::WantedMembers;
+use crate::raft::reports::cluster_version::BEFORE_FILES;
+use crate::state::chunks::lease::POINTS_MAX;
+use crate::state::lookup::read;
+use crate::state::{Chunk, Point, View};
+
+/// Maximum number of chunks in `OlderReplicas::origins`.
+const ORIGINS_MAX: usize = 10_000;
+
+/// Finds older replicas that have all data. Tracks the points (version and mutation count) that prove this.
+pub(crate) struct OlderReplicas {
+    context: Arc<Context>,
+    /// By chunk: the version that the members adopted last, and the points (version and mutation count) at which
+    /// older replicas have the same content. If that version is never confirmed, the next grant reuses the points.
+    origins: Mutex<BTreeMap<ChunkHandle, (ChunkVersion, Vec<Point>)>>,
+}
+
+impl OlderReplicas {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, origins: Mutex::default() }
+    }
+
+    /// Records and returns the points (version and mutation count) from which a grant's members took their content. An
+    /// older replica that has reached one of them has all of it. Empty if the primary is too old to report points.
+    pub(crate) fn record_sources(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        reply: &pb::ReconcileReply,
+    ) -> Vec<Point> {
+        let source =
+            Point { version: ChunkVersion::from_raw(reply.source_version), serial: reply.source_serial };
+        if source.version == ChunkVersion::NONE {
+            return Vec::new();
+        }
+        let mut origins = self.origins.lock();
+        let mut sources = match origins.remove(&handle) {
+            // The primary has reconciled this version before: keep the points found then.
+            Some((known, sources)) if known == version => sources,
+            Some((known, sources)) if source == (Point { version: known, serial: 0 }) => sources,
+            Some(_) | None => Vec::new(),
+        };
+        if !sources.contains(&source) && sources.len() < POINTS_MAX {
+            sources.push(source);
+        }
+        debug_assert!((1..=POINTS_MAX).contains(&sources.len()), "the confirm can store all points");
+        if origins.len() >= ORIGINS_MAX {
+            origins.clear();
+        }
+        origins.insert(handle, (version, sources.clone()));
+        sources
+    }
+
+    /// Finds the servers that are not confirmed members but report a replica with all data; returns each with its
+    /// rack. Empty if the grant needs no new members and a confirmed member is current.
+    pub(crate) async fn find_usable(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        options: &GrantOptions,
+        avoid: &BTreeSet<ServerId>,
+    ) -> Result<Vec<(ServerId, String)>> {
+        if check_level(&*self.context.log, BEFORE_FILES).is_err() {
+            return Ok(Vec::new());
+        }
+        let points = read::older_points(&*self.context.log.view(), chunk.handle)?;
+        let is_lost = self.context.soft.with(|cluster, _, _| cluster.has_version_newer_than_state(chunk));
+        let heirs = self.context.soft.with(|cluster, view, now| heirs_of_members(cluster, view, chunk, now));
+        let has_none = points.is_empty() && chunk.version == chunk.confirmed && !is_lost && heirs.is_empty();
+        if has_none || chunk.confirmed == ChunkVersion::NONE {
+            return Ok(Vec::new());
+        }
+        let mut candidates = self.context.soft.with(|cluster, _, now| {
+            let is_enough = options.wanted_members == WantedMembers::Survivors
+                && !cluster.usable_current_members(chunk, avoid, now).is_empty();
+            if is_enough { Vec::new() } else { cluster.non_members_with_whole_replica(chunk, avoid, now) }
+        });
+        let servers: Vec<ServerId> = candidates.iter().map(|(server, _)| *server).collect();
+        let replies = self.context.servers.inspect_replicas(reign, chunk.handle, &servers).await;
+        let mut replies = replies.into_iter();
+        candidates.retain(|(server, _)| {
+            replies.next().and_then(Result::ok).is_some_and(|replica| {
+                // Only members have adopted the confirmed version, and each mutation since has needed all of them.
+                let was_a_members = is_intact(&replica) && replica.adopted == chunk.confirmed.raw();
+                was_a_members && heirs.contains(server) || has_all_acknowledged_data(chunk, &points, &replica)
+            })
+        });
+        Ok(candidates)
+    }
+}
+
+/// The servers that are no members, but have a data directory of a member, and report a whole replica that is not stale.
+pub(crate) fn heirs_of_members(
+    cluster: &Cluster,
+    view: &dyn View,
+    chunk: &Chunk,
+    now: Moment,
+) -> Vec<ServerId> {
+    let directories = |server: ServerId| {
+        let known = read::server_directories(view, server).ok().flatten();
+        known.into_iter().flat_map(|known| known.directories).map(|directory| directory.uuid)
+    };
+    let is_heir = |server: &ServerId| {
+        let replica = cluster.server(*server).and_then(|known| known.replicas.get(chunk.handle));
+        replica.is_some_and(|replica| replica.version >= chunk.confirmed) && {
+            let own: BTreeSet<_> = directories(*server).collect();
+            chunk.members.iter().flat_map(|member| directories(*member)).any(|uuid| own.contains(&uuid))
+        }
+    };
+    let holders = cluster.non_members_with_whole_replica(chunk, &BTreeSet::new(), now);
+    holders.into_iter().map(|(server, _)| server).filter(is_heir).collect()
+}
+
+/// Whether a replica has everything that was ever acknowledged or read.
+// Guard older_by_version: also compare the mutation count. With the right version, a replica may still lack the
+// last mutations.
+pub(crate) fn has_all_acknowledged_data(
+    chunk: &Chunk,
+    points: &[Point],
+    replica: &pb::InspectReplicaReply,
+) -> bool {
+    let is_at = |point: &Point| point.version.raw() == replica.adopted && point.serial <= replica.serial;
+    // A replica that adopted a version after the last confirmed one has everything: its content came from a current
+    // replica, and no client could write since.
+    let is_newer = replica.adopted > chunk.confirmed.raw();
+    is_intact(replica) && (is_newer || points.iter().any(is_at))
+}

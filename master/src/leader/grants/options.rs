@@ -1,0 +1,111 @@
+//! The options of a grant, and the choice of its members.
+
+use std::collections::BTreeSet;
+
+use gfs_proto::Result;
+use gfs_proto::id::{ChunkVersion, ServerId};
+use gfs_proto::time::Moment;
+
+use crate::cluster::Cluster;
+use crate::plan::grant_members::{ChosenMembers, GrantInputs, WantedMembers, choose_members};
+use crate::plan::placement::Candidate;
+use crate::state::Chunk;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct GrantOptions {
+    /// Whether clients may write after the grant. If not, the grant only makes the members equal and readable.
+    pub(crate) writer: bool,
+    pub(crate) wanted_members: WantedMembers,
+    /// Servers that are not to be members.
+    pub(crate) avoid: BTreeSet<ServerId>,
+    /// The only servers that may join; `None` for any.
+    pub(crate) joiners: Option<BTreeSet<ServerId>>,
+    /// Members to remove from the chunk. They stay members until there are enough others.
+    pub(crate) leaves: BTreeSet<ServerId>,
+    /// Whether a client waits for the lease, and may write at once. If no client waits, the replicas that the grant
+    /// leaves out still have all data, and a later grant can use them again.
+    pub(crate) for_client: bool,
+    /// A member that must not be the primary if another can: clients can't reach it, or it is busy sending copies.
+    pub(crate) avoid_as_primary: Option<ServerId>,
+}
+
+impl GrantOptions {
+    /// A grant to the servers that already hold the content.
+    pub(crate) fn new(writer: bool) -> Self {
+        Self {
+            writer,
+            wanted_members: WantedMembers::Survivors,
+            avoid: BTreeSet::new(),
+            joiners: None,
+            leaves: BTreeSet::new(),
+            for_client: false,
+            avoid_as_primary: None,
+        }
+    }
+    /// A grant that allows no writes. It revokes the lease, and makes the members equal and readable.
+    pub(crate) fn read_only() -> Self {
+        Self::new(false)
+    }
+    pub(crate) fn writable() -> Self {
+        Self::new(true)
+    }
+
+    pub(crate) fn avoiding(mut self, avoid: BTreeSet<ServerId>) -> Self {
+        self.avoid = avoid;
+        self
+    }
+}
+
+/// The servers that a grant can use.
+pub(crate) struct AvailableServers<'a> {
+    /// Servers that must not be members.
+    pub(crate) avoid: &'a BTreeSet<ServerId>,
+    /// Servers that are no confirmed members but hold all acknowledged data, with their racks.
+    pub(crate) older: &'a [(ServerId, String)],
+    /// Servers that can take a new replica.
+    pub(crate) candidates: &'a [Candidate],
+}
+
+/// Chooses the members of a grant by what is known of the servers now.
+pub(crate) fn plan_grant(
+    cluster: &Cluster,
+    chunk: &Chunk,
+    options: &GrantOptions,
+    servers: &AvailableServers<'_>,
+    min_replicas: u32,
+    now: Moment,
+) -> Result<ChosenMembers> {
+    let AvailableServers { avoid, older, candidates } = *servers;
+    let mut current = cluster.base_members(chunk, avoid, now);
+    if options.wanted_members != WantedMembers::Survivors {
+        // Drop members whose full report lacks the replica: a live server may have lost it with one disk. Without this
+        // check, only a write would notice the loss.
+        current.retain(|(server, _)| cluster.may_have_replica(*server, chunk.handle));
+    }
+    // Without a current member the chunk is unreadable until this grant ends, so don't spend time on clones.
+    let wanted_members = if current.is_empty() { WantedMembers::Survivors } else { options.wanted_members };
+    // Take only as many older replicas (of former members) as the chunk lacks.
+    let leaves = |server: ServerId| cluster.is_draining(server) || options.leaves.contains(&server);
+    let staying = current.iter().filter(|(server, _)| !leaves(*server)).count();
+    let missing = (chunk.goal as usize).saturating_sub(staying);
+    let older = older.get(..missing).unwrap_or(older);
+    current.extend_from_slice(older);
+    let leaving: Vec<ServerId> =
+        current.iter().map(|(server, _)| *server).filter(|server| leaves(*server)).collect();
+    choose_members(&GrantInputs {
+        handle: chunk.handle,
+        goal: chunk.goal,
+        min_replicas,
+        fresh: chunk.confirmed == ChunkVersion::NONE,
+        pending: chunk.pending.is_some() || !older.is_empty(),
+        current: &current,
+        leaving: &leaving,
+        candidates,
+        primary: chunk.lease.as_ref().map(|lease| lease.primary),
+        avoid_as_primary: options.avoid_as_primary,
+        // Former members may have missed the revocation of a lease. A grant that takes them back allows no writes,
+        // so that they refuse readers with an outdated chunk location before the data changes (trap T15).
+        writer: options.writer && older.is_empty(),
+        wanted_members,
+    })
+}

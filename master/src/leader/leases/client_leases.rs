@@ -1,0 +1,323 @@
+//! Gives leases to clients, and renews them (GFS §3.1).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::time::{Moment, UnixMs};
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
+
+use super::copy_on_write::{ChunkPosition, Copies, chunk_at};
+use super::primaries::Primaries;
+use super::writers::Writers;
+use crate::cluster::Reign;
+use crate::leader::grants::driver::LEASE;
+use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
+use crate::leader::shared::context::Context;
+use crate::state::chunks::write_tracking;
+use crate::state::lookup::read;
+use crate::state::schema::command::ATTRIBUTES_LEVEL;
+use crate::state::{Applied, Chunk, Command, Rejected, View};
+
+/// A lease with less time left than this is renewed before a client gets it.
+const LEASE_LEFT_MIN: Duration = Duration::from_secs(2);
+/// If clients report a primary as unreachable for this long although the leader reaches it, another member
+/// becomes the primary.
+const COMPLAINT_MIN: Duration = Duration::from_secs(4);
+/// Reports of an unreachable primary that are further apart than this are treated as separate problems.
+const COMPLAINT_GAP: Duration = Duration::from_secs(10);
+/// Maximum number of chunks for which reports of unreachable primaries are kept. With more, all reports are forgotten.
+const COMPLAINTS_MAX: usize = 1024;
+
+/// A client's report that a server of its lease has failed. The leader checks it before acting on it (trap T2).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct FailureHint {
+    /// The version of the chunk at which the server failed.
+    pub(crate) version: ChunkVersion,
+    /// The server that failed, if the caller can tell.
+    pub(crate) server: Option<ServerId>,
+}
+
+/// Primaries that clients report as unreachable, although the leader reaches them.
+///
+/// If the primary stayed the same, these clients would fail for ever, although they may reach the other
+/// members. A single report is no reason to act (trap T2), because the client's own network may be at fault.
+/// So another member becomes the primary, at most once in [`COMPLAINT_MIN`], and no server is excluded.
+#[derive(Debug, Default)]
+struct PrimaryComplaints(BTreeMap<ChunkHandle, Complaint>);
+
+#[derive(Debug)]
+struct Complaint {
+    version: ChunkVersion,
+    first: Moment,
+    last: Moment,
+}
+
+impl PrimaryComplaints {
+    /// Returns whether clients have been unable to reach the primary of this version for [`COMPLAINT_MIN`].
+    fn add_and_check_due(&mut self, handle: ChunkHandle, version: ChunkVersion, now: Moment) -> bool {
+        if self.0.len() >= COMPLAINTS_MAX && !self.0.contains_key(&handle) {
+            self.0.clear();
+        }
+        let known = self.0.entry(handle).or_insert(Complaint { version, first: now, last: now });
+        if known.version != version || now.since(known.last) > COMPLAINT_GAP {
+            *known = Complaint { version, first: now, last: now };
+        }
+        known.last = now;
+        let is_enough = now.since(known.first) >= COMPLAINT_MIN;
+        if is_enough {
+            self.0.remove(&handle);
+        }
+        is_enough
+    }
+}
+
+/// A running lease, as clients get it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ClientLease {
+    pub(crate) handle: ChunkHandle,
+    pub(crate) version: ChunkVersion,
+    pub(crate) primary: ServerId,
+    /// All members, the primary first.
+    pub(crate) members: Vec<ServerId>,
+    pub(crate) remaining: Duration,
+}
+
+/// Finds or makes the leases that clients ask for.
+pub(crate) struct Leases {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    primaries: Arc<Primaries>,
+    copies: Arc<Copies>,
+    writers: Arc<Writers>,
+    complaints: Mutex<PrimaryComplaints>,
+}
+
+impl Leases {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        grants: Arc<Grants>,
+        primaries: Arc<Primaries>,
+        copies: Arc<Copies>,
+        writers: Arc<Writers>,
+    ) -> Self {
+        Self { context, grants, primaries, copies, writers, complaints: Mutex::default() }
+    }
+
+    /// Like [`Self::unshare_and_lease_chunk`], but doesn't check that the file is writable, or copy a shared chunk.
+    #[cfg(any(test, fuzzing))]
+    pub(crate) async fn lease_chunk(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        hint: Option<FailureHint>,
+    ) -> Result<ClientLease> {
+        wait_for_grant(handle, self.find_or_grant_lease(reign, handle, hint)).await
+    }
+
+    /// The lease of a file's chunk. A chunk that is shared with a snapshot is copied first (GFS §3.4).
+    /// Fails with [`Error::GrantPending`] if that is slow, or while the file is snapshotted, deleted or truncated.
+    pub(crate) async fn unshare_and_lease_chunk(
+        &self,
+        reign: &Reign,
+        position: ChunkPosition,
+        handle: ChunkHandle,
+        hint: Option<FailureHint>,
+    ) -> Result<ClientLease> {
+        self.check_writable(position.file, handle)?;
+        let finding = async {
+            let own = self.copies.copy_if_shared(reign, position, handle).await?;
+            let hint = hint.filter(|_| own == handle);
+            let leased = self.find_or_grant_lease(reign, own, hint).await?;
+            self.invalidate_older_replicas(&leased).await?;
+            self.expect_writes(position, own).await?;
+            // Record the lease before `check_writable`, so that a deletion after that check finds the lease.
+            self.writers.record_lease(own);
+            self.check_writable(position.file, own)?;
+            // Guard leased_behind_a_copy: while we waited, a snapshot may have been taken, and another writer may have
+            // given the file a copy of the chunk. Then our chunk belongs only to the snapshot, and writes to it would
+            // not appear in the file.
+            let present = chunk_at(&*self.context.log, position)?;
+            if present.handle != own || present.references > 1 {
+                return Err(Error::GrantPending { handle });
+            }
+            Ok(leased)
+        };
+        wait_for_grant(handle, finding).await
+    }
+
+    /// Checks that a client may get a lease on this file: it must not be deleted, nor blocked for a snapshot,
+    /// deletion or truncation. This is the last check before the client is answered, so a deletion that comes
+    /// later finds the lease in the state.
+    fn check_writable(&self, file: EntryId, handle: ChunkHandle) -> Result<()> {
+        if self.writers.is_blocked(file) {
+            return Err(Error::GrantPending { handle });
+        }
+        // Guard T17: no write to a deleted file is acknowledged.
+        if read::has_path_or_is_held(&*self.context.log.view(), file)? {
+            return Ok(());
+        }
+        Err(Rejected::NoSuchEntry { entry: file }.into())
+    }
+
+    /// Marks the replicas of former members as stale. Must come before a client gets a lease and may write.
+    // Guard told_before_forgotten: otherwise a former member's replica could replace one with acknowledged writes.
+    async fn invalidate_older_replicas(&self, leased: &ClientLease) -> Result<()> {
+        let ClientLease { handle, version, .. } = *leased;
+        if read::older_points(&*self.context.log.view(), handle)?.is_empty() {
+            return Ok(());
+        }
+        let leases = vec![(handle, version)];
+        let expires_at = self.context.clock.wall().plus(LEASE);
+        let applied =
+            self.context.log.propose(Command::ExtendLeases { leases: leases.clone(), expires_at }).await??;
+        if applied == (Applied::Extended { leases }) { Ok(()) } else { Err(Error::GrantPending { handle }) }
+    }
+
+    /// Tells the state that clients may write a chunk. Must come before a client gets a lease: if both the client and
+    /// the primary were killed, the masters would otherwise not notice that the file has changed.
+    async fn expect_writes(&self, position: ChunkPosition, handle: ChunkHandle) -> Result<()> {
+        let ChunkPosition { file, index } = position;
+        let is_expected = {
+            let view = self.context.log.view();
+            read::cluster_level(&*view)? < ATTRIBUTES_LEVEL
+                || write_tracking::expects_writes(&*view, handle, file)?
+        };
+        if !is_expected {
+            self.context.log.propose(Command::ExpectWrites { file, index, handle }).await??;
+        }
+        Ok(())
+    }
+
+    async fn find_or_grant_lease(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        hint: Option<FailureHint>,
+    ) -> Result<ClientLease> {
+        let mut avoid = BTreeSet::new();
+        let mut avoid_as_primary = None;
+        if let Some(leased) = self.running_lease(handle)? {
+            let Some(hint) = hint.filter(|hint| hint.version == leased.version) else { return Ok(leased) };
+            match self.verify_failure_hint(reign, &leased, hint.server).await {
+                Some(failed) => avoid = failed,
+                None if hint.server == Some(leased.primary)
+                    && leased.members.len() > 1
+                    && self.complaints.lock().add_and_check_due(
+                        handle,
+                        hint.version,
+                        self.context.clock.moment(),
+                    ) =>
+                {
+                    tracing::info!(%handle, primary = %leased.primary, "clients can't reach the primary: choosing another");
+                    avoid_as_primary = hint.server;
+                }
+                None => return Ok(leased),
+            }
+        }
+        if let Some(leased) = self.renew_expired_lease(reign, handle, &mut avoid).await? {
+            return Ok(leased);
+        }
+        for _ in 0..GRANTS_MAX {
+            let options = GrantOptions {
+                avoid: avoid.clone(),
+                for_client: true,
+                avoid_as_primary,
+                ..GrantOptions::writable()
+            };
+            self.grants.run_or_await_grant(reign, handle, options).await?;
+            if let Some(leased) = self.running_lease(handle)? {
+                return Ok(leased);
+            }
+        }
+        Err(Error::GrantPending { handle })
+    }
+
+    /// The running lease, if its primary is alive.
+    fn running_lease(&self, handle: ChunkHandle) -> Result<Option<ClientLease>> {
+        let chunk = self.context.chunk(handle)?;
+        Ok(confirmed_lease(&chunk, self.context.clock.wall()).filter(|leased| {
+            leased.remaining >= LEASE_LEFT_MIN && self.context.servers.is_responsive(leased.primary)
+        }))
+    }
+
+    /// Extends an expired lease if there was no new grant and its primary is still active. This is cheaper than a new
+    /// grant and as safe, because the correctness of writes doesn't depend on clocks. If the primary reports a failed
+    /// member, that server is added to `avoid`.
+    async fn renew_expired_lease(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        avoid: &mut BTreeSet<ServerId>,
+    ) -> Result<Option<ClientLease>> {
+        let chunk = self.context.chunk(handle)?;
+        let expired = confirmed_lease(&chunk, self.context.clock.wall()).filter(|leased| {
+            leased.remaining < LEASE_LEFT_MIN && self.context.servers.is_responsive(leased.primary)
+        });
+        let Some(ClientLease { version, primary, .. }) = expired else { return Ok(None) };
+        if let Err(error) = self.context.servers.activate_primary(reign, primary, handle, version).await {
+            if matches!(error, Error::MemberFailed { .. } | Error::CutOff { .. }) {
+                avoid.append(&mut self.primaries.servers_to_leave_out(reign, handle, primary, error).await);
+            }
+            return Ok(None);
+        }
+        let expires_at = self.context.clock.wall().plus(LEASE);
+        self.context
+            .log
+            .propose(Command::ExtendLeases { leases: vec![(handle, version)], expires_at })
+            .await??;
+        self.running_lease(handle)
+    }
+
+    /// Checks a client's report that a lease failed. Returns `None` if the lease is good. Otherwise returns
+    /// the servers to leave out of the next grant; the set is empty if the primary has only restarted.
+    async fn verify_failure_hint(
+        &self,
+        reign: &Reign,
+        leased: &ClientLease,
+        accused: Option<ServerId>,
+    ) -> Option<BTreeSet<ServerId>> {
+        let ClientLease { primary, handle, version, .. } = *leased;
+        if let Err(failed) = self.primaries.check_primary(reign, primary, handle, version).await {
+            return Some(failed);
+        }
+        let accused = accused.filter(|server| *server != primary && leased.members.contains(server))?;
+        if self.context.servers.answers_probe(reign, accused).await {
+            None
+        } else {
+            Some(BTreeSet::from([accused]))
+        }
+    }
+
+    /// Time left of the lease that `primary` uses; `None` if this server has no lease. Guard T43: nothing is
+    /// extended while a new grant is pending.
+    pub(crate) fn remaining_lease_time(
+        &self,
+        view: &dyn View,
+        primary: ServerId,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+    ) -> Option<Duration> {
+        let chunk = read::chunk(view, handle).ok()?;
+        let leased = confirmed_lease(&chunk, self.context.clock.wall())?;
+        let is_same = leased.primary == primary && leased.version == version;
+        (is_same && !leased.remaining.is_zero()).then_some(leased.remaining)
+    }
+}
+
+/// The confirmed lease of a chunk, unless a new grant is pending.
+fn confirmed_lease(chunk: &Chunk, wall: UnixMs) -> Option<ClientLease> {
+    let lease = chunk.lease.as_ref().filter(|_| chunk.pending.is_none())?;
+    let mut members = chunk.members.clone();
+    members.sort_by_key(|server| *server != lease.primary);
+    Some(ClientLease {
+        handle: chunk.handle,
+        version: chunk.confirmed,
+        primary: lease.primary,
+        members,
+        remaining: lease.expires_at.since(wall).min(LEASE),
+    })
+}

@@ -1,0 +1,273 @@
+//! Copies a chunk under a new handle: before a chunk that a snapshot shares is written (GFS §3.4;
+//! docs/develop/decisions/0013), and when a truncation shortens it. Each server of the chunk copies its own replica.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result, fault, pb};
+use parking_lot::Mutex;
+
+use crate::cluster::Reign;
+use crate::leader::busy_error;
+use crate::leader::files::snapshot::explain_if_frozen;
+use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::start::Grants;
+use crate::leader::shared::context::Context;
+use crate::leader::shared::interfaces::Log;
+use crate::leader::shared::single_flight::{OutcomeReceiver, SharedTasks, wait_for_outcome};
+use crate::state::lookup::read;
+use crate::state::namespace::large_snapshot;
+use crate::state::schema::reply::GrantRule;
+use crate::state::{Applied, Chunk, Command, Rejected};
+
+/// Maximum number of copies under way at one time. For each copy, every server of the chunk reads and writes a replica.
+const COPIES_MAX: usize = 64;
+/// Maximum number of handles reserved for unfinished copies. The sweep (garbage collection) keeps their replicas,
+/// because the state may get these chunks later.
+const RESERVED_MAX: usize = 10_000;
+/// Maximum number of chunks made by copy on write or truncation whose first grant one tick retries.
+const DETACHED_MAX: usize = 256;
+
+/// The place of a chunk: its file and its index in that file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct ChunkPosition {
+    pub(crate) file: EntryId,
+    pub(crate) index: ChunkIndex,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopySource<'a> {
+    pub(crate) chunk: &'a Chunk,
+    /// The version that the chunk's servers have stored.
+    pub(crate) version: ChunkVersion,
+    /// How many bytes to copy from the beginning; `None` copies all.
+    pub(crate) length: Option<u32>,
+    /// The file and index at which the copy replaces the original.
+    pub(crate) position: ChunkPosition,
+}
+
+pub(crate) fn chunk_at(log: &dyn Log, position: ChunkPosition) -> Result<Chunk> {
+    let ChunkPosition { file, index } = position;
+    let chunks = read::file_chunks(&*log.view(), file, index, 1)?;
+    let missing = || Error::NotFound { what: format!("chunk {index} of file {file}") };
+    chunks.into_iter().next().map(|(_, chunk)| chunk).ok_or_else(missing)
+}
+
+pub(crate) struct Copies {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    running: SharedTasks<ChunkPosition, ()>,
+    /// Handles of unfinished copies. Their replicas are not garbage, although the state has no such chunk (trap T16).
+    reserved: Mutex<BTreeSet<ChunkHandle>>,
+    /// Chunks made by copy on write or truncation that still referred to their original at the last tick.
+    attached: Mutex<BTreeSet<ChunkHandle>>,
+}
+
+impl Copies {
+    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Self {
+        let running = SharedTasks::new(context.tasks.clone());
+        Self { context, grants, running, reserved: Mutex::default(), attached: Mutex::default() }
+    }
+
+    /// Releases the handles that were reserved for copies in earlier reigns. That is safe: a new leader applies the
+    /// log before its first sweep, so the sweep sees which of those copies were committed.
+    pub(crate) fn begin_reign(&self) {
+        self.reserved.lock().clear();
+    }
+
+    /// Whether a copy under this handle may be under way.
+    pub(crate) fn is_reserved(&self, handle: ChunkHandle) -> bool {
+        self.reserved.lock().contains(&handle)
+    }
+
+    /// Releases a handle, because the copy under this handle is in the state or never will be.
+    pub(crate) fn release_handle(&self, handle: ChunkHandle) {
+        self.reserved.lock().remove(&handle);
+    }
+
+    /// The chunk at an index of a file. If other files share the chunk, it is copied first, and the copy is returned.
+    ///
+    /// # Cancel safety
+    /// The copy continues without the caller.
+    pub(crate) async fn copy_if_shared(
+        self: &Arc<Self>,
+        reign: &Reign,
+        position: ChunkPosition,
+        handle: ChunkHandle,
+    ) -> Result<ChunkHandle> {
+        // Don't trust `handle`: if the client has repeated a request, the handle comes from the saved first reply. The
+        // chunk may have been copied on write since, and the old handle may now belong only to the snapshot.
+        let present = chunk_at(&*self.context.log, position)?;
+        if present.references < 2 {
+            return Ok(present.handle);
+        }
+        // Fail early: check that the state would accept the copy.
+        {
+            let view = self.context.log.view();
+            large_snapshot::check_not_frozen(&*view, position.file)
+                .map_err(|rejected| explain_if_frozen(&*view, rejected))?;
+        }
+        wait_for_outcome(self.start_copy(reign, position)?).await?;
+        let chunk = chunk_at(&*self.context.log, position)?;
+        // By now, another snapshot may share the new chunk.
+        if chunk.references < 2 { Ok(chunk.handle) } else { Err(Error::GrantPending { handle }) }
+    }
+
+    fn start_copy(self: &Arc<Self>, reign: &Reign, position: ChunkPosition) -> Result<OutcomeReceiver<()>> {
+        let copies = self.clone();
+        let own_reign = reign.clone();
+        let copy = async move {
+            let ChunkPosition { file, index } = position;
+            let copied = copies.copy_on_write(&own_reign, position).await;
+            copied
+                .inspect_err(|error| tracing::debug!(%file, %index, %error, "copying a shared chunk failed"))
+        };
+        let is_full = |running| running >= COPIES_MAX || self.reserved.lock().len() >= RESERVED_MAX;
+        let outcome = self.running.join_or_spawn(reign, position, is_full, copy);
+        outcome.ok_or_else(|| busy_error("the leader", "too many chunks are being copied"))
+    }
+
+    /// Copies a shared chunk locally on each of its servers. In the file, the copy replaces the shared chunk.
+    async fn copy_on_write(&self, reign: &Reign, position: ChunkPosition) -> Result<()> {
+        let mut shared = chunk_at(&*self.context.log, position)?;
+        if shared.references < 2 {
+            return Ok(());
+        }
+        // This also waits for other grants of the chunk, such as those of a repair or of another file's copy on write.
+        self.grants.revoke_lease(reign, shared.handle).await?;
+        shared = self.context.chunk(shared.handle)?;
+        let copy = self.reserve_handle().await?;
+        let proposed = self.copy_and_commit(reign, position, &shared, copy).await;
+        // If the outcome of the command is unknown, the copy may still enter the state. So its handle stays reserved.
+        if !matches!(proposed, Err(Error::Unavailable { .. })) {
+            self.release_handle(copy);
+        }
+        proposed?;
+        tracing::debug!(old = %shared.handle, %copy, file = %position.file, index = %position.index, "shared chunk copied");
+        Ok(())
+    }
+
+    /// Reserves a handle before any server makes a copy, so that the sweep does not delete the copies as garbage.
+    pub(crate) async fn reserve_handle(&self) -> Result<ChunkHandle> {
+        let reserved = self.context.log.propose(Command::ReserveChunk {}).await??;
+        let Applied::Reserved { handle: copy } = reserved else { return Err(Error::internal(reserved)) };
+        self.reserved.lock().insert(copy);
+        fault::try_reach("leader::copy_reserved").await?;
+        Ok(copy)
+    }
+
+    async fn copy_and_commit(
+        &self,
+        reign: &Reign,
+        position: ChunkPosition,
+        shared: &Chunk,
+        copy: ChunkHandle,
+    ) -> Result<()> {
+        // Trap T16: only confirmed members with a whole replica make a copy.
+        let (holders, since) = self
+            .context
+            .soft
+            .with(|cluster, _, now| (cluster.usable_current_members(shared, &BTreeSet::new(), now), now));
+        let holders: Vec<ServerId> = holders.into_iter().map(|(server, _)| server).collect();
+        let original = CopySource { chunk: shared, version: shared.version, length: None, position };
+        let members = self.copy_replicas(reign, original, copy, &holders).await?;
+        let ChunkPosition { file, index } = position;
+        let Chunk { handle: old, version, .. } = *shared;
+        fault::try_reach("leader::copied").await?;
+        let command = Command::CopyChunk { file, index, old, version, copy, members: members.clone() };
+        match self.context.log.propose(command).await? {
+            // The chunk has changed since it was copied. The caller tries again with the new content.
+            Err(
+                Rejected::Frozen { .. }
+                | Rejected::VersionMismatch { .. }
+                | Rejected::NoSuchChunk { .. }
+                | Rejected::BadGrant { rule: GrantRule::Copy {} | GrantRule::BaseConfirmed {} },
+            ) => return Err(Error::GrantPending { handle: old }),
+            decided => decided.map(drop)?,
+        }
+        self.record_copy_holders(copy, &members, since);
+        Ok(())
+    }
+
+    /// Tells the soft state which servers have made a copy. Otherwise the chunk would seem lost until they report it.
+    pub(crate) fn record_copy_holders(&self, copy: ChunkHandle, members: &[ServerId], since: Moment) {
+        self.context.soft.with(|cluster, view, now| {
+            cluster.record_adoption(copy, ChunkVersion::NONE.next(), members, since);
+            cluster.refresh_chunk(copy, view, now);
+        });
+    }
+
+    /// Lets the given servers copy their replicas of a chunk, and returns the servers that succeeded. Each
+    /// server checks the version and the checksums itself.
+    pub(crate) async fn copy_replicas(
+        &self,
+        reign: &Reign,
+        original: CopySource<'_>,
+        copy: ChunkHandle,
+        holders: &[ServerId],
+    ) -> Result<Vec<ServerId>> {
+        let CopySource { chunk, version, length, position: ChunkPosition { file, index } } = original;
+        let copied = futures::future::join_all(holders.iter().map(|server| {
+            let request = pb::CopyReplicaRequest {
+                head: None,
+                handle: chunk.handle.raw(),
+                version: version.raw(),
+                copy: copy.raw(),
+                copy_version: ChunkVersion::NONE.next().raw(),
+                length,
+                file: file.raw(),
+                index: index.raw(),
+            };
+            self.context.servers.copy_replica(reign, *server, request)
+        }))
+        .await;
+        let mut members = Vec::new();
+        for (server, copied) in holders.iter().zip(copied) {
+            match copied {
+                Ok(copied) if length.is_none_or(|length| copied == length) => members.push(*server),
+                Ok(_) => {
+                    let what =
+                        format!("chunkserver {server} runs a release that can't truncate files: upgrade it");
+                    return Err(Error::NotUpgraded { what });
+                }
+                Err(Error::StaleTerm { .. }) => return Err(Error::NotLeader { leader: None }),
+                Err(error) => tracing::debug!(%server, %copy, %error, "chunkserver failed to copy a replica"),
+            }
+        }
+        // The copy must be on enough disks (docs/develop/decisions/0009). Servers that hold an older replica of the
+        // chunk don't count, because they make no copy.
+        let enough = chunk.goal.min(read::min_replicas(&*self.context.log.view())?);
+        let copies = u32::try_from(members.len()).unwrap_or(u32::MAX);
+        if copies < enough {
+            return Err(Error::NotEnoughServers { wanted: enough, alive: copies });
+        }
+        if members.len() < chunk.members.len().min(2) {
+            return Err(Error::NoReplica { handle: chunk.handle });
+        }
+        Ok(members)
+    }
+
+    /// Starts the first grant of a chunk made by copy on write or truncation. Until this grant, the copy refers to
+    /// the original chunk, and that keeps the original from being deleted.
+    pub(crate) fn start_detaching_copy(&self, reign: &Reign, copy: ChunkHandle) {
+        let grants = self.grants.clone();
+        let reign = reign.clone();
+        self.context.tasks.spawn(async move {
+            let granted = grants.run_or_await_grant(&reign, copy, GrantOptions::read_only()).await;
+            if let Err(error) = granted {
+                tracing::debug!(%copy, %error, "no grant for a chunk's copy: it still refers to the old chunk");
+            }
+        });
+    }
+
+    /// Retries the first grant of chunks made by copy on write or truncation that have referred to their original
+    /// since the last tick. The earlier attempt has failed, perhaps because servers were down.
+    pub(crate) fn detach_remaining_copies(&self, reign: &Reign) -> Result<()> {
+        let copies = read::copies_with_origin(&*self.context.log.view(), DETACHED_MAX)?;
+        let before = std::mem::replace(&mut *self.attached.lock(), copies.clone());
+        copies.intersection(&before).for_each(|copy| self.start_detaching_copy(reign, *copy));
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! `gfs fsck --accept`: an operator decides which partial replica becomes a chunk's content, if no replica is known to
+//! be whole (docs/develop/decisions/0020). Inspects the replicas, checks that the decision is allowed, and drives its grant.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
+use gfs_proto::{Error, Result, pb};
+
+use crate::cluster::Reign;
+use crate::leader::files::lengths::Lengths;
+use crate::leader::grants::older_replicas::has_all_acknowledged_data;
+use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::start::{GRANTS_MAX, Grants, wait_for_grant};
+use crate::leader::shared::context::Context;
+use crate::state::Chunk;
+use crate::state::lookup::read;
+
+pub(crate) struct OperatorDecisions {
+    context: Arc<Context>,
+    grants: Arc<Grants>,
+    lengths: Arc<Lengths>,
+}
+
+impl OperatorDecisions {
+    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>, lengths: Arc<Lengths>) -> Self {
+        Self { context, grants, lengths }
+    }
+
+    /// Checks that an operator may make one server's replica the chunk's content: no replica may be whole.
+    /// Returns whether the chosen replica is an older one, from before the last confirmed grant.
+    ///
+    /// Asks the servers again, because their reports may be old. The check can't become outdated: a replica becomes
+    /// whole only through a new grant, and a new grant cancels the operator's decision.
+    pub(crate) async fn check_decision_and_is_older(
+        &self,
+        reign: &Reign,
+        chunk: &Chunk,
+        server: ServerId,
+        given_up: &BTreeSet<ServerId>,
+    ) -> Result<bool> {
+        let handle = chunk.handle;
+        let members = &chunk.members;
+        let refuse = |what: String| Err(Error::bad_argument(what));
+        if chunk.confirmed == ChunkVersion::NONE {
+            return refuse(format!("{handle} was never written: there is nothing to decide"));
+        }
+        if let Some(other) = given_up.iter().find(|other| !members.contains(other) || **other == server) {
+            return refuse(format!("can't give up {other}: name a member of {handle} other than {server}"));
+        }
+        let points = read::older_points(&*self.context.log.view(), handle)?;
+        let mut older = false;
+        let asked: BTreeSet<ServerId> = members.iter().copied().chain([server]).collect();
+        let asked: Vec<ServerId> = asked.into_iter().collect();
+        let replies = self.context.servers.inspect_replicas(reign, handle, &asked).await;
+        let has_nothing = |(other, reply): (&ServerId, &Result<pb::InspectReplicaReply>)| {
+            *other == server && reply.as_ref().is_ok_and(|replica| !replica.present)
+        };
+        if !members.contains(&server) && asked.iter().zip(&replies).any(has_nothing) {
+            return refuse(format!("{server} has no replica of {handle}, whose members are {members:?}"));
+        }
+        for (other, reply) in asked.iter().zip(replies) {
+            let is_member = members.contains(other);
+            match reply {
+                Ok(replica)
+                    if (is_member && is_whole(chunk, &replica))
+                        || has_all_acknowledged_data(chunk, &points, &replica) =>
+                {
+                    return refuse(format!(
+                        "{other} has a whole replica of {handle}: repair needs no decision"
+                    ));
+                }
+                Ok(replica) if *other == server => {
+                    if let Some(reason) = reason_to_refuse(&replica) {
+                        return refuse(format!(
+                            "{handle}: the replica on {server} can't be accepted: {reason}"
+                        ));
+                    }
+                    older = !is_member || replica.adopted < chunk.confirmed.raw();
+                }
+                Ok(_) => {}
+                Err(error) if *other == server => return Err(Error::unavailable(error)),
+                Err(_) if given_up.contains(other) => {}
+                Err(error) => {
+                    return refuse(format!(
+                        "{other} may have a whole replica of {handle} and does not answer ({error}): \
+                         bring it back, or, if it is lost for good, add --given-up {other}"
+                    ));
+                }
+            }
+        }
+        Ok(older)
+    }
+
+    /// Carries out the grant that an operator's decision has prepared. After [`Error::GrantPending`], the grant
+    /// continues in the background.
+    pub(crate) async fn carry_out_decision(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+    ) -> Result<()> {
+        let driving = async {
+            for _ in 0..GRANTS_MAX {
+                let chunk = self.context.chunk(handle)?;
+                if chunk.confirmed >= version {
+                    if let Err(error) = self.lengths.record_accepted_length(reign, handle).await {
+                        tracing::debug!(%handle, %error, "chunk length not known yet");
+                    }
+                    return Ok(());
+                }
+                if chunk.version != version {
+                    // Another grant was prepared meanwhile, so the operator's decision no longer applies.
+                    return Err(Error::bad_argument(format!(
+                        "{handle} got version {} before the decision was carried out: check the chunk again",
+                        chunk.version
+                    )));
+                }
+                self.grants.run_or_await_grant(reign, handle, GrantOptions::read_only()).await?;
+            }
+            Err(Error::GrantPending { handle })
+        };
+        wait_for_grant(handle, driving).await
+    }
+}
+
+/// Whether a confirmed member holds everything that was acknowledged. If one does, no other replica can be accepted.
+fn is_whole(chunk: &Chunk, replica: &pb::InspectReplicaReply) -> bool {
+    replica.present && replica.version >= chunk.confirmed.raw() && !replica.partial && !replica.corrupt
+}
+
+/// Why a replica can't be accepted; `None` if it can.
+fn reason_to_refuse(replica: &pb::InspectReplicaReply) -> Option<&'static str> {
+    if !replica.present {
+        return Some("it does not exist");
+    }
+    if replica.corrupt {
+        return Some("it is damaged");
+    }
+    (replica.adopted == ChunkVersion::NONE.raw())
+        .then_some("it has dropped its old content and has not received the new content yet")
+}

@@ -1,0 +1,8 @@
+//! Gives each chunk the wanted number of current replicas, on the right servers.
+
+pub(crate) mod fsck_accept;
+pub(crate) mod lost_chunks;
+pub(crate) mod priorities;
+pub(crate) mod rebalance;
+pub(crate) mod repairer;
+pub(crate) mod restored_replicas;

@@ -1,0 +1,368 @@
+//! Decides what repair does next: first chunks that can't be read, then those with the fewest replicas, then
+//! surplus replicas, then moves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gfs_proto::Result;
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::time::{Moment, UnixMs};
+
+use super::repairer::{RepairJob, RepairPurpose, Repairer, Repairs};
+use crate::cluster::{Cluster, Drain, is_only_in_trash};
+use crate::leader::grants::older_replicas::heirs_of_members;
+use crate::leader::grants::options::{AvailableServers, GrantOptions, plan_grant};
+use crate::plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
+use crate::plan::grant_members::ChosenMembers;
+use crate::plan::placement::{self, Candidate};
+use crate::plan::repair::{self, BACKOFFS_MAX, RepairBackoffs, RepairRank, RepairStage};
+use crate::state::lookup::read;
+use crate::state::{Chunk, View};
+
+/// A repair holds up less urgent repairs for at most this long, so that a stuck repair does not stop all others.
+const STAGE_PATIENCE: Duration = Duration::from_secs(30);
+/// Maximum number of chunks that one step examines. This is twice the number of chunks that can be in backoff
+/// after a failed repair, so a step always gets past those.
+const SEARCHED_MAX: usize = 2 * BACKOFFS_MAX;
+/// A step ends when it has found this many chunks that belong only to deleted files. They are repaired last.
+const DELETED_MAX: usize = 1024;
+
+/// The repair rate is divided by this number for rebalancing, which is not urgent.
+const BALANCE_PART: u64 = 10;
+
+/// Plans the repairs that begin in one step.
+pub(crate) struct RepairPlanner<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) view: &'a dyn View,
+    pub(crate) now: Moment,
+    pub(crate) wall: UnixMs,
+    /// Servers that can take replicas.
+    candidates: Vec<Candidate>,
+    traffic: &'a mut CopyTraffic,
+    bytes_per_second: u64,
+    /// Number of replicas that a write needs.
+    min_replicas: u32,
+    jobs: Vec<(ChunkHandle, RepairJob)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PlanOutcome {
+    Planned,
+    /// The servers that are needed are busy with other copies: try again later.
+    Later,
+    /// No server can take a replica.
+    Impossible,
+}
+
+pub(crate) struct RepairRequest {
+    pub(crate) purpose: RepairPurpose,
+    /// Members that lose their replica.
+    pub(crate) leaves: BTreeSet<ServerId>,
+    /// The only server that may get a new replica; `None` for any.
+    pub(crate) joins: Option<ServerId>,
+}
+
+impl From<RepairPurpose> for RepairRequest {
+    fn from(purpose: RepairPurpose) -> Self {
+        Self { purpose, leaves: BTreeSet::new(), joins: None }
+    }
+}
+
+impl RepairPlanner<'_> {
+    /// Plans a repair of a chunk, unless the servers that it needs are busy with other copies.
+    pub(crate) fn plan_repair(&mut self, handle: ChunkHandle, wanted: RepairRequest) -> PlanOutcome {
+        let RepairRequest { purpose, leaves, joins } = wanted;
+        if self.traffic.free_slots() == 0 || self.jobs.iter().any(|(planned, _)| *planned == handle) {
+            return PlanOutcome::Later;
+        }
+        let Some(chunk) = self.chunk_unless_deleted(handle) else { return PlanOutcome::Later };
+        for candidate in &mut self.candidates {
+            let is_meant = joins.is_none_or(|joins| joins == candidate.server);
+            candidate.busy =
+                !is_meant || !self.traffic.can_start_copy(candidate.server, Direction::In, self.now);
+        }
+        // The same members are chosen whether or not the grant allows writes, so plan a grant without writes.
+        let mut options =
+            GrantOptions { wanted_members: purpose.wanted_members(), leaves, ..GrantOptions::read_only() };
+        let servers = AvailableServers { avoid: &BTreeSet::new(), older: &[], candidates: &self.candidates };
+        let choose = |options: &GrantOptions| {
+            plan_grant(self.cluster, &chunk, options, &servers, self.min_replicas, self.now)
+        };
+        let Ok(mut choice) = choose(&options) else {
+            let is_any_busy = self.candidates.iter().any(|candidate| candidate.busy);
+            return if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible };
+        };
+        let can_send = |choice: &ChosenMembers| {
+            choice.joiners().is_empty()
+                || self.traffic.can_start_copy(choice.primary, Direction::Out, self.now)
+        };
+        let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > self.wall);
+        if !can_send(&choice) && !is_leased {
+            // The primary already sends as many copies as it may. No client has a lease that names this
+            // primary, so another member can take its place and send the content.
+            options.avoid_as_primary = Some(choice.primary);
+            choice = choose(&options).unwrap_or(choice);
+        }
+        if !can_send(&choice) {
+            return PlanOutcome::Later;
+        }
+        let copy = PlannedCopy {
+            from: choice.primary,
+            to: choice.joiners(),
+            bytes: self.cluster.chunk_length(&chunk).into(),
+        };
+        let GrantOptions { leaves, avoid_as_primary, .. } = options;
+        self.add_job(handle, RepairJob { purpose, copy, leaves, avoid_as_primary, began: self.now });
+        PlanOutcome::Planned
+    }
+
+    /// The soft state may not know yet that a chunk was deleted. The step must go on nevertheless: the repairs that it
+    /// has planned already hold their share of the traffic until they end.
+    fn chunk_unless_deleted(&self, handle: ChunkHandle) -> Option<Chunk> {
+        read::chunk(self.view, handle).ok()
+    }
+
+    fn add_job(&mut self, handle: ChunkHandle, job: RepairJob) {
+        let part = if job.purpose == RepairPurpose::Balance { BALANCE_PART } else { 1 };
+        self.traffic.start_copy(&job.copy, self.bytes_per_second / part, self.now);
+        self.jobs.push((handle, job));
+    }
+}
+
+/// The next chunks with too few replicas, the most urgent first. The callback `failures` returns how often a
+/// chunk's repair has failed, or `None` if the chunk can't be repaired now.
+fn next_weak_chunks_marking_trash(
+    cluster: &mut Cluster,
+    view: &dyn View,
+    lost_after: Duration,
+    now: Moment,
+    passed: &mut usize,
+    failures: impl Fn(&Cluster, RepairRank, ChunkHandle) -> Option<u32>,
+) -> Vec<(RepairRank, ChunkHandle)> {
+    let mut fresh = Vec::new();
+    let mut failed = Vec::new();
+    let mut deleted = Vec::new();
+    let mut looked_at = 0;
+    for (rank, handle) in cluster.chunks_due_for_repair(lost_after, now).skip(*passed).take(SEARCHED_MAX) {
+        if fresh.len() == repair::LOOKED_AT_MAX || deleted.len() == DELETED_MAX {
+            break;
+        }
+        looked_at += 1;
+        let Some(failures) = failures(cluster, rank, handle) else { continue };
+        if !rank.stage.deleted && is_only_in_trash(view, handle) {
+            deleted.push(handle);
+        } else if failures == 0 {
+            fresh.push((rank, handle));
+        } else if failed.len() < repair::LOOKED_AT_MAX {
+            failed.push((rank, handle));
+        }
+    }
+    // Guard unrepairable_first: if none of these chunks can be repaired, the next step skips them.
+    *passed = if looked_at == SEARCHED_MAX && fresh.is_empty() { *passed + looked_at } else { 0 };
+    deleted.into_iter().for_each(|handle| cluster.set_only_in_trash(handle, true));
+    // Of chunks with equal rank, those whose repair has failed come last.
+    fresh.append(&mut failed);
+    fresh.sort_by_key(|(rank, _)| *rank);
+    fresh
+}
+
+/// The next chunks without a current replica, starting at the handle `searched`. Moves `searched` past them for
+/// the next call, or back to the start after the last chunk.
+fn next_unreadable_chunks(cluster: &Cluster, searched: &mut ChunkHandle) -> Vec<ChunkHandle> {
+    let unreadable = cluster.unreadable_chunks().iter_from(*searched).map(|(handle, ())| handle);
+    let unreadable: Vec<ChunkHandle> = unreadable.take(repair::LOOKED_AT_MAX).collect();
+    let last = unreadable.last().filter(|_| unreadable.len() == repair::LOOKED_AT_MAX);
+    *searched = ChunkHandle::from_raw(last.map_or(0, |last| last.raw() + 1));
+    unreadable
+}
+
+/// The next chunks to move off drained servers. A weak chunk must be repaired before it moves, unless its missing
+/// replicas are all on servers in maintenance: repair doesn't replace those.
+fn next_chunks_to_drain(
+    cluster: &Cluster,
+    view: &dyn View,
+    now: Moment,
+    wall: UnixMs,
+    is_eligible: impl Fn(ChunkHandle) -> bool,
+) -> Vec<ChunkHandle> {
+    let may_move = |handle: ChunkHandle, drain: &Drain| {
+        let lease = read::chunk(view, handle).ok().and_then(|chunk| chunk.lease);
+        let is_leased = lease.is_some_and(|lease| lease.expires_at > wall);
+        !is_leased || repair::is_move_due(now.since(drain.since), true)
+    };
+    let chunks = cluster.drains().values().flat_map(|drain| drain.chunks.iter().map(move |at| (*at, drain)));
+    let is_movable = |handle: &ChunkHandle| {
+        cluster.weak_chunks().get(*handle).is_none_or(|weak| weak.live > 0 && !weak.needs_repair())
+    };
+    let open = chunks.take(SEARCHED_MAX).filter(|(handle, _)| is_movable(handle) && is_eligible(*handle));
+    let movable = open.filter(|(handle, drain)| may_move(*handle, drain));
+    movable.map(|(handle, _)| handle).take(repair::LOOKED_AT_MAX).collect()
+}
+
+fn next_misplaced_chunks(
+    cluster: &Cluster,
+    now: Moment,
+    wall: UnixMs,
+    is_eligible: impl Fn(ChunkHandle) -> bool,
+) -> Vec<ChunkHandle> {
+    let misplaced = cluster.misplaced_chunks().iter().take(SEARCHED_MAX).filter(|(handle, known)| {
+        let is_leased = known.leased_until.is_some_and(|end| end > wall);
+        repair::is_move_due(now.since(known.since), is_leased) && is_eligible(**handle)
+    });
+    misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
+}
+
+/// Whether live servers that are not members may hold the whole content of a chunk.
+fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHandle, now: Moment) -> bool {
+    read::chunk(view, handle).is_ok_and(|chunk| {
+        let points = read::older_points(view, handle).unwrap_or_default();
+        (!points.is_empty()
+            || chunk.version > chunk.confirmed
+            || cluster.has_version_newer_than_state(&chunk)
+            || !heirs_of_members(cluster, view, &chunk, now).is_empty())
+            && !cluster.non_members_with_whole_replica(&chunk, &BTreeSet::new(), now).is_empty()
+    })
+}
+
+/// The members to remove from a chunk with too many replicas. The remaining members are certainly whole.
+fn surplus_members(
+    cluster: &Cluster,
+    chunk: &Chunk,
+    candidates: &[Candidate],
+    now: Moment,
+    wall: UnixMs,
+) -> BTreeSet<ServerId> {
+    let mut current = cluster.usable_current_members(chunk, &BTreeSet::new(), now);
+    current.retain(|(server, _)| cluster.has_whole_replica(chunk, *server, now));
+    let lease = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
+    let primary = lease.map(|lease| lease.primary);
+    placement::choose_surplus_members(&current, candidates, chunk.goal, primary, chunk.handle.raw())
+}
+
+impl RepairPlanner<'_> {
+    /// Plans new replicas of weak chunks. `running` is the urgency of the most urgent repair that is under way.
+    fn plan_missing_replicas(
+        &mut self,
+        weak: Vec<(RepairRank, ChunkHandle)>,
+        running: Option<RepairStage>,
+        backoffs: &mut RepairBackoffs,
+    ) {
+        let mut first = running;
+        for (rank, handle) in weak {
+            // Guard third_before_second: less urgent repairs wait for more urgent ones. So every chunk gets its second
+            // replica before any gets its third.
+            if first.is_some_and(|first| first < rank.stage) {
+                break;
+            }
+            match self.plan_repair(handle, RepairPurpose::Add(rank.stage).into()) {
+                PlanOutcome::Planned | PlanOutcome::Later => first = Some(rank.stage),
+                PlanOutcome::Impossible => backoffs.record_failure(handle, self.now),
+            }
+        }
+    }
+
+    fn plan_surplus_removals(&mut self, chunks: Vec<ChunkHandle>, backoffs: &mut RepairBackoffs) {
+        for handle in chunks {
+            let Some(chunk) = self.chunk_unless_deleted(handle) else { continue };
+            let leaves = surplus_members(self.cluster, &chunk, &self.candidates, self.now, self.wall);
+            let wanted = RepairRequest { leaves, ..RepairPurpose::Trim.into() };
+            if wanted.leaves.is_empty() || self.plan_repair(handle, wanted) == PlanOutcome::Impossible {
+                backoffs.record_failure(handle, self.now);
+            }
+        }
+    }
+}
+
+impl Repairer {
+    /// Chooses the chunks to repair now and marks them as under way.
+    pub(crate) fn plan_and_reserve_repairs(&self) -> Result<Vec<(ChunkHandle, RepairJob)>> {
+        let mut repairs = self.repairs.lock();
+        if repairs.traffic.free_slots() == 0 {
+            return Ok(Vec::new());
+        }
+        let jobs = self.context.soft.with(|cluster, view, now| {
+            repairs.backoffs.retain(|handle| {
+                cluster.weak_chunks().contains(handle)
+                    || cluster.misplaced_chunks().contains_key(&handle)
+                    || cluster.over_replicated_chunks().contains(&handle)
+                    || cluster.drains().values().any(|drain| drain.chunks.contains(&handle))
+            });
+            self.plan_repairs(&mut repairs, cluster, view, now)
+        })?;
+        repairs.under_way.extend(jobs.iter().cloned());
+        Ok(jobs)
+    }
+
+    fn plan_repairs(
+        &self,
+        repairs: &mut Repairs,
+        cluster: &mut Cluster,
+        view: &dyn View,
+        now: Moment,
+    ) -> Result<Vec<(ChunkHandle, RepairJob)>> {
+        let Repairs { under_way, traffic, backoffs, searched, passed, balance, .. } = repairs;
+        let wall = self.context.clock.wall();
+        let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+        let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
+        let servers: Vec<ServerId> = candidates.iter().map(|candidate| candidate.server).collect();
+        let failures = |backoffs: &RepairBackoffs, handle: ChunkHandle| {
+            let is_eligible = !under_way.contains_key(&handle) && !self.grants.is_running(handle);
+            is_eligible.then(|| backoffs.failures_unless_paused(handle, now)).flatten()
+        };
+        let lost_after = Duration::from_millis(read::lost_after_ms(view)?);
+        let repair_failures = |cluster: &Cluster, rank: RepairRank, handle| {
+            let can_be_joined = cluster.any_can_take_replica(handle, rank.stage.live, &servers);
+            failures(backoffs, handle).filter(|_| can_be_joined)
+        };
+        let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
+        let cluster = &*cluster;
+        let mut planner = RepairPlanner {
+            cluster,
+            view,
+            now,
+            wall,
+            candidates,
+            traffic,
+            bytes_per_second: read::repair_rate(view)?,
+            min_replicas: read::min_replicas(view)?,
+            jobs: Vec::new(),
+        };
+        // Chunks without a current replica come first: servers that are no longer members may still have the
+        // whole content.
+        for handle in next_unreadable_chunks(cluster, searched) {
+            let is_eligible = planner.traffic.free_slots() > 0 && failures(backoffs, handle).is_some();
+            if is_eligible && is_restorable(cluster, view, handle, now) {
+                let job = RepairJob {
+                    purpose: RepairPurpose::Restore,
+                    copy: PlannedCopy::default(),
+                    leaves: BTreeSet::new(),
+                    avoid_as_primary: None,
+                    began: now,
+                };
+                planner.add_job(handle, job);
+            }
+        }
+        let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
+        planner.plan_missing_replicas(weak, running.filter_map(|job| job.purpose.stage()).min(), backoffs);
+        let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();
+        let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
+        let surplus: Vec<_> =
+            surplus.filter(|handle| is_eligible(*handle)).take(repair::LOOKED_AT_MAX).collect();
+        let mut moved = next_chunks_to_drain(cluster, view, now, wall, is_eligible);
+        moved.extend(next_misplaced_chunks(cluster, now, wall, is_eligible));
+        let moves = under_way.values().filter(|job| job.purpose == RepairPurpose::Balance).count();
+        let is_idle = planner.jobs.is_empty() && moves == under_way.len();
+        let has_other_work = !is_idle || !surplus.is_empty() || !moved.is_empty();
+        let imbalance = balance.measure_imbalance(cluster, under_way, chunk_bytes, now);
+        if !has_other_work {
+            planner.plan_moves(imbalance, balance, moves, chunk_bytes, is_eligible);
+        }
+        planner.plan_surplus_removals(surplus, backoffs);
+        for handle in moved {
+            if planner.plan_repair(handle, RepairPurpose::Move.into()) == PlanOutcome::Impossible {
+                backoffs.record_failure(handle, now);
+            }
+        }
+        Ok(planner.jobs)
+    }
+}

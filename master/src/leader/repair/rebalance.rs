@@ -1,0 +1,204 @@
+//! Rebalancing: when there is nothing to repair, replicas move from chunkservers with more than their share
+//! of bytes to those with less.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::time::{Moment, UnixMs};
+
+use super::priorities::{PlanOutcome, RepairPlanner, RepairRequest};
+use super::repairer::{RepairJob, RepairPurpose};
+use crate::cluster::{Cluster, Server};
+use crate::plan::rebalance::{Imbalance, ServerLoad};
+use crate::state::Chunk;
+use crate::state::lookup::read;
+
+/// Maximum number of moves at one time.
+const MOVES_MAX: usize = 8;
+/// Maximum number of replicas that one step looks at.
+const SEARCHED_MAX: usize = 1000;
+/// How long to ignore a server if none of its replicas can move without leaving a chunk in fewer racks.
+const REST: Duration = Duration::from_secs(15);
+/// While a server has more replicas than this to delete, its load is uncertain, so nothing moves.
+const GARBAGE_MAX: usize = 1000;
+/// How long to measure the speed before estimating the remaining time.
+const MEASURED_MIN: Duration = Duration::from_secs(5);
+
+/// How unevenly the chunkservers are filled.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct RebalanceProgress {
+    /// Number of bytes that have to move.
+    pub(crate) left_bytes: u64,
+    /// How long the moves will take at the present speed, if the speed is known.
+    pub(crate) left_time: Option<Duration>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Rebalancing {
+    /// Set while the servers are unevenly filled.
+    totals: Option<MoveTotals>,
+    /// By server: where to continue the search for replicas that can move.
+    searched: BTreeMap<ServerId, MoveSearch>,
+    /// Servers that are ignored for now because none of their replicas can move, and since when.
+    resting: BTreeMap<ServerId, Moment>,
+}
+
+/// A search for replicas that can move off one server. Each step looks at some of the replicas.
+#[derive(Clone, Copy, Debug, Default)]
+struct MoveSearch {
+    /// The last replica that was examined.
+    last: Option<ChunkHandle>,
+    /// Whether the search has found a replica that can move.
+    found: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct MoveTotals {
+    at: Moment,
+    moved_bytes: u64,
+    left_bytes: u64,
+}
+
+impl Rebalancing {
+    pub(crate) fn count_moved_bytes(&mut self, bytes: u64) {
+        if let Some(totals) = &mut self.totals {
+            totals.moved_bytes = totals.moved_bytes.saturating_add(bytes);
+        }
+    }
+
+    /// Compares how full the servers are. Moves under way count as done. Returns `None` if the servers are evenly
+    /// filled, or if nothing can move now.
+    pub(crate) fn measure_imbalance(
+        &mut self,
+        cluster: &Cluster,
+        under_way: &BTreeMap<ChunkHandle, RepairJob>,
+        chunk_bytes: u32,
+        now: Moment,
+    ) -> Option<Imbalance> {
+        self.resting.retain(|_, since| now.since(*since) < REST);
+        let mut loads = Vec::new();
+        for (id, server) in cluster.servers() {
+            if !server.is_alive(now) || cluster.is_slow_or_draining(*id) {
+                continue;
+            }
+            if !server.has_full_report() || server.denied.len() > GARBAGE_MAX {
+                // This server's load is uncertain, so nothing moves for now.
+                return None;
+            }
+            loads.push(server_load(*id, server));
+        }
+        for job in under_way.values().filter(|job| job.purpose == RepairPurpose::Balance) {
+            for load in &mut loads {
+                if job.leaves.contains(&load.server) {
+                    load.replica_bytes = load.replica_bytes.saturating_sub(job.copy.bytes);
+                } else if job.copy.to.contains(&load.server) {
+                    load.replica_bytes = load.replica_bytes.saturating_add(job.copy.bytes);
+                }
+            }
+        }
+        let imbalance = Imbalance::measure(loads, chunk_bytes, self.totals.is_some());
+        let overfull = imbalance.as_ref().map(Imbalance::overfull_servers).unwrap_or_default();
+        if overfull.iter().all(|server| self.resting.contains_key(server)) {
+            self.totals = None;
+            return None;
+        }
+        let left_bytes = imbalance.as_ref().map_or(0, Imbalance::bytes_to_move);
+        let totals = self.totals.get_or_insert(MoveTotals { at: now, moved_bytes: 0, left_bytes });
+        totals.left_bytes = left_bytes;
+        imbalance
+    }
+
+    /// How much data has to move; `None` if the servers are evenly filled.
+    pub(crate) fn progress(&self, now: Moment) -> Option<RebalanceProgress> {
+        let MoveTotals { at, moved_bytes, left_bytes } = self.totals?;
+        let took = now.since(at);
+        let is_measured = took >= MEASURED_MIN && moved_bytes > 0;
+        let left_time = is_measured.then(|| {
+            let millis = took.as_millis() * u128::from(left_bytes) / u128::from(moved_bytes);
+            Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX))
+        });
+        Some(RebalanceProgress { left_bytes, left_time })
+    }
+}
+
+/// What a server holds, without the replicas that it is about to delete.
+fn server_load(id: ServerId, server: &Server) -> ServerLoad {
+    let length =
+        |handle: &ChunkHandle| server.replicas.get(*handle).map_or(0, |replica| u64::from(replica.length));
+    let garbage: u64 = server.denied.iter().map(length).sum();
+    ServerLoad {
+        server: id,
+        rack: server.rack.clone(),
+        replica_bytes: server.replica_bytes().saturating_sub(garbage),
+        free_bytes: server.space.free_bytes.saturating_add(garbage),
+    }
+}
+
+/// Whether a replica may move now: its chunk needs no repair, and no client can be writing the chunk.
+fn may_move(cluster: &Cluster, chunk: &Chunk, from: ServerId, wall: UnixMs) -> bool {
+    let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
+    let has_other_work = cluster.weak_chunks().contains(chunk.handle)
+        || cluster.misplaced_chunks().contains_key(&chunk.handle)
+        || cluster.over_replicated_chunks().contains(&chunk.handle);
+    chunk.members.contains(&from) && chunk.pending.is_none() && !is_leased && !has_other_work
+}
+
+impl RepairPlanner<'_> {
+    pub(crate) fn plan_moves(
+        &mut self,
+        imbalance: Option<Imbalance>,
+        balance: &mut Rebalancing,
+        under_way: usize,
+        chunk_bytes_max: u32,
+        is_open: impl Fn(ChunkHandle) -> bool,
+    ) {
+        let Some(mut imbalance) = imbalance else { return };
+        let Self { cluster, view, .. } = *self;
+        let mut free_slots = MOVES_MAX.saturating_sub(under_way);
+        let mut searches = SEARCHED_MAX;
+        for from in imbalance.overfull_servers() {
+            let Some(server) = cluster.server(from) else { continue };
+            let mut search = balance.searched.remove(&from).unwrap_or_default();
+            let begin = ChunkHandle::from_raw(search.last.map_or(0, |last| last.raw().saturating_add(1)));
+            for (handle, replica) in server.replicas.iter_from(begin) {
+                if free_slots == 0 || searches == 0 {
+                    break;
+                }
+                searches -= 1;
+                search.last = Some(handle);
+                if replica.length == 0 || replica.length > chunk_bytes_max || !is_open(handle) {
+                    continue;
+                }
+                let chunk = read::chunk(view, handle);
+                let Some(chunk) = chunk.ok().filter(|chunk| may_move(cluster, chunk, from, self.wall)) else {
+                    continue;
+                };
+                let racks = cluster.usable_current_members(&chunk, &BTreeSet::new(), self.now);
+                let Some(to) = imbalance.choose_receiver(from, &racks, replica.length.into()) else {
+                    continue;
+                };
+                search.found = true;
+                let wanted = RepairRequest {
+                    purpose: RepairPurpose::Balance,
+                    leaves: BTreeSet::from([from]),
+                    joins: Some(to),
+                };
+                if self.plan_repair(handle, wanted) == PlanOutcome::Planned {
+                    imbalance.record_move(from, to, replica.length.into());
+                    free_slots -= 1;
+                } else {
+                    // The servers are busy with other copies, so no further move begins in this step.
+                    free_slots = 0;
+                }
+            }
+            if free_slots == 0 || searches == 0 {
+                balance.searched.insert(from, search);
+                break;
+            }
+            if !search.found {
+                balance.resting.insert(from, self.now);
+            }
+        }
+    }
+}

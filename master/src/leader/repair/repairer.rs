@@ -1,0 +1,245 @@
+//! Repair: makes missing replicas (GFS §4.3), removes surplus ones, and moves replicas: off a drained server, to a rack
+//! without a replica of the chunk, or to an emptier server. `agenda.rs` decides what comes next.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result};
+use parking_lot::Mutex;
+
+use super::rebalance::Rebalancing;
+use crate::cluster::Reign;
+use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::start::Grants;
+use crate::leader::leases::writers::is_file_writable;
+use crate::leader::shared::context::Context;
+use crate::plan::copy_limits::{CopyTraffic, PlannedCopy};
+use crate::plan::grant_members::WantedMembers;
+use crate::plan::repair::{RepairBackoffs, RepairStage};
+use crate::state::Chunk;
+
+pub(crate) struct Repairer {
+    pub(crate) context: Arc<Context>,
+    pub(crate) grants: Arc<Grants>,
+    pub(crate) repairs: Mutex<Repairs>,
+}
+
+#[derive(Default)]
+pub(crate) struct Repairs {
+    pub(crate) under_way: BTreeMap<ChunkHandle, RepairJob>,
+    pub(crate) traffic: CopyTraffic,
+    pub(crate) backoffs: RepairBackoffs,
+    pub(crate) balance: Rebalancing,
+    /// Where the next search for chunks without a current replica starts.
+    pub(crate) searched: ChunkHandle,
+    /// How many weak chunks the next search skips, because the last searches could repair none of them.
+    pub(crate) passed: usize,
+    finished: FinishedCounts,
+}
+
+/// While repairs end quickly, the next ones begin after this time, and not only at the next tick.
+const REFILL_PAUSE: Duration = Duration::from_millis(20);
+/// Maximum number of times that one tick starts repairs.
+const REFILLS_MAX: usize = 5;
+/// How often the number of finished repairs is logged.
+const LOG_PERIOD: Duration = Duration::from_secs(10);
+
+/// Finished repairs that are not logged yet.
+#[derive(Debug, Default)]
+struct FinishedCounts {
+    repaired: u64,
+    moved: u64,
+    trimmed: u64,
+    logged: Moment,
+}
+
+impl FinishedCounts {
+    fn count_repair(&mut self, purpose: RepairPurpose) {
+        match purpose {
+            RepairPurpose::Restore | RepairPurpose::Add(_) => self.repaired += 1,
+            RepairPurpose::Move | RepairPurpose::Balance => self.moved += 1,
+            RepairPurpose::Trim => self.trimmed += 1,
+        }
+    }
+
+    fn log_if_due(&mut self, now: Moment) {
+        let Self { repaired, moved, trimmed, logged } = *self;
+        if repaired + moved + trimmed > 0 && now.since(logged) >= LOG_PERIOD {
+            tracing::info!(repaired, moved, trimmed, "chunks got new replicas, or lost surplus ones");
+            *self = Self { logged: now, ..Self::default() };
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RepairPurpose {
+    /// A chunk without a current replica gets former members back whose replicas still have all data.
+    Restore,
+    /// A chunk with too few replicas gets one more.
+    Add(RepairStage),
+    /// A chunk with too many replicas loses some.
+    Trim,
+    /// A replica moves off a drained server, or to a rack that has no replica.
+    Move,
+    /// A replica moves to an emptier server.
+    Balance,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct RepairJob {
+    pub(crate) purpose: RepairPurpose,
+    pub(crate) copy: PlannedCopy,
+    /// Members that lose their replica.
+    pub(crate) leaves: BTreeSet<ServerId>,
+    /// The primary, if it is busy sending other replicas. Another member then becomes the primary and sends this one.
+    pub(crate) avoid_as_primary: Option<ServerId>,
+    pub(crate) began: Moment,
+}
+
+impl RepairPurpose {
+    /// How many members the repair's grant should have.
+    pub(crate) fn wanted_members(self) -> WantedMembers {
+        match self {
+            Self::Restore | Self::Trim | Self::Balance => WantedMembers::Goal,
+            Self::Add(_) => WantedMembers::Next,
+            Self::Move => WantedMembers::Spread,
+        }
+    }
+    /// The urgency of a repair that adds a missing replica; `None` for other repairs.
+    pub(crate) fn stage(self) -> Option<RepairStage> {
+        match self {
+            Self::Add(stage) => Some(stage),
+            Self::Restore | Self::Trim | Self::Move | Self::Balance => None,
+        }
+    }
+}
+
+impl RepairJob {
+    fn is_done(&self, before: &Chunk, after: &Chunk) -> bool {
+        let count = u32::try_from(after.members.len()).unwrap_or(u32::MAX);
+        let has_left = |server: &ServerId| !after.members.contains(server);
+        match self.purpose {
+            RepairPurpose::Restore => true,
+            RepairPurpose::Add(stage) => count > stage.live,
+            RepairPurpose::Trim | RepairPurpose::Balance => self.leaves.iter().all(has_left),
+            RepairPurpose::Move => {
+                let is_changed =
+                    count as usize != before.members.len() || before.members.iter().any(has_left);
+                count >= after.goal && is_changed
+            }
+        }
+    }
+}
+
+impl Repairs {
+    /// Forgets failures of an earlier reign: other masters have led since.
+    pub(crate) fn forget_failures(&mut self) {
+        self.backoffs = RepairBackoffs::default();
+    }
+
+    fn finish_repair(&mut self, handle: ChunkHandle, failed: bool, now: Moment) {
+        if let Some(job) = self.under_way.remove(&handle) {
+            self.traffic.finish_copy(&job.copy, now);
+            if !failed {
+                self.finished.count_repair(job.purpose);
+            }
+            if job.purpose == RepairPurpose::Balance && !failed {
+                self.balance.count_moved_bytes(job.copy.bytes);
+            }
+        }
+        if failed {
+            self.backoffs.record_failure(handle, now);
+        }
+    }
+}
+
+impl Repairer {
+    pub(crate) fn new(context: Arc<Context>, grants: Arc<Grants>) -> Arc<Self> {
+        Arc::new(Self { context, grants, repairs: Mutex::default() })
+    }
+
+    /// The number of grants under way that are no repairs.
+    pub(crate) fn count_other_grants(&self) -> usize {
+        self.grants.running_count().saturating_sub(self.repairs.lock().under_way.len())
+    }
+
+    /// Starts repairs, and further ones for as long as some end at once. Small chunks are copied within milliseconds.
+    pub(crate) async fn start_repairs_as_others_end(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+        let under_way = || self.repairs.lock().under_way.len();
+        for _ in 0..REFILLS_MAX {
+            self.start_due_repairs(reign)?;
+            let before = under_way();
+            if before == 0 {
+                break;
+            }
+            tokio::time::sleep(REFILL_PAUSE).await;
+            if under_way() == before || reign.over.is_cancelled() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn start_due_repairs(self: &Arc<Self>, reign: &Reign) -> Result<()> {
+        if !self.context.soft.servers_had_time_to_report() {
+            return Ok(());
+        }
+        self.repairs.lock().finished.log_if_due(self.context.clock.moment());
+        for (handle, job) in self.plan_and_reserve_repairs()? {
+            let repairer = self.clone();
+            let reign = reign.clone();
+            self.context.tasks.spawn(async move {
+                let outcome = repairer.run_repair(&reign, handle, &job).await;
+                if let Err(error) = &outcome {
+                    tracing::debug!(%handle, %error, "chunk not repaired yet");
+                }
+                // A repair that was stopped by the end of the reign does not count as failed.
+                let failed = outcome.is_err() && !reign.over.is_cancelled();
+                repairer.repairs.lock().finish_repair(handle, failed, repairer.context.clock.moment());
+            });
+        }
+        Ok(())
+    }
+
+    fn repair_options(&self, chunk: &Chunk, job: &RepairJob) -> GrantOptions {
+        let wall = self.context.clock.wall();
+        // If the chunk's lease has not expired, a client may still be writing, so the new grant allows writes, too.
+        let writer = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
+        // Only the planned servers may join, because bandwidth is reserved only for them.
+        let joiners = (job.purpose != RepairPurpose::Restore).then(|| job.copy.to.iter().copied().collect());
+        GrantOptions {
+            writer: writer && is_file_writable(&*self.context.log, chunk),
+            wanted_members: job.purpose.wanted_members(),
+            leaves: job.leaves.clone(),
+            joiners,
+            avoid_as_primary: job.avoid_as_primary,
+            ..GrantOptions::writable()
+        }
+    }
+
+    /// Guard clone_without_grant: a new replica becomes a member only by joining a grant.
+    async fn run_repair(&self, reign: &Reign, handle: ChunkHandle, job: &RepairJob) -> Result<()> {
+        let before = self.context.chunk(handle)?;
+        self.grants.run_or_await_grant(reign, handle, self.repair_options(&before, job)).await?;
+        let mut after = self.context.chunk(handle)?;
+        // Moving a chunk's only replica takes two grants: the second removes the old replica once the new one is whole.
+        if job.purpose == RepairPurpose::Balance && after.members.len() > before.members.len() {
+            self.grants.run_or_await_grant(reign, handle, self.repair_options(&after, job)).await?;
+            after = self.context.chunk(handle)?;
+        }
+        // A grant succeeds even if its new member has failed, so check that the members have changed as planned.
+        if !job.is_done(&before, &after) {
+            return Err(Error::unavailable("no new replica was made, or an old one was not removed"));
+        }
+        // A lost server causes many repairs, so each gets only a debug line. `FinishedCounts` logs their number.
+        match job.purpose {
+            RepairPurpose::Move | RepairPurpose::Balance => tracing::debug!(%handle, "replica moved"),
+            RepairPurpose::Trim => tracing::debug!(%handle, "surplus replicas removed from a chunk"),
+            RepairPurpose::Restore | RepairPurpose::Add(_) => tracing::debug!(%handle, "chunk repaired"),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,41 @@
+//! Repairs replicas from data directories that were restored from an older copy. A grant to all members of a
+//! chunk gives each member the longest content. Until then the restored replicas serve nothing.
+//!
+//! If the masters' own state was restored, chunks whose replicas have newer versions than the state get a new
+//! grant as well, so that readers, chunkservers and masters agree on a version.
+
+use gfs_proto::Result;
+use gfs_proto::id::ChunkHandle;
+use parking_lot::Mutex;
+
+use super::repairer::Repairer;
+use crate::cluster::Reign;
+use crate::leader::grants::options::GrantOptions;
+use crate::leader::leases::writers::is_file_writable;
+use crate::leader::parts::LeaderParts;
+
+/// No further grant for restored replicas starts while this many grants other than repairs are under way.
+const RUNNING_MAX: usize = 64;
+
+/// Starts the next grants that are needed because a member's data directory or the masters' state was restored
+/// from an older copy. Continues after the chunk in `compared`, and updates that position for the next call.
+pub(crate) fn start_grants_for_restored(
+    parts: &LeaderParts,
+    reign: &Reign,
+    repairer: &Repairer,
+    compared: &Mutex<ChunkHandle>,
+) -> Result<()> {
+    let LeaderParts { context, grants, .. } = parts;
+    let room = RUNNING_MAX.saturating_sub(repairer.count_other_grants());
+    let from = *compared.lock();
+    let next: Vec<_> =
+        context.soft.with(|cluster, _, _| cluster.restored_chunks_after(from).take(room).collect());
+    // A chunk's grant can keep failing while a member is silent. So the next tick continues with later chunks.
+    *compared.lock() = next.last().copied().filter(|_| next.len() == room).unwrap_or_default();
+    for handle in next.into_iter().filter(|handle| !grants.is_running(*handle)) {
+        let chunk = context.chunk(handle)?;
+        let writer = chunk.lease.is_some() && is_file_writable(&*context.log, &chunk);
+        grants.start_grant(reign, handle, GrantOptions::new(writer))?;
+    }
+    Ok(())
+}

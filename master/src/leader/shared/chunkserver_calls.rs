@@ -1,0 +1,187 @@
+//! Sends the leader's orders to chunkservers, and finds out which server is cut off from the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, ServerId};
+use gfs_proto::{Result, pb};
+
+use super::interfaces::{Orders, Reply, ServerAddress, SoftState};
+use crate::cluster::Reign;
+
+/// A replica to delete, with the version that its server has reported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct GarbageReplica {
+    pub(crate) handle: ChunkHandle,
+    pub(crate) version: ChunkVersion,
+}
+
+/// Sends orders to chunkservers by id. Looks up the address, and adds the order's header: cluster, term and server id.
+pub(crate) struct Chunkservers {
+    orders: Arc<dyn Orders>,
+    soft: Arc<SoftState>,
+    cluster: ClusterId,
+}
+
+impl Chunkservers {
+    pub(crate) fn new(orders: Arc<dyn Orders>, soft: Arc<SoftState>, cluster: ClusterId) -> Self {
+        Self { orders, soft, cluster }
+    }
+
+    fn order_head(&self, reign: &Reign, server: ServerId) -> Option<pb::OrderHead> {
+        Some(pb::OrderHead {
+            cluster: self.cluster.to_string(),
+            term: reign.term.raw(),
+            server: server.raw(),
+        })
+    }
+
+    pub(crate) fn store_version(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::StoreVersionRequest,
+    ) -> Reply<'_, pb::StoreVersionReply> {
+        request.head = self.order_head(reign, server);
+        self.orders.store_version(self.soft.address_of(server), request)
+    }
+
+    pub(crate) fn reconcile(
+        &self,
+        reign: &Reign,
+        primary: ServerId,
+        mut request: pb::ReconcileRequest,
+    ) -> Reply<'_, pb::ReconcileReply> {
+        request.head = self.order_head(reign, primary);
+        self.orders.reconcile(self.soft.address_of(primary), request)
+    }
+
+    /// Activates a primary. This changes nothing if it is active already, so callers also use it to check a primary.
+    pub(crate) fn activate_primary(
+        &self,
+        reign: &Reign,
+        primary: ServerId,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+    ) -> Reply<'_, ()> {
+        let head = self.order_head(reign, primary);
+        let request = pb::ActivateRequest { head, handle: handle.raw(), version: version.raw() };
+        self.orders.activate(self.soft.address_of(primary), request)
+    }
+
+    pub(crate) fn exclude(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+    ) -> Reply<'_, pb::ExcludeReply> {
+        let head = self.order_head(reign, server);
+        let request = pb::ExcludeRequest { head, handle: handle.raw(), version: version.raw() };
+        self.orders.exclude(self.soft.address_of(server), request)
+    }
+
+    pub(crate) fn copy_replica(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        mut request: pb::CopyReplicaRequest,
+    ) -> Reply<'_, u32> {
+        request.head = self.order_head(reign, server);
+        self.orders.copy_replica(self.soft.address_of(server), request)
+    }
+
+    /// Deletes replicas, except those whose version is higher by now, because they have joined a grant. Returns for
+    /// each whether it was deleted. A server of an older release answers only for the first one.
+    pub(crate) async fn delete_replicas(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        garbage: &[GarbageReplica],
+    ) -> Result<Vec<bool>> {
+        let mut more = garbage.iter().map(|replica| pb::GarbageReplica {
+            handle: replica.handle.raw(),
+            version_max: replica.version.raw(),
+        });
+        let Some(pb::GarbageReplica { handle, version_max }) = more.next() else { return Ok(Vec::new()) };
+        let head = self.order_head(reign, server);
+        let request = pb::DeleteReplicaRequest { head, handle, version_max, more: more.collect() };
+        let reply = self.orders.delete(self.soft.address_of(server), request).await?;
+        Ok(std::iter::once(reply.deleted).chain(reply.more_deleted).take(garbage.len()).collect())
+    }
+
+    pub(crate) fn probe(&self, reign: &Reign, target: ServerAddress) -> Reply<'_, ()> {
+        let head = self.order_head(reign, target.server);
+        self.orders.probe(target, pb::ProbeRequest { head })
+    }
+
+    pub(crate) async fn answers_probe(&self, reign: &Reign, server: ServerId) -> bool {
+        self.probe(reign, self.soft.address_of(server)).await.is_ok()
+    }
+
+    /// Whether a server sends heartbeats, and has not failed an order since the last one.
+    pub(crate) fn is_responsive(&self, server: ServerId) -> bool {
+        self.soft.with(|cluster, _, now| cluster.server(server).is_some_and(|known| known.is_usable(now)))
+    }
+
+    /// Asks one server about its replica. Unlike `inspect_replicas`, doesn't ask which file the chunk belongs to.
+    pub(crate) fn inspect_replica(
+        &self,
+        reign: &Reign,
+        server: ServerId,
+        handle: ChunkHandle,
+    ) -> Reply<'_, pb::InspectReplicaReply> {
+        let head = self.order_head(reign, server);
+        let request = pb::InspectReplicaRequest { head, handle: handle.raw(), place: false };
+        self.orders.inspect(self.soft.address_of(server), request)
+    }
+
+    pub(crate) async fn inspect_replicas(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        servers: &[ServerId],
+    ) -> Vec<Result<pb::InspectReplicaReply>> {
+        join_all(servers.iter().map(|server| {
+            let head = self.order_head(reign, *server);
+            let request = pb::InspectReplicaRequest { head, handle: handle.raw(), place: true };
+            self.orders.inspect(self.soft.address_of(*server), request)
+        }))
+        .await
+    }
+
+    /// The servers to leave out of the next grant if a primary reaches none of the other members: those that don't
+    /// answer the leader either, or have lost their content. If all of them are fine, the primary itself is cut off
+    /// and is left out, unless no other member has the content.
+    pub(crate) async fn find_cut_off_servers(
+        &self,
+        reign: &Reign,
+        handle: ChunkHandle,
+        members: &[ServerId],
+        base: &[ServerId],
+        primary: ServerId,
+    ) -> BTreeSet<ServerId> {
+        let others: Vec<ServerId> = members.iter().copied().filter(|server| *server != primary).collect();
+        let replies = self.inspect_replicas(reign, handle, &others).await;
+        let is_good = |server: &ServerId, replica: &Result<pb::InspectReplicaReply>| {
+            replica.as_ref().is_ok_and(|replica| !base.contains(server) || is_intact(replica))
+        };
+        let bad = others.iter().zip(&replies).filter(|(server, replica)| !is_good(server, replica));
+        let bad: BTreeSet<ServerId> = bad.map(|(server, _)| *server).collect();
+        if !bad.is_empty() {
+            bad
+        // Guard one_accused: all other members work, so leave out the primary. If the cut-off primary stayed as the
+        // only member, new members could not fetch the content from it.
+        } else if others.iter().any(|server| base.contains(server)) {
+            BTreeSet::from([primary])
+        } else {
+            others.into_iter().collect()
+        }
+    }
+}
+
+/// Whether a replica exists, and is neither partial nor damaged.
+pub(crate) fn is_intact(replica: &pb::InspectReplicaReply) -> bool {
+    replica.present && !replica.partial && !replica.corrupt
+}

@@ -1,0 +1,27 @@
+//! Checks and raises the cluster version, which decides which commands the leader may propose.
+
+use gfs_proto::Result;
+
+use super::interfaces::Log;
+use crate::state::Command;
+use crate::state::lookup::read;
+
+/// Checks that the cluster version is at least `version`. The error names what keeps it lower: a master with an
+/// older release, a silent master, or an operator.
+pub(crate) fn check_level(log: &dyn Log, version: u32) -> Result<()> {
+    if read::cluster_level(&*log.view())? >= version {
+        Ok(())
+    } else {
+        Err(log.version_too_low_error(version))
+    }
+}
+
+/// Raises the cluster version to the highest one that every master allows, as after an upgrade.
+pub(crate) async fn raise_level(log: &dyn Log) -> Result<()> {
+    let level = log.common_level();
+    if level > read::cluster_level(&*log.view())? {
+        log.propose(Command::RaiseLevel { level }).await??;
+        tracing::info!(version = level, "raised the cluster version: all masters support it");
+    }
+    Ok(())
+}

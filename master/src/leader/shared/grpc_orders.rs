@@ -1,0 +1,119 @@
+//! Sends the leader's orders to chunkservers over gRPC.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryFutureExt;
+use gfs_proto::id::ServerId;
+use gfs_proto::net::{self, Net};
+use gfs_proto::pb::chunkserver_client::ChunkserverClient;
+use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::{Error, Result, pb};
+use parking_lot::Mutex;
+use tonic::transport::Channel;
+
+use super::interfaces::{Orders, Reply, ServerAddress};
+
+/// Timeout of orders for which a chunkserver syncs at most one file.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of orders that copy a whole chunk, long enough for slow disks. The leader doesn't wait this long for a
+/// dead primary: it notices the missing heartbeats much earlier.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of requests for which a chunkserver syncs no file.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+type Client = ChunkserverClient<Channel>;
+
+/// Keeps one connection per server, made at the first order.
+pub(crate) struct GrpcOrders {
+    net: Arc<dyn Net>,
+    /// The connection to each server, with its address.
+    clients: Mutex<BTreeMap<ServerId, (String, Client)>>,
+}
+
+impl GrpcOrders {
+    pub(crate) fn new(net: Arc<dyn Net>) -> Self {
+        Self { net, clients: Mutex::default() }
+    }
+
+    fn client_for(&self, to: &ServerAddress) -> Result<Client> {
+        let mut clients = self.clients.lock();
+        if let Some((address, client)) = clients.get(&to.server)
+            && *address == to.address
+        {
+            return Ok(client.clone());
+        }
+        let channel = net::channel_to(
+            gfs_proto::access::Role::Chunkserver,
+            self.net.clone(),
+            &to.address,
+            RECONCILE_TIMEOUT,
+        )?;
+        let client = ChunkserverClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        clients.insert(to.server, (to.address.clone(), client.clone()));
+        Ok(client)
+    }
+
+    async fn call_with_timeout<T>(
+        &self,
+        to: ServerAddress,
+        timeout: Duration,
+        call: impl AsyncFnOnce(Client) -> Result<tonic::Response<T>, tonic::Status>,
+    ) -> Result<T> {
+        let client = self.client_for(&to)?;
+        match tokio::time::timeout(timeout, call(client)).await {
+            Ok(reply) => Ok(reply.map_err(Error::from)?.into_inner()),
+            Err(_) => Err(Error::unavailable(format!("{} at {} did not answer", to.server, to.address))),
+        }
+    }
+}
+
+impl Orders for GrpcOrders {
+    fn store_version(
+        &self,
+        to: ServerAddress,
+        request: pb::StoreVersionRequest,
+    ) -> Reply<'_, pb::StoreVersionReply> {
+        let send = async move |mut client: Client| client.store_version(request).await;
+        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+    }
+    fn reconcile(&self, to: ServerAddress, request: pb::ReconcileRequest) -> Reply<'_, pb::ReconcileReply> {
+        let send = async move |mut client: Client| client.reconcile(request).await;
+        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send))
+    }
+    fn activate(&self, to: ServerAddress, request: pb::ActivateRequest) -> Reply<'_, ()> {
+        let send = async move |mut client: Client| client.activate(request).await;
+        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send).map_ok(drop))
+    }
+    fn exclude(&self, to: ServerAddress, request: pb::ExcludeRequest) -> Reply<'_, pb::ExcludeReply> {
+        let send = async move |mut client: Client| client.exclude(request).await;
+        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+    }
+    fn copy_replica(&self, to: ServerAddress, request: pb::CopyReplicaRequest) -> Reply<'_, u32> {
+        let send = async move |mut client: Client| client.copy_replica(request).await;
+        Box::pin(self.call_with_timeout(to, RECONCILE_TIMEOUT, send).map_ok(|reply| reply.length))
+    }
+    fn delete(
+        &self,
+        to: ServerAddress,
+        request: pb::DeleteReplicaRequest,
+    ) -> Reply<'_, pb::DeleteReplicaReply> {
+        let send = async move |mut client: Client| client.delete_replica(request).await;
+        Box::pin(self.call_with_timeout(to, ORDER_TIMEOUT, send))
+    }
+    fn inspect(
+        &self,
+        to: ServerAddress,
+        request: pb::InspectReplicaRequest,
+    ) -> Reply<'_, pb::InspectReplicaReply> {
+        let send = async move |mut client: Client| client.inspect_replica(request).await;
+        Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send))
+    }
+    fn probe(&self, to: ServerAddress, request: pb::ProbeRequest) -> Reply<'_, ()> {
+        let send = async move |mut client: Client| client.probe(request).await;
+        Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send).map_ok(drop))
+    }
+}

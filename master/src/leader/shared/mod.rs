@@ -1,0 +1,8 @@
+//! What all parts of the leader work with: the log, the soft state and the calls to chunkservers.
+
+pub(crate) mod chunkserver_calls;
+pub(crate) mod cluster_version;
+pub(crate) mod context;
+pub(crate) mod grpc_orders;
+pub(crate) mod interfaces;
+pub(crate) mod single_flight;

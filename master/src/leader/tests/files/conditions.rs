@@ -1,0 +1,38 @@
+//! Tests that a condition on a file counts all acknowledged writes.
+
+use crate::leader::tests::*;
+use crate::state::lookup::read;
+
+/// The change counter of the file.
+fn changes(stage: &Stage) -> u64 {
+    read::file_by_id(&*stage.view(), stage.file).unwrap().more.change
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_to_any_chunk_of_a_file_are_recorded() {
+    let stage = Stage::new(4);
+    let first = stage.leased_chunk().await;
+    for index in 1..70 {
+        stage.add_chunk(index);
+    }
+    let before = changes(&stage);
+    stage.parts.lengths.record_latest_writes(&stage.reign, stage.file).await.unwrap();
+    assert_eq!(changes(&stage), before, "nothing was written");
+    stage.servers.write(first);
+    stage.parts.lengths.record_latest_writes(&stage.reign, stage.file).await.unwrap();
+    let after = changes(&stage);
+    assert!(after > before);
+    stage.parts.lengths.record_latest_writes(&stage.reign, stage.file).await.unwrap();
+    assert_eq!(changes(&stage), after, "one write counts once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_condition_is_checked_while_nobody_can_tell_what_was_written() {
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    stage.servers.write(handle);
+    (1..=4).for_each(|server| stage.servers.set(server, Mood::Dead));
+    let (recorded, _) =
+        stage.during(stage.parts.lengths.record_latest_writes(&stage.reign, stage.file)).await;
+    assert!(matches!(recorded, Err(Error::Unavailable { .. })), "{recorded:?}");
+}

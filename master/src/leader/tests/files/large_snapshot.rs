@@ -1,0 +1,143 @@
+//! Tests of how the leader finishes or abandons the snapshot of a large tree.
+
+use gfs_proto::id::{ChunkIndex, ClientId, EntryId, MasterId, RequestId};
+use gfs_proto::path::FilePath;
+
+use crate::leader::files::snapshot::STUCK_MAX;
+use crate::leader::tests::*;
+use crate::state::lookup::read;
+use crate::state::{Applied, SnapshotBuild};
+
+fn path(text: &str) -> FilePath {
+    FilePath::parse(text).unwrap()
+}
+fn build(stage: &Stage) -> Option<SnapshotBuild> {
+    read::running_snapshot(&*stage.view()).unwrap()
+}
+fn root_of(stage: &Stage, at: &str) -> Option<EntryId> {
+    read::stat(&*stage.view(), &path(at)).ok().map(|entry| entry.id)
+}
+
+/// Begins the snapshot of "/f" at "/s".
+fn begin(stage: &Stage) -> RequestId {
+    let opened = stage.propose(Command::OpenSession { nonce: [1; 16] });
+    let Ok(Applied::SessionOpened { client, .. }) = opened else { panic!("{opened:?}") };
+    let request = RequestId { client: ClientId::from_raw(client.raw()), sequence: 1 };
+    let command = Command::BeginSnapshot { source: path("/f"), target: path("/s"), request };
+    stage.propose(command).unwrap();
+    request
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_snapshot_revokes_leases_and_finishes() {
+    // Guard snapshot_under_lease: the lease is revoked before the snapshot shares the chunk.
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    begin(&stage);
+    stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
+    check(
+        &stage,
+        &expect![[r#"
+        s1: store v2 base, no writer
+        s2: store v2 base, no writer
+        s3: store v2 base, no writer
+        s1: reconcile v2
+        s1: activate v2"#]],
+    );
+    assert_eq!((build(&stage), stage.chunk(handle).references), (None, 2));
+    assert!(root_of(&stage, "/s").is_some());
+    // Nothing is left to do.
+    stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
+    check(&stage, &expect![""]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_leader_continues_a_large_snapshot() {
+    let mut stage = Stage::new(4);
+    stage.leased_chunk().await;
+    begin(&stage);
+    stage.servers.set(1, Mood::Slow);
+    let cut_off = tokio::time::timeout(
+        Duration::from_secs(1),
+        stage.parts.snapshots.continue_large_snapshot(&stage.reign),
+    )
+    .await;
+    assert!(cut_off.is_err() && build(&stage).is_some());
+    stage.servers.set(1, Mood::Well);
+    stage.fail_over(4);
+    stage.during(stage.parts.snapshots.continue_large_snapshot(&stage.reign)).await.0.unwrap();
+    assert_eq!(build(&stage), None);
+    assert!(root_of(&stage, "/s").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_snapshot_is_abandoned_if_a_lease_cannot_be_revoked() {
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    begin(&stage);
+    (1..=3).for_each(|server| stage.servers.set(server, Mood::Dead));
+    let begun = stage.now();
+    while build(&stage).is_some() {
+        // The result doesn't matter here: the loop ends when the snapshot is abandoned.
+        drop(stage.during(stage.parts.snapshots.continue_large_snapshot(&stage.reign)).await);
+        stage.pass(Duration::from_secs(1)).await;
+        assert!(stage.now().since(begun) < STUCK_MAX * 2, "the snapshot is never abandoned");
+    }
+    assert!(stage.now().since(begun) >= STUCK_MAX);
+    assert_eq!((root_of(&stage, "/s"), stage.chunk(handle).references), (None, 1));
+    stage.duties().expire_trash_sessions_and_plans().await.unwrap();
+    let counters = read::counters(&*stage.view()).unwrap();
+    assert_eq!((counters.files, counters.chunks), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn delays_of_an_earlier_reign_do_not_end_a_snapshot() {
+    let stage = Stage::new(4);
+    stage.leased_chunk().await;
+    begin(&stage);
+    (1..=3).for_each(|server| stage.servers.set(server, Mood::Dead));
+    drop(stage.during(stage.parts.snapshots.continue_large_snapshot(&stage.reign)).await);
+    // Another master leads in between and continues the snapshot.
+    stage.pass(STUCK_MAX * 2).await;
+    stage.duties().begin_reign();
+    drop(stage.during(stage.parts.snapshots.continue_large_snapshot(&stage.reign)).await);
+    assert!(build(&stage).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_snapshot_without_room_revokes_no_lease() {
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    stage.servers.trace();
+    begin(&stage);
+    stage.log.full.lock().push(MasterId::from_raw(1));
+    let begun = stage.now();
+    while build(&stage).is_some() {
+        stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
+        stage.pass(Duration::from_secs(1)).await;
+        assert!(stage.now().since(begun) < STUCK_MAX * 2, "the snapshot is never abandoned");
+    }
+    assert!(stage.now().since(begun) >= STUCK_MAX);
+    check(&stage, &expect![""]);
+    assert_eq!((root_of(&stage, "/s"), stage.chunk(handle).references), (None, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_on_write_waits_for_the_end_of_a_snapshot() {
+    let stage = Stage::new(4);
+    let handle = stage.leased_chunk().await;
+    let hold = stage.parts.snapshots.revoke_and_block_leases_below(&stage.reign, &path("/f")).await.unwrap();
+    stage.propose(Command::Snapshot { source: path("/f"), target: path("/old") }).unwrap();
+    drop(hold);
+    stage.servers.trace();
+    begin(&stage);
+    let position = ChunkPosition { file: stage.file, index: ChunkIndex::from_raw(0) };
+    let refused =
+        stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, handle, None).await.unwrap_err();
+    assert_eq!(refused.retry(), gfs_proto::Retry::Later, "{refused}");
+    check(&stage, &expect![""]);
+    stage.parts.snapshots.continue_large_snapshot(&stage.reign).await.unwrap();
+    let leased =
+        stage.parts.leases.unshare_and_lease_chunk(&stage.reign, position, handle, None).await.unwrap();
+    assert_ne!(leased.handle, handle);
+}

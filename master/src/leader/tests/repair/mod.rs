@@ -1,0 +1,9 @@
+//! Tests of repair and of moves of replicas.
+
+pub(crate) mod drain;
+pub(crate) mod fsck_accept;
+pub(crate) mod lost_chunks;
+pub(crate) mod lost_replicas;
+pub(crate) mod missing_count;
+pub(crate) mod priorities;
+pub(crate) mod rebalance;

@@ -1,0 +1,257 @@
+//! Changes of the master group that operators request. A change is refused if the group would have no quorum
+//! afterwards: without a quorum, no later change is possible.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gfs_proto::id::MasterId;
+use gfs_proto::{Error, Result};
+
+use crate::raft::membership::{
+    Members, PROMOTE_LAG_MAX, last_voter_error, list_members, replication_lags, times_since_answer,
+};
+use crate::raft::node::HAND_OVER_TIMEOUT;
+use crate::raft::storage::types::Metrics;
+use crate::raft::{Leadership, Member, Node};
+use crate::state::Master;
+use crate::state::lookup::read;
+
+/// How often the leader checks which members have answered.
+const POLL_PERIOD: Duration = Duration::from_millis(50);
+/// How long the other members may take to answer. This allows for slow disks, and is less than the two
+/// seconds for which clients wait for the leader.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The members and which of them answer, this leader included.
+#[derive(Debug)]
+struct GroupHealth {
+    members: Vec<Member>,
+    answering: BTreeSet<MasterId>,
+}
+
+impl GroupHealth {
+    fn member(&self, id: MasterId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// Refuses to remove a master if the group would lose its quorum.
+    fn check_removal(&self, id: MasterId) -> Result<()> {
+        if !self.member(id).is_some_and(|member| member.voter) {
+            return Ok(());
+        }
+        let others: Vec<&Member> =
+            self.members.iter().filter(|member| member.voter && member.id != id).collect();
+        if others.is_empty() {
+            return Err(last_voter_error(id));
+        }
+        let silent = others.iter().filter(|member| !self.answering.contains(&member.id));
+        let silent: Vec<String> =
+            silent.map(|member| format!("{} at {}", member.id, member.address)).collect();
+        let all = others.len();
+        let needed = others.len() / 2 + 1;
+        let left = all - silent.len();
+        if left >= needed {
+            return Ok(());
+        }
+        Err(Error::bad_argument(format!(
+            "without {id} only {left} of {all} masters would answer, and {needed} are needed: first start or remove {}",
+            silent.join(", ")
+        )))
+    }
+
+    /// Refuses to make a silent or lagging member a voter or leader: commits would wait for it.
+    fn check_caught_up(&self, id: MasterId, lag: Option<u64>) -> Result<()> {
+        if !self.answering.contains(&id) {
+            return Err(Error::bad_argument(format!("{id} does not answer: start it first")));
+        }
+        match lag {
+            Some(lag) if lag >= PROMOTE_LAG_MAX => Err(Error::bad_argument(format!(
+                "{id} is {lag} entries behind: wait until `gfs master list` shows that it has caught up"
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// How many entries a member lags behind this leader; `None` for the leader itself and for members that never answered.
+fn lag_of(metrics: &Metrics, id: MasterId) -> Option<u64> {
+    replication_lags(metrics).into_iter().find(|(member, _)| *member == id).map(|(_, lag)| lag)
+}
+
+fn not_found(id: MasterId) -> Error {
+    Error::NotFound { what: format!("master {id}") }
+}
+
+impl Members {
+    /// Waits until all members have answered, or for [`ANSWER_PATIENCE`]. Only answers during this call count: a change
+    /// that relies on a member that has just died could cost the group its quorum.
+    async fn wait_for_member_answers(&self) -> (GroupHealth, Metrics) {
+        let mut waited = Duration::ZERO;
+        let mut answering = BTreeSet::new();
+        loop {
+            let metrics = self.metrics();
+            answering.insert(MasterId::from_raw(metrics.id));
+            let new = times_since_answer(&metrics).into_iter().filter(|(_, silence)| *silence < waited);
+            answering.extend(new.map(|(id, _)| id));
+            let members = list_members(&metrics);
+            if waited >= ANSWER_PATIENCE || members.iter().all(|member| answering.contains(&member.id)) {
+                return (GroupHealth { members, answering }, metrics);
+            }
+            tokio::time::sleep(POLL_PERIOD).await;
+            waited += POLL_PERIOD;
+        }
+    }
+
+    /// Gives a member a vote. `known` is the member's row in the replicated state.
+    pub(crate) async fn promote_if_caught_up(&self, id: MasterId, known: Option<Master>) -> Result<()> {
+        let (group, metrics) = self.wait_for_member_answers().await;
+        let (Some(member), Some(known)) = (group.member(id), known) else { return Err(not_found(id)) };
+        if member.voter {
+            return Ok(());
+        }
+        group.check_caught_up(id, lag_of(&metrics, id))?;
+        if member.shadow {
+            self.join(known.uuid, &member.address, false).await?;
+        }
+        self.promote(id).await
+    }
+
+    /// Refuses to remove a member if the group would lose its quorum. Returns false if the member was removed
+    /// already. `known` is true if the replicated state has a record of `id`, which removed members keep.
+    pub(crate) async fn check_removal(&self, id: MasterId, known: bool) -> Result<bool> {
+        let (group, _) = self.wait_for_member_answers().await;
+        match group.member(id) {
+            Some(_) => group.check_removal(id).map(|()| true),
+            // An earlier request removed the member, but its answer was lost.
+            None if known => Ok(false),
+            None => Err(not_found(id)),
+        }
+    }
+
+    /// Refuses to hand over to a master that can't lead.
+    pub(crate) async fn check_successor(&self, id: MasterId) -> Result<()> {
+        let (group, metrics) = self.wait_for_member_answers().await;
+        match group.member(id) {
+            None => Err(not_found(id)),
+            Some(member) if !member.voter => Err(Error::bad_argument(format!(
+                "{id} has no vote, so it can't lead: `gfs master promote {id}` gives it one"
+            ))),
+            Some(_) => group.check_caught_up(id, lag_of(&metrics, id)),
+        }
+    }
+}
+
+impl Node {
+    /// Gives a vote to a shadow, or to a new master before the leader promotes it automatically.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`]; [`Error::BadArgument`] if the member is silent or far behind; as [`Node::join`].
+    pub async fn promote(&self, id: MasterId) -> Result<()> {
+        self.check_ids_are_safe()?;
+        let known = read::master(&self.view(), id)?;
+        let members = self.inner.members.clone();
+        run_uncancelled(async move { members.promote_if_caught_up(id, known).await }).await
+    }
+
+    /// Removes a member permanently. A leader that is asked to remove itself hands over and returns
+    /// [`Error::NotLeader`]: the next leader can then remove it.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`]; [`Error::BadArgument`] if the group would lose its quorum; as [`Node::join`].
+    pub async fn remove(&self, id: MasterId) -> Result<()> {
+        self.check_ids_are_safe()?;
+        let known = read::master(&self.view(), id)?.is_some();
+        let members = self.inner.members.clone();
+        if !members.check_removal(id, known).await? {
+            return Ok(());
+        }
+        if id == self.id() {
+            self.hand_over_to_best_voter().await;
+            let next = self.leadership().borrow().leader.clone().filter(|(leader, _)| *leader != id);
+            return Err(Error::NotLeader { leader: next.map(|(_, address)| address) });
+        }
+        run_uncancelled(async move { members.remove(id).await }).await
+    }
+
+    /// Hands leadership over to master `id`, and returns that master's address once it leads.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`] if this node doesn't lead; [`Error::NotFound`]; [`Error::BadArgument`] if master
+    /// `id` can't lead; [`Error::Unavailable`] if it did not take over in time.
+    pub async fn transfer_leadership_to(&self, id: MasterId) -> Result<String> {
+        let mut leadership = self.leadership();
+        self.check_leading()?;
+        if id != self.id() {
+            self.inner.members.check_successor(id).await?;
+            self.request_leadership_transfer(id).await?;
+        }
+        let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|(leader, _)| *leader == id);
+        let taken = tokio::time::timeout(HAND_OVER_TIMEOUT, leadership.wait_for(leads)).await;
+        let (_, address) = taken
+            .ok()
+            .and_then(|now| now.ok()?.leader.clone())
+            .ok_or_else(|| Error::unavailable(format!("master {id} did not become the leader in time")))?;
+        Ok(address)
+    }
+}
+
+/// Completes a membership change even if the caller is cancelled. Otherwise the change could stay unfinished
+/// until the leader's next check of the membership.
+async fn run_uncancelled(change: impl Future<Output = Result<()>> + Send + 'static) -> Result<()> {
+    tokio::spawn(change).await.map_err(Error::internal)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(raw: u64) -> MasterId {
+        MasterId::from_raw(raw)
+    }
+
+    /// A group with these voters and a shadow m9. `answering` lists the members that answer.
+    fn group(voters: &[u64], answering: &[u64]) -> GroupHealth {
+        let member = |(raw, voter): (u64, bool)| Member {
+            id: id(raw),
+            address: format!("m:{raw}"),
+            voter,
+            shadow: !voter,
+        };
+        let all = voters.iter().map(|raw| (*raw, true)).chain([(9, false)]);
+        GroupHealth {
+            members: all.map(member).collect(),
+            answering: answering.iter().copied().map(id).collect(),
+        }
+    }
+
+    #[test]
+    fn removal_that_loses_the_quorum_is_refused() {
+        for (voters, answering, removed, is_safe) in [
+            (&[1, 2, 3][..], &[1, 2, 3][..], 2, true),
+            (&[1, 2, 3], &[1, 2], 3, true),
+            (&[1, 2, 3], &[1, 2], 2, false),
+            (&[1, 2, 3, 4, 5], &[1, 2, 3], 3, false),
+            (&[1, 2, 3, 4, 5], &[1, 2, 3], 5, true),
+            (&[1, 2], &[1, 2], 1, true),
+            (&[1], &[1], 1, false),
+            (&[1, 2], &[1, 2], 9, true),
+        ] {
+            let checked = group(voters, answering).check_removal(id(removed));
+            assert_eq!(checked.is_ok(), is_safe, "{voters:?} without {removed}: {checked:?}");
+        }
+    }
+
+    #[test]
+    fn refused_group_change_names_the_next_step() {
+        let refused = group(&[1, 2, 3], &[1, 2]).check_removal(id(2)).unwrap_err().to_string();
+        assert!(refused.ends_with("first start or remove m3 at m:3"), "{refused}");
+        let refused = group(&[1], &[1]).check_removal(id(1)).unwrap_err().to_string();
+        assert!(refused.contains("--join"), "{refused}");
+        let group = group(&[1, 2, 3], &[1, 2]);
+        assert!(group.check_caught_up(id(3), None).unwrap_err().to_string().contains("start it"));
+        assert!(
+            group.check_caught_up(id(2), Some(PROMOTE_LAG_MAX)).unwrap_err().to_string().contains("wait")
+        );
+        assert_eq!(group.check_caught_up(id(2), Some(3)), Ok(()));
+    }
+}

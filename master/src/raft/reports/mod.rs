@@ -1,0 +1,5 @@
+//! What the masters report to each other beside the log, and what follows from all reports together.
+
+pub(crate) mod clock;
+pub(crate) mod cluster_version;
+pub(crate) mod disk_space;

@@ -1,0 +1,8 @@
+//! What a master keeps on its disk: the log, the state and its checkpoints, behind the traits of openraft.
+
+pub(crate) mod codec;
+pub(crate) mod log;
+pub(crate) mod poison;
+pub(crate) mod state_machine;
+pub(crate) mod store;
+pub(crate) mod types;

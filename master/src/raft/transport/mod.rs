@@ -1,0 +1,7 @@
+//! Sends messages and checkpoints to the other masters.
+
+pub(crate) mod checkpoint_transfer;
+pub(crate) mod empty_appends;
+pub(crate) mod message;
+pub(crate) mod network;
+pub(crate) mod shared_rounds;

@@ -1,0 +1,357 @@
+//! The service `Access`: users, invitations and certificates.
+
+use futures::future::BoxFuture;
+use gfs_proto::access::certificate::{self, PublicKey};
+use gfs_proto::access::table::Method;
+use gfs_proto::access::{
+    Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Role, ServerIdentity,
+    Subject, User, UserKind, current_call, parse_https_names, proof_path, server_pass_key,
+};
+use gfs_proto::id::{ServerId, Uuid};
+use gfs_proto::net::Origin;
+use gfs_proto::{Error, Result, pb};
+use std::sync::Arc;
+use tonic::{Request, Response};
+
+use crate::access::policy_of;
+use crate::service::audit::note_change;
+use crate::service::{Answer, Service, to_millis};
+use crate::state::Command;
+use crate::state::admin::access::{
+    self, AccessChange, AccessRefusal, AccessSettings, INVITATION_LIFETIME, KeyProof,
+};
+use crate::state::lookup::read;
+
+const NAME_BYTES_MAX: usize = 64;
+/// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.
+const GROUPS_MAX: usize = 256;
+const PAGE_USERS: usize = 1000;
+
+impl Authenticator for Service {
+    fn gate(&self) -> &Gate {
+        &self.access.gate
+    }
+    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
+        Box::pin(self.access.authenticate(credential))
+    }
+    fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
+        self.record_in_audit_log(call, method, notes, error);
+    }
+}
+
+#[tonic::async_trait]
+impl pb::access_server::Access for Service {
+    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyReply> {
+        let policy = self.access.gate.policy();
+        let settings = self.access.settings()?;
+        // Clients trust the certificate authorities in this answer, so it must not come from an outdated state.
+        if settings.as_ref().map_or(0, |settings| settings.serial.raw()) < policy.serial {
+            return Err(Error::unavailable("this master is catching up").into());
+        }
+        let mut user = None;
+        let mut monitors = Vec::new();
+        if let Caller::User(caller) = current_call().caller {
+            if let (Some(origin), Some(settings)) = (request.extensions().get::<Origin>(), &settings) {
+                self.note_saved_authorities(origin, request.get_ref(), settings).await?;
+            }
+            if matches!(caller.kind, UserKind::Gateway | UserKind::Admin) {
+                monitors = policy.monitors.iter().map(Fingerprint::to_bytes).collect();
+            }
+            user = Some(User::clone(&caller).into());
+        }
+        let contact = Some(self.access.contact(settings.as_deref()));
+        Ok(Response::new(pb::IdentifyReply {
+            mode: policy.mode.to_wire(),
+            user,
+            contact,
+            plain_data: policy.plain_data,
+            open_metrics: policy.open_metrics,
+            monitors,
+        }))
+    }
+
+    async fn prepare(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::RevReply> {
+        let was_open = self.access.gate.mode() == Mode::Open;
+        let address = request.extensions().get::<Origin>().and_then(|origin| origin.address);
+        let rev = self.prepare_access(request.into_inner()).await?;
+        // An open cluster audits no calls, so record this call explicitly: it becomes the first line of the audit log.
+        if was_open {
+            let subject =
+                Subject { is_change: true, what: "prepare the cluster".into(), path: None, target: None };
+            let notes = CallNotes { subject: subject.into(), index: rev.into(), ..CallNotes::default() };
+            self.record_call(&Call { address, ..Call::default() }, Method::AccessPrepare, Some(&notes), None);
+        }
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn status(&self, _: Request<pb::AccessStatusRequest>) -> Answer<pb::AccessStatusReply> {
+        Ok(Response::new(self.access_status().await?))
+    }
+
+    async fn change(&self, request: Request<pb::ChangeAccessRequest>) -> Answer<pb::RevReply> {
+        let settings = self.require_keys(Method::AccessChange).await?;
+        let change = self.check_access_change(request.into_inner(), &settings).await?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(change).await? }))
+    }
+
+    async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Answer<pb::PutUserReply> {
+        self.require_keys(Method::AccessPutUser).await?;
+        let pb::PutUserRequest { user, token_hash, replace } = request.into_inner();
+        let change =
+            AccessChange::PutUser { user: parse_user(user)?, token: parse_hash(&token_hash)?, replace };
+        let rev = self.change_access(change).await?;
+        // Read the authorities after the change, which counts as a confirmation of them.
+        let contact = Some(self.access.contact(self.access.settings()?.as_deref()));
+        Ok(Response::new(pb::PutUserReply { contact, rev }))
+    }
+
+    async fn remove_user(&self, request: Request<pb::RemoveUserRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessRemoveUser).await?;
+        let name = request.into_inner().name;
+        check_name(&name)?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::RemoveUser { name }).await? }))
+    }
+
+    async fn list_users(&self, request: Request<pb::ListUsersRequest>) -> Answer<pb::ListUsersReply> {
+        self.require_keys(Method::AccessListUsers).await?;
+        let (users, _) =
+            self.read_state(None, |view| access::users(view, &request.get_ref().after, PAGE_USERS)).await?;
+        let more = users.len() == PAGE_USERS;
+        Ok(Response::new(pb::ListUsersReply { users: users.into_iter().map(Into::into).collect(), more }))
+    }
+
+    async fn invite(&self, request: Request<pb::InviteRequest>) -> Answer<pb::InviteReply> {
+        let settings = self.require_keys(Method::AccessInvite).await?;
+        let pb::InviteRequest { master, secret_hash } = request.into_inner();
+        self.change_access(AccessChange::Invite { secret: parse_hash(&secret_hash)?, for_masters: master })
+            .await?;
+        let contact = Some(self.access.contact(Some(&settings)));
+        Ok(Response::new(pb::InviteReply { contact, expires_in_ms: to_millis(INVITATION_LIFETIME) }))
+    }
+
+    async fn enroll(&self, request: Request<pb::CertifyRequest>) -> Answer<pb::CertifyReply> {
+        let request = request.into_inner();
+        let call = current_call();
+        let role = if request.master { Role::Master } else { Role::Chunkserver };
+        let proof = match call.caller {
+            Caller::Invited(invited) if invited == role => KeyProof::Invitation {},
+            Caller::Invited(invited) => {
+                let what = format!(
+                    "this invitation is for a {}: `gfs invite {}` makes the right one",
+                    invited.name(),
+                    role.name()
+                );
+                return Err(Error::NotLoggedIn { what }.into());
+            }
+            // A closed cluster refuses callers without credentials here, because the errors of later checks would
+            // reveal the cluster and its leader.
+            _ if role == Role::Master
+                || !call.is_encrypted
+                || self.access.settings()?.is_none_or(|found| found.is_closed) =>
+            {
+                return Err(Error::from(&AccessRefusal::NotInvited {}).into());
+            }
+            Caller::Stranger | Caller::User(_) | Caller::Server(_) => KeyProof::Nothing {},
+        };
+        Ok(Response::new(self.certify(&request, role, proof).await?))
+    }
+
+    async fn renew(&self, request: Request<pb::CertifyRequest>) -> Answer<pb::CertifyReply> {
+        let request = request.into_inner();
+        let (uuid, key) = parse_applicant(&request)?;
+        let own = ServerIdentity { role: Role::Chunkserver, uuid, key: key.fingerprint() };
+        if current_call().caller != Caller::Server(own) {
+            // Until the cluster is closed, a server may call without TLS, and so without its certificate. Return a
+            // temporary error: the server retries, and its next connection uses TLS.
+            return Err(Error::unavailable("a renewal needs the certificate of the same key").into());
+        }
+        Ok(Response::new(self.certify(&request, Role::Chunkserver, KeyProof::Certificate {}).await?))
+    }
+
+    async fn certify_https(
+        &self,
+        request: Request<pb::CertifyHttpsRequest>,
+    ) -> Answer<pb::CertifyHttpsReply> {
+        let settings = self.require_keys(Method::AccessCertifyHttps).await?;
+        let key = PublicKey::parse(&request.get_ref().public_key)?;
+        let names = parse_https_names(&request.get_ref().names).map_err(Error::bad_argument)?;
+        note_change(format_args!("sign a certificate for HTTPS at {}", names.join(", ")));
+        // Sign with the oldest certificate authority: S3 clients may not trust a newly added one yet.
+        let authority = settings.authorities.first().ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
+        let own = authority.sign_for_https(&key, &names, self.environment.clock.wall())?;
+        Ok(Response::new(pb::CertifyHttpsReply { chain: vec![own, authority.certificate.clone().into()] }))
+    }
+
+    async fn revoke(&self, request: Request<pb::RevokeServerRequest>) -> Answer<pb::RevReply> {
+        self.require_keys(Method::AccessRevoke).await?;
+        let uuid = self.uuid_of_server(ServerId::from_raw(request.get_ref().server))?;
+        Ok(Response::new(pb::RevReply { rev: self.change_access(AccessChange::Revoke { uuid }).await? }))
+    }
+
+    async fn report(&self, _: Request<pb::AccessReportRequest>) -> Answer<pb::AccessReport> {
+        Ok(Response::new(self.access.report()?))
+    }
+
+    async fn find_proof(&self, request: Request<pb::PrepareAccessRequest>) -> Answer<pb::FindProofReply> {
+        Ok(Response::new(pb::FindProofReply {
+            found: proof_path(&self.access.dir, &request.get_ref().proof).exists(),
+        }))
+    }
+}
+
+impl Service {
+    /// On the leader: the newest access settings; fails if the cluster has no keys. Checks again that the caller may
+    /// call `method`, because the check when the call arrived may have used slightly older settings.
+    pub(crate) async fn require_keys(&self, method: Method) -> Result<Arc<AccessSettings>> {
+        self.leader.require_leadership()?;
+        self.catch_up_with_leader().await?;
+        let settings = self.access.settings()?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
+        method.check(&current_call().caller, settings.mode())?;
+        if settings.is_temporary() {
+            return Err(Error::unavailable(
+                "the cluster gets its keys when all masters and shadows answer: start those that are off, or remove them",
+            ));
+        }
+        Ok(settings)
+    }
+
+    /// Commits a change of access, and waits until it is in effect on this master.
+    pub(crate) async fn change_access(&self, change: AccessChange) -> Result<u64> {
+        let text = change.to_string();
+        let is_routine = matches!(change, AccessChange::RaisePassEpoch { by: 1 });
+        let rev = self.propose(None, 0, Command::ChangeAccess { change }).await?.rev;
+        if !is_routine {
+            tracing::info!(change = text, by = %current_call().caller, "access changed");
+        }
+        self.node.until_applied(gfs_proto::id::LogIndex::from_raw(rev)).await?;
+        // Use a separate task: the change may close this call's connection, which would cancel the call.
+        let access = self.access.clone();
+        tokio::spawn(async move { access.follow_state().await }).await.map_err(Error::internal)??;
+        Ok(rev)
+    }
+
+    pub(crate) fn uuid_of_server(&self, server: ServerId) -> Result<Uuid> {
+        let row = read::server(&self.node.view(), server)?;
+        row.map(|row| row.uuid).ok_or_else(|| Error::NotFound { what: format!("chunkserver {server}") })
+    }
+
+    async fn certify(
+        &self,
+        request: &pb::CertifyRequest,
+        role: Role,
+        proof: KeyProof,
+    ) -> Result<pb::CertifyReply> {
+        self.check_cluster(&request.cluster)?;
+        let (uuid, key) = parse_applicant(request)?;
+        let settings = self.require_keys(Method::AccessEnroll).await?;
+        let known = access::server_keys(&self.node.view(), uuid)?.filter(|_| role == Role::Chunkserver);
+        // A server that has missed a renewal keeps its key. An impostor gains nothing: it lacks the private key.
+        let is_known = |key: &PublicKey| known.iter().flatten().any(|known| *known == key.fingerprint());
+        let key = PublicKey::parse(&request.present_key).ok().filter(is_known).unwrap_or(key);
+        note_change(format_args!("sign the key {:?} of the {} {uuid}", key.fingerprint(), role.name()));
+        if role == Role::Chunkserver {
+            access::check_key(
+                &self.node.view(),
+                known.as_deref(),
+                key.fingerprint(),
+                &proof,
+                settings.is_closed,
+            )?;
+            if !known.unwrap_or_default().contains(&key.fingerprint()) {
+                self.change_access(AccessChange::NoteKey { uuid, key: key.fingerprint(), proof }).await?;
+            }
+        }
+        let view = self.node.view();
+        let settings = access::settings(&view)?.ok_or_else(|| Error::from(&AccessRefusal::NoKeys {}))?;
+        // Read revoked keys and certificate authorities from the same view. Otherwise a key that was revoked before a
+        // new authority was added could get a certificate from that authority.
+        if access::revoked_keys(&view)?.contains(&key.fingerprint()) {
+            return Err(Error::from(&AccessRefusal::Revoked {}));
+        }
+        let policy = Some(policy_of(&view, &settings)?);
+        view.check()?;
+        let chain =
+            certificate::sign_chain(&settings.authorities, role, uuid, &key, self.environment.clock.wall())?;
+        Ok(pb::CertifyReply { chain, policy })
+    }
+
+    /// Refuses a caller with another chunkserver's certificate. Returns whether the caller has `server`'s certificate.
+    pub(crate) fn check_caller_is_server(&self, server: ServerId) -> Result<bool> {
+        let Caller::Server(caller) = current_call().caller else { return Ok(false) };
+        match read::server(&self.node.view(), server)? {
+            Some(row) if row.uuid == caller.uuid => Ok(true),
+            Some(_) => Err(other_server_error()),
+            // Don't refuse an unknown id: the server may register again, or this master may be behind the log.
+            None => Ok(false),
+        }
+    }
+
+    /// Stores a heartbeat's access report, and returns the leader's update for the server, such as a changed policy.
+    pub(crate) fn access_update(
+        &self,
+        server: ServerId,
+        report: Option<&pb::AccessReport>,
+        has_certificate: bool,
+    ) -> Result<Option<pb::AccessUpdate>> {
+        let Some(report) = report else { return Ok(None) };
+        self.access.reports.lock().insert(server, (report.clone(), self.environment.clock.moment()));
+        let Some(settings) = self.access.settings()?.filter(|found| !found.is_temporary()) else {
+            return Ok(None);
+        };
+        let mut update = pb::AccessUpdate::default();
+        if report.serial != settings.serial.raw() {
+            let view = self.node.view();
+            update.policy = Some(policy_of(&view, &settings)?);
+            view.check()?;
+        }
+        if has_certificate {
+            update.pass_key = server_pass_key(&settings.pass_root.0, server).to_vec().into();
+            update.oldest_pass_epoch = settings.oldest_pass_epoch();
+        }
+        Ok(Some(update))
+    }
+}
+
+pub(crate) fn other_server_error() -> Error {
+    Error::Denied {
+        what: "the certificate is that of another chunkserver: was its directory `tls` copied?".to_owned(),
+    }
+}
+
+fn parse_applicant(request: &pb::CertifyRequest) -> Result<(Uuid, PublicKey)> {
+    let uuid = Uuid::from_slice(&request.uuid).ok_or_else(|| Error::bad_argument("a uuid has 16 bytes"))?;
+    Ok((uuid, PublicKey::parse(&request.public_key)?))
+}
+
+fn parse_hash(bytes: &[u8]) -> Result<Fingerprint> {
+    Fingerprint::from_slice(bytes).ok_or_else(|| Error::bad_argument("the hash of a secret has 32 bytes"))
+}
+
+fn check_name(name: &str) -> Result<()> {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || "._-@$".contains(letter);
+    if name.is_empty()
+        || name.len() > NAME_BYTES_MAX
+        || name.starts_with('-')
+        || !name.chars().all(is_allowed)
+    {
+        return Err(Error::bad_argument(format!(
+            "the name of a user has up to {NAME_BYTES_MAX} letters, digits and the signs . _ - @ $, and no - at its start"
+        )));
+    }
+    Ok(())
+}
+
+fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
+    let record = record.filter(|record| pb::UserKind::try_from(record.kind).is_ok());
+    let user =
+        User::from(record.ok_or_else(|| Error::bad_argument("the masters don't know this kind of user"))?);
+    check_name(&user.name)?;
+    if user.groups.len() > GROUPS_MAX {
+        let what = "the list of groups".to_owned();
+        return Err(Error::TooLarge { what, size: user.groups.len() as u64, limit: GROUPS_MAX as u64 });
+    }
+    if user.root && user.kind != UserKind::Host {
+        return Err(Error::bad_argument("only a host can speak for root"));
+    }
+    Ok(user)
+}

@@ -1,0 +1,160 @@
+//! Checks the chunks of all files, or of those below a directory, for `gfs fsck`. Scans the chunks, not the
+//! names, so that a million empty files cost nothing.
+
+use std::collections::BTreeMap;
+
+use gfs_proto::id::{ChunkIndex, EntryId};
+use gfs_proto::time::Moment;
+use gfs_proto::{Result, pb};
+
+use super::fsck::is_healthy_and_undamaged;
+use crate::cluster::Cluster;
+use crate::service::Service;
+use crate::state::lookup::read;
+use crate::state::{Chunk, Rejected, View};
+
+/// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
+const STEP_CHUNKS: usize = 1024;
+/// Maximum number of steps in one call. Together they take less than a second.
+const STEPS_MAX: usize = 64;
+/// A call ends early when it has found this many chunks to report.
+const FOUND_MAX: usize = 1000;
+
+struct SurveyScope {
+    /// The directory whose files are checked; `None` for all files that have a path.
+    top: Option<EntryId>,
+    /// Directories that were looked up already, and whether their files are checked.
+    known: BTreeMap<EntryId, bool>,
+}
+
+impl SurveyScope {
+    /// Whether a directory is `top` or below it.
+    fn contains_directory(&mut self, view: &dyn View, directory: EntryId) -> Result<bool, Rejected> {
+        let mut path_to_root = Vec::new();
+        let mut at = directory;
+        let belongs = loop {
+            if let Some(known) = self.known.get(&at) {
+                break *known;
+            }
+            path_to_root.push(at);
+            if self.top == Some(at) {
+                break true;
+            }
+            match read::entry(view, at).map_err(|_| Rejected::Damaged {})?.parent() {
+                Some(parent) if path_to_root.len() < read::CLIMB_MAX => at = parent,
+                Some(_) => break false,
+                // `at` has no parent: it is the root, or in the trash.
+                None => break self.top.is_none() && at == EntryId::ROOT,
+            }
+        };
+        self.known.extend(path_to_root.into_iter().map(|directory| (directory, belongs)));
+        Ok(belongs)
+    }
+
+    /// A name that the file has in one of the checked directories; `None` if it has none there.
+    fn name_in_scope(&mut self, view: &dyn View, file: EntryId) -> Result<Option<FileName>, Rejected> {
+        let entry = read::entry(view, file).map_err(|_| Rejected::Damaged {})?;
+        for (directory, name) in read::names_of(view, &entry)? {
+            if self.contains_directory(view, directory)? {
+                return Ok(Some(FileName { directory, name }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[derive(Clone)]
+struct FileName {
+    directory: EntryId,
+    name: String,
+}
+
+impl FileName {
+    fn path(&self, view: &dyn View) -> Result<String, Rejected> {
+        let directory = read::path_of(view, self.directory)?.unwrap_or_default();
+        Ok(format!("{}/{}", directory.trim_end_matches('/'), self.name))
+    }
+}
+
+struct Finding {
+    path: String,
+    index: ChunkIndex,
+    chunk: Chunk,
+    is_misplaced: bool,
+}
+
+/// The progress of one call of `survey_chunks`.
+struct Survey {
+    scope: SurveyScope,
+    from: Option<(EntryId, ChunkIndex)>,
+    /// The file of the chunk that was examined last, and the file's name if the file is checked.
+    file: Option<(EntryId, Option<FileName>)>,
+    checked: u64,
+    found: Vec<Finding>,
+}
+
+impl Survey {
+    fn check_next_chunks(&mut self, cluster: &Cluster, view: &dyn View, now: Moment) -> Result<(), Rejected> {
+        let Some(from) = self.from else { return Ok(()) };
+        // Since the last step, the file may have been moved and its former directory deleted.
+        self.file = None;
+        let rows = read::chunks_of_files(view, from, STEP_CHUNKS)?;
+        let last = rows.last().filter(|_| rows.len() == STEP_CHUNKS);
+        self.from = last.map(|((file, index), _)| (*file, ChunkIndex::from_raw(index.raw() + 1)));
+        for ((file, index), handle) in rows {
+            if self.file.as_ref().is_none_or(|(known, _)| *known != file) {
+                self.file = Some((file, self.scope.name_in_scope(view, file)?));
+            }
+            let Some((_, Some(name))) = &self.file else { continue };
+            self.checked += 1;
+            let chunk = read::chunk(view, handle).map_err(|_| Rejected::Damaged {})?;
+            let is_misplaced = cluster.misplaced_chunks().contains_key(&handle);
+            if is_misplaced || !cluster.is_healthy(&chunk, now) {
+                self.found.push(Finding { path: name.path(view)?, index, chunk, is_misplaced });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Service {
+    /// Checks the chunks from the request's cursor on, and returns the unhealthy or misplaced ones.
+    pub(crate) async fn survey_chunks(&self, request: pb::SurveyRequest) -> Result<pb::SurveyReply> {
+        self.leader.require_leadership()?;
+        let ((), rev) = self.read_state(None, |_| Ok(())).await?;
+        let counted = self.soft.has_all_reports()?;
+        let top = Some(EntryId::from_raw(request.directory)).filter(|top| top.raw() > 0);
+        let after = request.after.unwrap_or_default();
+        let from = (EntryId::from_raw(after.file), ChunkIndex::from_raw(after.index));
+        let scope = SurveyScope { top: top.filter(|top| *top != EntryId::ROOT), known: BTreeMap::new() };
+        let mut survey = Survey { scope, from: Some(from), file: None, checked: 0, found: Vec::new() };
+        for _ in 0..STEPS_MAX {
+            if survey.from.is_none() || survey.found.len() >= FOUND_MAX {
+                break;
+            }
+            self.soft.with(|cluster, view, now| survey.check_next_chunks(cluster, view, now))?;
+            tokio::task::yield_now().await;
+        }
+        let cursor =
+            |(file, index): (EntryId, ChunkIndex)| pb::SurveyCursor { file: file.raw(), index: index.raw() };
+        Ok(pb::SurveyReply {
+            chunks: survey.found.into_iter().filter_map(|found| self.describe_finding(found)).collect(),
+            checked: survey.checked,
+            next: survey.from.map(cursor),
+            counted,
+            rev,
+        })
+    }
+
+    /// Describes a chunk; `None` if a closer check finds it healthy, undamaged and not misplaced.
+    fn describe_finding(&self, found: Finding) -> Option<pb::SurveyedChunk> {
+        let Finding { path, index, chunk, is_misplaced } = found;
+        let (health, replicas) = self.health_and_replicas(&chunk);
+        let healthy = is_healthy_and_undamaged(health, &replicas);
+        if healthy && !is_misplaced {
+            return None;
+        }
+        let chunk = self.describe_checked_chunk(index, &chunk, health, &replicas);
+        Some(pb::SurveyedChunk { path, chunk: Some(chunk), healthy, misplaced: is_misplaced })
+    }
+}

@@ -1,0 +1,102 @@
+//! The service `Masters`: operators change the group of masters, choose its leader and make backups.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use gfs_proto::id::MasterId;
+use gfs_proto::{Error, pb};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use crate::leader::busy_error;
+use crate::raft::Leadership;
+use crate::service::audit::note_change;
+use crate::service::{Answer, Service};
+
+/// Maximum number of backup parts, of 1 MiB each, that wait to be sent.
+const PARTS_MAX: usize = 4;
+/// How long the master waits for a slow client to receive the error of a failed backup.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a master holds the question for the next leader. Clients wait twice as long.
+const NEXT_LEADER_PATIENCE: Duration = Duration::from_millis(500);
+
+#[tonic::async_trait]
+impl pb::masters_server::Masters for Service {
+    async fn next_leader(&self, request: Request<pb::NextLeaderRequest>) -> Answer<pb::NextLeaderReply> {
+        let _permit = self.acquire_call_permit()?;
+        let lost = request.into_inner().instead_of;
+        let other_leader = |now: &Leadership| now.leader.clone().map(|(_, at)| at).filter(|at| *at != lost);
+        let confirmed = async {
+            let mut leadership = self.node.leadership();
+            leadership.wait_for(|now| other_leader(now).is_some()).await.map_err(Error::unavailable)?;
+            // A master that is cut off may name a former leader, and would draw clients away from the present one.
+            self.node.read_index().await?;
+            Ok::<_, Error>(other_leader(&leadership.borrow()))
+        };
+        let leader = tokio::time::timeout(NEXT_LEADER_PATIENCE, confirmed).await.unwrap_or(Ok(None))?;
+        Ok(Response::new(pb::NextLeaderReply { leader: leader.unwrap_or_default() }))
+    }
+
+    async fn promote(&self, request: Request<pb::PromoteMasterRequest>) -> Answer<pb::MastersReply> {
+        self.leader.require_leadership()?;
+        let master = MasterId::from_raw(request.into_inner().master);
+        note_change(format_args!("promote {master}"));
+        self.node.promote(master).await?;
+        tracing::info!(%master, "an operator gave a master a vote");
+        Ok(Response::new(self.members_reply()))
+    }
+
+    async fn remove(&self, request: Request<pb::RemoveMasterRequest>) -> Answer<pb::MastersReply> {
+        self.leader.require_leadership()?;
+        let master = MasterId::from_raw(request.into_inner().master);
+        note_change(format_args!("remove the master {master}"));
+        self.node.remove(master).await?;
+        tracing::info!(%master, "an operator removed a master");
+        Ok(Response::new(self.members_reply()))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Answer<pb::TransferLeaderReply> {
+        self.leader.require_leadership()?;
+        let master = MasterId::from_raw(request.into_inner().master);
+        note_change(format_args!("hand the leadership to {master}"));
+        let leader = self.node.transfer_leadership_to(master).await?;
+        tracing::info!(%master, "an operator chose a new leader");
+        Ok(Response::new(pb::TransferLeaderReply { leader }))
+    }
+
+    type BackupStream = BoxStream<'static, Result<pb::BackupPart, Status>>;
+
+    async fn backup(&self, _: Request<pb::BackupRequest>) -> Answer<Self::BackupStream> {
+        self.leader.require_leadership()?;
+        let busy = || busy_error("the leader", "another request is reading the whole state");
+        let turn = self.hashing.clone().try_acquire_owned().map_err(|_| busy())?;
+        note_change("begin a backup");
+        let (parts, queue) = mpsc::channel(PARTS_MAX);
+        let node = self.node.clone();
+        tokio::spawn(async move {
+            let sent = node.send_backup(&parts).await;
+            drop(turn);
+            if let Err(error) = sent {
+                tracing::info!(%error, "a backup failed");
+                parts.send_timeout(Err(error.into()), FAILURE_TIMEOUT).await.ok();
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(queue).boxed()))
+    }
+}
+
+impl Service {
+    pub(crate) fn members_reply(&self) -> pb::MastersReply {
+        let members = self.node.membership().into_iter().map(|member| pb::MasterMember {
+            id: member.id.raw(),
+            address: member.address,
+            voter: member.voter,
+        });
+        pb::MastersReply { members: members.collect() }
+    }
+}

@@ -1,0 +1,9 @@
+//! Calls of operators.
+
+pub(crate) mod access;
+pub(crate) mod close_and_renew;
+pub(crate) mod fsck;
+pub(crate) mod fsck_scan;
+pub(crate) mod masters;
+pub(crate) mod servers;
+pub(crate) mod status;

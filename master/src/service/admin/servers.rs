@@ -1,0 +1,312 @@
+//! The service `Servers`: for operators who drain, stop or remove chunkservers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::time::{Moment, UnixMs};
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+use crate::cluster::{Cluster, DrainProgress};
+use crate::leader::busy_error;
+use crate::plan::drain_space::FreeSpace;
+use crate::service::{Answer, Service};
+use crate::state::lookup::read;
+use crate::state::{Chunk, Command, Rejected, Server, View};
+
+/// Number of chunks that are checked in one step. A step locks the soft state, so heartbeats wait for it.
+const STEP_CHUNKS: usize = 2048;
+/// Longest maintenance. If the server never returns, its chunks lack a replica until the maintenance ends.
+const MAINTENANCE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Shortest time after which a silent chunkserver may count as lost: a restart takes some seconds.
+const LOST_AFTER_MIN: Duration = Duration::from_secs(5);
+/// Lowest repair rate, in bytes per second. Below it, the grant that adds a clone of a large chunk would time out.
+const REPAIR_RATE_MIN: u64 = 1_000_000;
+/// Maximum number of files that the answer to `gfs ok-to-stop` names.
+const FILES_MAX: usize = 1000;
+
+#[tonic::async_trait]
+impl pb::servers_server::Servers for Service {
+    async fn list(&self, _: Request<pb::ListServersRequest>) -> Answer<pb::ListServersReply> {
+        self.leader.require_leadership()?;
+        let (lost_after_ms, rev) = self.read_state(None, |view| read::lost_after_ms(view)).await?;
+        let is_complete = self.soft.has_all_reports()?;
+        let statuses = self.server_statuses()?;
+        let servers = self.soft.with(|cluster, view, now| {
+            cluster.load_server_plans(view, now);
+            let cluster = &*cluster;
+            let listed = |status: pb::ServerStatus| {
+                let id = ServerId::from_raw(status.id);
+                let plans = self.plan_status(cluster, view, id, is_complete, now);
+                pb::ListedServer {
+                    status: Some(status),
+                    release: cluster.server(id).map(|known| known.release.clone()).unwrap_or_default(),
+                    drains: plans.drains,
+                    chunks_left: plans.chunks_left,
+                    maintenance_ms: plans.maintenance_ms,
+                    lost_after_ms,
+                    drain_waits_for: plans.waits_for,
+                }
+            };
+            statuses.into_iter().map(listed).collect()
+        });
+        Ok(Response::new(pb::ListServersReply { servers, rev }))
+    }
+
+    async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::RevReply> {
+        let pb::DrainRequest { server, cancel } = request.into_inner();
+        self.leader.require_leadership()?;
+        let server = ServerId::from_raw(server);
+        let known = self.require_server(server).await?;
+        if !cancel && !known.plans.drains {
+            self.check_room_for_drain(server).await?;
+        }
+        let command = Command::PlanServer { server, drains: Some(!cancel), maintenance_until: None };
+        let rev = self.propose(None, 0, command).await?.rev;
+        self.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));
+        if cancel {
+            tracing::info!(%server, "an operator cancelled a drain");
+        } else {
+            tracing::info!(%server, "an operator started a drain");
+        }
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn maintain(&self, request: Request<pb::MaintainRequest>) -> Answer<pb::RevReply> {
+        let pb::MaintainRequest { server, duration_ms } = request.into_inner();
+        let duration = Duration::from_millis(duration_ms);
+        if duration > MAINTENANCE_MAX {
+            return Err(Error::bad_argument("maintenance can last 30 days at most").into());
+        }
+        self.leader.require_leadership()?;
+        let server = ServerId::from_raw(server);
+        self.require_server(server).await?;
+        let until =
+            if duration.is_zero() { UnixMs::default() } else { self.node.date().await.plus(duration) };
+        let command = Command::PlanServer { server, drains: None, maintenance_until: Some(until) };
+        let rev = self.propose(None, 0, command).await?.rev;
+        if duration.is_zero() {
+            tracing::info!(%server, "an operator ended the maintenance of a chunkserver");
+        } else {
+            tracing::info!(%server, ?duration, "an operator started the maintenance of a chunkserver");
+        }
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn set_lost_after(&self, request: Request<pb::SetLostAfterRequest>) -> Answer<pb::RevReply> {
+        let lost_after_ms = request.into_inner().lost_after_ms;
+        if !(LOST_AFTER_MIN..=MAINTENANCE_MAX).contains(&Duration::from_millis(lost_after_ms)) {
+            return Err(Error::bad_argument(
+                "the time after which a chunkserver is lost must be from 5 seconds to 30 days",
+            )
+            .into());
+        }
+        self.leader.require_leadership()?;
+        let rev = self.propose(None, 0, Command::SetLostAfter { lost_after_ms }).await?.rev;
+        tracing::info!(lost_after_ms, "an operator set when a silent chunkserver counts as lost");
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn set_repair_rate(&self, request: Request<pb::SetRepairRateRequest>) -> Answer<pb::RevReply> {
+        let bytes_per_second = request.into_inner().bytes_per_second;
+        if bytes_per_second < REPAIR_RATE_MIN {
+            return Err(Error::bad_argument("the repair rate must be at least 1 MB per second").into());
+        }
+        self.leader.require_leadership()?;
+        let rev = self.propose(None, 0, Command::SetRepairRate { bytes_per_second }).await?.rev;
+        tracing::info!(bytes_per_second, "an operator set the speed of repairs");
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn check_stop(&self, request: Request<pb::CheckStopRequest>) -> Answer<pb::CheckStopReply> {
+        let request = request.into_inner();
+        self.leader.require_leadership()?;
+        let stopped: BTreeSet<ServerId> = request.servers.iter().copied().map(ServerId::from_raw).collect();
+        for server in &stopped {
+            self.require_server(*server).await?;
+        }
+        if !self.soft.has_all_reports()? {
+            return Err(busy_error("the leader", "replicas are still being counted").into());
+        }
+        let enough = if request.enough == 0 { u32::MAX } else { request.enough };
+        let mut affected = AffectedChunks::default();
+        self.for_each_confirmed_chunk(|cluster, chunk, now| {
+            affected.add_if_affected(cluster, chunk, &stopped, enough, now)
+        })
+        .await?;
+        let (files, rev) = self.read_state(None, |view| affected.files_with_paths(view)).await?;
+        let AffectedChunks { unreadable, below, more, .. } = affected;
+        Ok(Response::new(pb::CheckStopReply { unreadable, below, files, more, rev }))
+    }
+
+    async fn survey(&self, request: Request<pb::SurveyRequest>) -> Answer<pb::SurveyReply> {
+        Ok(Response::new(self.survey_chunks(request.into_inner()).await?))
+    }
+}
+
+/// What operators have planned for a chunkserver: a drain, with its progress, or maintenance.
+#[derive(Clone, Debug)]
+pub(crate) struct PlanStatus {
+    pub(crate) drains: bool,
+    /// Number of chunks that still need the server. `None` if the server is not being drained, or while the
+    /// leader is still counting the chunks.
+    pub(crate) chunks_left: Option<u64>,
+    pub(crate) maintenance_ms: Option<u64>,
+    /// What blocks the drain, as text for the operator; empty if nothing does.
+    pub(crate) waits_for: String,
+}
+
+/// The chunks that would have too few replicas after a stop of some servers.
+#[derive(Debug, Default)]
+struct AffectedChunks {
+    unreadable: u64,
+    below: u64,
+    /// For each file: the number of chunks without any replica, and with too few replicas.
+    files: BTreeMap<EntryId, (u32, u32)>,
+    more: bool,
+}
+
+impl AffectedChunks {
+    fn add_if_affected(
+        &mut self,
+        cluster: &Cluster,
+        chunk: &Chunk,
+        stopped: &BTreeSet<ServerId>,
+        enough: u32,
+        now: Moment,
+    ) {
+        if !chunk.members.iter().any(|server| stopped.contains(server)) {
+            return;
+        }
+        let before = cluster.usable_current_members(chunk, &BTreeSet::new(), now).len();
+        let after = cluster.usable_current_members(chunk, stopped, now).len();
+        if after == before || after >= chunk.goal.min(enough) as usize {
+            return;
+        }
+        let unreadable = u32::from(after == 0);
+        let below = u32::from(after > 0);
+        self.unreadable += u64::from(unreadable);
+        self.below += u64::from(below);
+        if self.files.len() >= FILES_MAX && !self.files.contains_key(&chunk.file) {
+            self.more = true;
+            // If the list of files is full, a file with an unreadable chunk replaces one whose chunks only
+            // have too few replicas.
+            let least =
+                self.files.iter().find(|(_, (unreadable, _))| *unreadable == 0).map(|(file, _)| *file);
+            let Some(least) = least.filter(|_| unreadable > 0) else { return };
+            self.files.remove(&least);
+        }
+        let file = self.files.entry(chunk.file).or_default();
+        *file = (file.0.saturating_add(unreadable), file.1.saturating_add(below));
+    }
+
+    fn files_with_paths(&self, view: &dyn View) -> Result<Vec<pb::AffectedFile>, Rejected> {
+        let mut files = Vec::new();
+        for (id, &(unreadable, below)) in &self.files {
+            // The chunk's file may no longer exist, while a snapshot of the file still uses the chunk.
+            let path = match read::path_of(view, *id) {
+                Err(Rejected::NoSuchEntry { .. }) => None,
+                path => path?,
+            };
+            let path = path.unwrap_or_default();
+            files.push(pb::AffectedFile { id: id.raw(), path, unreadable, below });
+        }
+        files.sort_by(|one, other| {
+            (one.unreadable == 0, &one.path).cmp(&(other.unreadable == 0, &other.path))
+        });
+        Ok(files)
+    }
+}
+
+impl Service {
+    /// What operators have planned for a chunkserver. `is_complete` says whether all replicas are counted.
+    pub(crate) fn plan_status(
+        &self,
+        cluster: &Cluster,
+        view: &dyn View,
+        server: ServerId,
+        is_complete: bool,
+        now: Moment,
+    ) -> PlanStatus {
+        let drained = cluster.drain_progress(server, now);
+        let chunks_left = match drained {
+            Some(DrainProgress::Left(left)) if is_complete => Some(left),
+            Some(DrainProgress::Left(_) | DrainProgress::Counting) | None => None,
+        };
+        let plans = read::server(view, server).ok().flatten().map(|row| row.plans).unwrap_or_default();
+        let maintenance_ms = plans.maintenance_until.map(|until| self.millis_until(until));
+        let chunk_bytes = read::settings(view).map(|settings| settings.chunk_bytes.raw()).unwrap_or_default();
+        let waits_for = chunks_left.and_then(|_| cluster.drain_obstacle(server, chunk_bytes, now));
+        let waits_for = waits_for.unwrap_or_default();
+        PlanStatus { drains: drained.is_some(), chunks_left, maintenance_ms, waits_for }
+    }
+
+    /// Fails if the server is unknown or was removed.
+    pub(crate) async fn require_server(&self, server: ServerId) -> Result<Server> {
+        let (row, _) = self.read_state(None, |view| read::server(view, server)).await?;
+        let row = row.filter(|row| !row.is_forgotten());
+        row.ok_or_else(|| Error::NotFound { what: format!("chunkserver {server}") })
+    }
+
+    /// Refuses to drain a server if the other servers have no room for its replicas.
+    async fn check_room_for_drain(&self, server: ServerId) -> Result<()> {
+        let (others, size, mut free_space) = self.soft.with(|cluster, view, now| {
+            let Some(known) = cluster.server(server).filter(|known| known.is_alive(now)) else {
+                return Err(Error::bad_argument(format!(
+                    "{server} is silent: start it, or remove it with `gfs server forget {server}`"
+                )));
+            };
+            let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+            let others = cluster.placement_candidates(chunk_bytes, &BTreeSet::from([server]), now);
+            let size = known.replica_bytes().saturating_add(known.space.free_bytes);
+            Ok((others.len(), size, FreeSpace::new(&others, chunk_bytes)))
+        })?;
+        let mut wanted = 0;
+        self.for_each_confirmed_chunk(|cluster, chunk, _| {
+            if chunk.members.contains(&server) {
+                wanted = wanted.max(chunk.goal as usize);
+            }
+            // Replicas on other servers that are being drained also need room.
+            let leaving = chunk.members.iter().filter(|at| **at == server || cluster.is_draining(**at));
+            let bytes = leaving.clone().next().map_or(0, |_| cluster.chunk_length(chunk));
+            leaving.for_each(|_| free_space.place_replica(&chunk.members, bytes.into()));
+        })
+        .await?;
+        let missing = |count: u64| match count {
+            1 => "1 is missing".to_owned(),
+            count => format!("{count} are missing"),
+        };
+        if wanted > others {
+            let missing = missing((wanted - others) as u64);
+            return Err(Error::bad_argument(format!(
+                "{server} has chunks that want {wanted} replicas, and only {others} other chunkservers can take them: {missing}"
+            )));
+        }
+        let unplaced = free_space.unplaced_bytes();
+        if unplaced > 0 {
+            let mib = unplaced.div_ceil(1 << 20);
+            let count = unplaced.div_ceil(size.max(1));
+            return Err(Error::bad_argument(format!(
+                "{server} has {mib} MiB more than fits on the other chunkservers; servers of this size to add: {count}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Calls `visit` for every confirmed chunk. Works in steps, so that heartbeats don't wait long.
+    async fn for_each_confirmed_chunk(&self, mut visit: impl FnMut(&Cluster, &Chunk, Moment)) -> Result<()> {
+        let mut from = ChunkHandle::default();
+        loop {
+            let page = self.soft.with(|cluster, view, now| {
+                let page = read::chunks(view, from, STEP_CHUNKS)?;
+                let confirmed = page.items.iter().filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
+                confirmed.for_each(|chunk| visit(cluster, chunk, now));
+                Ok::<_, Error>(page)
+            })?;
+            let Some(last) = page.items.last().filter(|_| page.more) else { return Ok(()) };
+            from = ChunkHandle::from_raw(last.handle.raw() + 1);
+            tokio::task::yield_now().await;
+        }
+    }
+}

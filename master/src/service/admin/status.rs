@@ -1,0 +1,257 @@
+//! Calls of operators about the whole cluster: its state, misplaced chunks, and the removal of a lost chunkserver.
+
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkIndex, EntryId, MasterId, ServerId};
+use gfs_proto::{Error, Result, pb};
+
+use super::fsck::read_chunk_page;
+use crate::leader::busy_error;
+use crate::raft::{Member, ReadView};
+use crate::service::messages::convert;
+use crate::service::{Service, to_millis};
+use crate::state::lookup::read;
+use crate::state::schema::command::LEVEL;
+use crate::state::{Chunk, Command};
+
+/// A new leader counts all chunks, in steps. One status call does at most this many steps.
+const COUNT_STEPS_MAX: u32 = 256;
+/// If a master has not answered the leader for this long, its lag is unknown.
+const MASTER_SILENCE: Duration = Duration::from_secs(3);
+/// Maximum number of deleted entries that one status call counts.
+const TRASH_COUNTED_MAX: usize = read::PAGE_ROWS_MAX;
+/// Maximum number of chunks whose racks are checked by one call.
+const MISPLACED_PAGE_MAX: u32 = 1024;
+/// Maximum number of unreadable chunks that are checked for a last replica on a server that is to be removed.
+const SEARCHED_MAX: usize = 10_000;
+
+impl Service {
+    pub(crate) async fn status_reply(&self) -> Result<pb::ClusterStatusReply> {
+        self.leader.require_leadership()?;
+        let (counters, rev) = self.read_state(None, |view| read::counters(view)).await?;
+        let leadership = self.node.leadership().borrow().clone();
+        let settings = read::settings(&self.node.view())?;
+        // Promise P9: count replicas from the servers' reports, never from the configuration.
+        let mut counted = false;
+        for _ in 0..COUNT_STEPS_MAX {
+            counted = self.soft.with(|cluster, view, now| cluster.advance_first_scan(view, now));
+            if counted {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        let counted = counted && self.soft.has_all_reports()?;
+        let (below, without) =
+            self.soft.with(|cluster, _, _| (cluster.weak_chunks().len(), cluster.unreadable_chunks().len()));
+        Ok(pb::ClusterStatusReply {
+            cluster: self.node.cluster().to_string(),
+            term: leadership.term.raw(),
+            leader: leadership.leader.map(|(_, address)| address).unwrap_or_default(),
+            masters: self.master_statuses(),
+            servers: self.server_statuses()?,
+            chunks: counters.chunks,
+            chunks_below_goal: below as u64,
+            chunks_without_replica: without as u64,
+            files: counters.files,
+            directories: counters.directories,
+            rev,
+            chunk_bytes: settings.chunk_bytes.raw().into(),
+            counted,
+        })
+    }
+
+    /// The state of the cluster with disks, silent masters, misplaced chunks and trash.
+    pub(crate) async fn details_reply(&self) -> Result<pb::ClusterDetailsReply> {
+        let status = self.status_reply().await?;
+        let status_counted = status.counted;
+        let now = self.environment.clock.wall();
+        let (trash_entries, trash_more) = read::count_restorable(&self.node.view(), now, TRASH_COUNTED_MAX)?;
+        let masters = self.master_details(&status.masters);
+        let version_held = masters.iter().any(|master| master.holds);
+        let (version, min_replicas, repair_bytes_per_second) = {
+            let view = self.node.view();
+            (read::cluster_level(&view)?, read::min_replicas(&view)?, read::repair_rate(&view)?)
+        };
+        let progress = self.leader.duties().rebalance_progress();
+        let date_ahead = read::clock(&self.node.view())?.since(now);
+        let chunk_bytes = read::settings(&self.node.view())?.chunk_bytes.raw();
+        let (servers, misplaced, unplaceable, servers_full) = self.soft.with(|cluster, view, now| {
+            cluster.load_server_plans(view, now);
+            let cluster = &*cluster;
+            let details = |status: &pb::ServerStatus| {
+                let id = ServerId::from_raw(status.id);
+                let plans = self.plan_status(cluster, view, id, status_counted, now);
+                let known = cluster.server(id);
+                let disks =
+                    known.map(|known| known.space.disks.iter().map(convert::disk_to_message).collect());
+                let release = known.map(|known| known.release.clone()).unwrap_or_default();
+                let pace = cluster.pace_if_slow(id).map(|pace| pace.average_times());
+                let (own, others) = pace.unwrap_or_default();
+                let unreachable = known.and_then(|known| known.reach.unreachable_reason());
+                pb::ServerDetails {
+                    id: status.id,
+                    disks: disks.unwrap_or_default(),
+                    release,
+                    slow_ms: to_millis(own),
+                    others_ms: to_millis(others),
+                    drains: plans.drains,
+                    chunks_left: plans.chunks_left,
+                    maintenance_ms: plans.maintenance_ms,
+                    drain_waits_for: plans.waits_for,
+                    unreachable: unreachable.unwrap_or_default().to_owned(),
+                }
+            };
+            let servers = status.servers.iter().map(details).collect();
+            let misplaced = cluster.misplaced_chunks().len() as u64;
+            let unplaceable = cluster.count_unplaceable_chunks(chunk_bytes, now);
+            (servers, misplaced, unplaceable, cluster.count_full_servers(chunk_bytes, now))
+        });
+        Ok(pb::ClusterDetailsReply {
+            status: Some(status),
+            masters,
+            servers,
+            chunks_misplaced: misplaced,
+            trash_entries,
+            trash_more,
+            version,
+            version_known: LEVEL,
+            version_held,
+            min_replicas,
+            uneven_bytes: progress.map(|progress| progress.left_bytes),
+            uneven_ms: progress.and_then(|progress| progress.left_time).map(to_millis),
+            repair_bytes_per_second,
+            trash_bytes: self.leader.duties().trash_bytes(),
+            date_ahead_ms: to_millis(date_ahead),
+            chunks_without_place: unplaceable,
+            servers_full,
+        })
+    }
+
+    /// What each master has reported about its release.
+    fn master_details(&self, masters: &[pb::MasterStatus]) -> Vec<pb::MasterDetails> {
+        let details = masters.iter().map(|master| {
+            let reported = self.node.version_report_of(MasterId::from_raw(master.id)).unwrap_or_default();
+            pb::MasterDetails {
+                id: master.id,
+                silent_ms: self.time_since_last_answer(master.id).map(to_millis),
+                release: reported.release,
+                version_known: reported.level,
+                holds: reported.holds,
+            }
+        });
+        details.collect()
+    }
+
+    /// Time since a master last answered this leader; `None` if it never has.
+    fn time_since_last_answer(&self, master: u64) -> Option<Duration> {
+        if master == self.node.id().raw() {
+            return Some(Duration::ZERO);
+        }
+        let silences = self.node.times_since_answer();
+        silences.into_iter().find(|(id, _)| id.raw() == master).map(|(_, silence)| silence)
+    }
+
+    fn master_statuses(&self) -> Vec<pb::MasterStatus> {
+        let lags = self.node.replication_lags();
+        let own = self.node.id();
+        let leads = self.leader.require_leadership().is_ok();
+        // The lag of a silent master is unknown, because its last known log position is outdated.
+        let is_heard =
+            |id: u64| self.time_since_last_answer(id).is_some_and(|silence| silence < MASTER_SILENCE);
+        let lag = |id| match lags.iter().find(|(member, _)| *member == id) {
+            Some((_, lag)) => Some(*lag).filter(|_| is_heard(id.raw())),
+            None => (leads && id == own).then_some(0),
+        };
+        let status = |member: Member| pb::MasterStatus {
+            id: member.id.raw(),
+            lag: lag(member.id),
+            free_bytes: self.node.free_bytes(member.id),
+            address: member.address,
+            voter: self.node.is_voter(member.id),
+        };
+        self.node.membership().into_iter().map(status).collect()
+    }
+
+    pub(crate) fn server_statuses(&self) -> Result<Vec<pb::ServerStatus>> {
+        self.soft.with(|cluster, view, now| {
+            let status = |row: crate::state::Server| {
+                let known = cluster.server(row.server);
+                pb::ServerStatus {
+                    id: row.server.raw(),
+                    address: known.map_or(row.address, |known| known.address.clone()),
+                    rack: known.map_or(row.rack, |known| known.rack.clone()),
+                    alive: known.is_some_and(|known| known.is_alive(now)),
+                    last_heartbeat_ms: known.map_or(u64::MAX, |known| to_millis(now.since(known.last_heard))),
+                    chunks: known.map_or(0, |known| known.replicas.len() as u64),
+                    total_bytes: known.map_or(0, |known| known.space.total_bytes),
+                    free_bytes: known.map_or(0, |known| known.space.free_bytes),
+                    used_bytes: known.map_or(0, |known| known.space.used_bytes),
+                }
+            };
+            let listed = read::servers(view)?.into_iter().filter(|row| !row.is_forgotten());
+            Ok(listed.map(status).collect())
+        })
+    }
+
+    /// The chunks of a file that are in fewer racks than they could be.
+    pub(crate) async fn list_misplaced_chunks(
+        &self,
+        request: pb::MisplacedChunksRequest,
+    ) -> Result<pb::MisplacedChunksReply> {
+        self.leader.require_leadership()?;
+        let file = EntryId::from_raw(request.file);
+        let first = ChunkIndex::from_raw(request.first);
+        let count = request.count.clamp(1, MISPLACED_PAGE_MAX) as usize;
+        let found = |view: &ReadView| read_chunk_page(view, file, first, count);
+        let ((chunk_count, chunks), rev) = self.read_state(None, found).await?;
+        let is_misplaced = |(_, chunk): &&(ChunkIndex, Chunk)| {
+            self.soft.with(|cluster, _, _| cluster.misplaced_chunks().contains_key(&chunk.handle))
+        };
+        let misplaced = |(index, chunk): &(ChunkIndex, Chunk)| pb::MisplacedChunk {
+            index: index.raw(),
+            handle: chunk.handle.raw(),
+            replicas: chunk.members.iter().map(|server| self.soft.describe_server(*server)).collect(),
+        };
+        Ok(pb::MisplacedChunksReply {
+            chunks: chunks.iter().filter(is_misplaced).map(misplaced).collect(),
+            checked: u32::try_from(chunks.len()).unwrap_or(u32::MAX),
+            chunk_count,
+            rev,
+        })
+    }
+
+    /// Removes a lost chunkserver from the cluster. The state keeps the server without an address: chunks may
+    /// still name it, and it gets its old id if it returns.
+    pub(crate) async fn forget_lost_server(&self, request: pb::ForgetServerRequest) -> Result<pb::RevReply> {
+        self.leader.require_leadership()?;
+        let id = ServerId::from_raw(request.server);
+        let row = self.require_server(id).await?;
+        if self.soft.with(|cluster, _, now| cluster.is_alive(id, now)) {
+            return Err(Error::bad_argument(format!("{id} is alive: stop it first")));
+        }
+        if !request.give_up {
+            self.check_has_no_last_replica(id)?;
+        }
+        let command = Command::RegisterServer { uuid: row.uuid, address: String::new(), rack: row.rack };
+        let rev = self.propose(None, 0, command).await?.rev;
+        tracing::warn!(server = %id, address = row.address, "an operator removed a lost chunkserver");
+        Ok(pb::RevReply { rev })
+    }
+
+    /// Refuses to remove a server that may have the last replica of a chunk.
+    fn check_has_no_last_replica(&self, id: ServerId) -> Result<()> {
+        if !self.soft.has_all_reports()? {
+            return Err(busy_error("the leader", "replicas are still being counted"));
+        }
+        let last = self.soft.with(|cluster, view, _| {
+            let has_it = |handle| read::chunk(view, handle).is_ok_and(|chunk| chunk.members.contains(&id));
+            cluster.unreadable_chunks().handles().take(SEARCHED_MAX).filter(|handle| has_it(*handle)).count()
+        });
+        if last == 0 {
+            return Ok(());
+        }
+        Err(Error::bad_argument(format!(
+            "{id} may have the last replica of {last} chunks, which `gfs fsck` names: bring it back, or give them up (--give-up)"
+        )))
+    }
+}

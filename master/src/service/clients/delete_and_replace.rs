@@ -1,0 +1,168 @@
+//! Deletes, replaces and snapshots files. This takes several commands, because the leases of the files must end first.
+
+use std::time::Duration;
+
+use gfs_proto::id::{EntryId, RequestId};
+use gfs_proto::path::FilePath;
+use gfs_proto::{Error, Result, pb};
+
+use crate::leader::explain_if_frozen;
+use crate::service::messages::convert;
+use crate::service::messages::refusal::Refusal;
+use crate::service::{CommittedCommand, Service, parse_request_id};
+use crate::state::lookup::path_walk::{self, Address};
+use crate::state::lookup::read;
+use crate::state::{Applied, Command, Condition, Entry, Proposal, Rejected};
+
+/// How long one request waits for a large snapshot before the client is told to try again.
+const BUILD_PATIENCE: Duration = Duration::from_millis(1500);
+/// Maximum number of attempts for one snapshot request. After a failed attempt, the master ends leases or
+/// builds a large snapshot, so that the next attempt can succeed.
+const TURNS_MAX: usize = 4;
+
+impl Service {
+    /// Executes a command that deletes or replaces the entry at an address. If a file loses its last name, and no
+    /// session keeps it open, its leases end first (docs/develop/decisions/0015). The leases also end first if the command has
+    /// a condition on the file's content.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other answers name no entry that has lost its name"
+    )]
+    pub(crate) async fn end_leases_and_propose_unlink(
+        &self,
+        request: Option<pb::RequestId>,
+        at: &Address,
+        command: Command,
+    ) -> Result<CommittedCommand, Refusal> {
+        let reign = self.leader.require_leadership()?;
+        let named = Address { follow: false, ..at.clone() };
+        let condition = command.condition();
+        let file = if condition.change == 0 {
+            let file = path_walk::look_up(&self.node.view(), &named).ok();
+            let is_last = |file: &Entry| file.is_file() && file.more.further_names == 0 && !file.more.held;
+            file.filter(is_last).map(|file| file.id)
+        } else {
+            self.file_with_undecided_condition(request, &named, condition).await?
+        };
+        let file = self.file_if_command_is_allowed(file, request, &command).await?;
+        let _block = match file {
+            Some(file) => Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?),
+            None => None,
+        };
+        if let Some(file) = file.filter(|_| condition.change != 0) {
+            self.parts.lengths.record_latest_writes(&reign, file).await?;
+        }
+        let CommittedCommand { rev, applied } = self.propose_mutation(request, command).await?;
+        // End the leases again: before the command was applied, the file may have got a new chunk, or another file may
+        // have got this name. Also, an earlier attempt of this request may have stopped just before this step.
+        match applied {
+            Applied::Deleted { entry, .. }
+            | Applied::Removed { entry, .. }
+            | Applied::Moved { replaced: Some(entry), .. } => self.end_leases_if_deleted(entry).await?,
+            _ => {}
+        }
+        Ok(CommittedCommand { rev, applied })
+    }
+
+    /// The file whose latest writes must be recorded before `condition` is checked. `None` if they don't matter:
+    /// the condition has no change counter, the file's counter differs already, or this request was answered.
+    pub(crate) async fn file_with_undecided_condition(
+        &self,
+        request: Option<pb::RequestId>,
+        at: &Address,
+        condition: Condition,
+    ) -> Result<Option<EntryId>> {
+        if condition.change == 0 {
+            return Ok(None);
+        }
+        // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
+        self.catch_up_with_leader().await?;
+        let request = parse_request_id(request)?;
+        let view = self.node.view();
+        if read::stored_reply(&view, request.client, request.sequence)?.is_some() {
+            return Ok(None);
+        }
+        // A condition with an id applies to that file, even if another file is at the address now.
+        let found = if condition.id == EntryId::default() {
+            path_walk::look_up(&view, at)
+        } else {
+            read::entry(&view, condition.id)
+        };
+        let file = found.ok().filter(|entry| entry.is_file() && entry.more.change == condition.change);
+        Ok(file.map(|file| file.id))
+    }
+
+    /// Ends the leases of a file if it may no longer be written.
+    pub(crate) async fn end_leases_if_deleted(&self, file: EntryId) -> Result<()> {
+        let reign = self.leader.require_leadership()?;
+        if !read::has_path_or_is_held(&self.node.view(), file)? {
+            self.parts.unlinks.end_and_block_leases(&reign, file).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a snapshot, in one command or in many.
+    pub(crate) async fn make_snapshot(
+        &self,
+        request: Option<pb::RequestId>,
+        source: FilePath,
+        target: FilePath,
+    ) -> Result<pb::EntryReply, Refusal> {
+        let reign = self.leader.require_leadership()?;
+        let command = Command::Snapshot { source: source.clone(), target: target.clone() };
+        let mut block = None;
+        for _ in 0..TURNS_MAX {
+            let made = self.propose_mutation(request, command.clone()).await;
+            match (made.as_ref().map_err(Refusal::error), request) {
+                // Some files of the source may still be written. Revoke their leases, and grant none until
+                // this call ends.
+                (Err(Error::GrantPending { .. }), _) => {
+                    block = match self.parts.snapshots.revoke_and_block_leases_below(&reign, &source).await {
+                        Ok(block) => Some(block),
+                        Err(Error::TooLarge { .. }) => None,
+                        Err(error) => return Err(error.into()),
+                    };
+                }
+                (Err(Error::TooLarge { .. }), Some(request)) => {
+                    let command = Command::BeginSnapshot {
+                        source: source.clone(),
+                        target: target.clone(),
+                        request: request.into(),
+                    };
+                    self.build_large_snapshot(request.into(), command).await?;
+                }
+                (_, _) => return Ok(convert::entry_reply(made?)?),
+            }
+        }
+        drop(block);
+        Err(Error::Busy { what: "the source of the snapshot".into() }.into())
+    }
+
+    /// Starts the build of a large snapshot and waits for its end. The caller then repeats the request to get
+    /// its answer.
+    async fn build_large_snapshot(&self, request: RequestId, begin: Command) -> Result<()> {
+        let proposal = Proposal::internal(self.node.date().await, begin);
+        // Report only `Frozen`. Any other refusal comes up again when the caller repeats the client's request.
+        if let Err(rejected @ Rejected::Frozen { .. }) = self.node.propose(proposal).await?.1 {
+            return Err(explain_if_frozen(&self.caller_view(), rejected));
+        }
+        let mut applied = self.node.watch_applied_index();
+        let under_way = || -> Result<Option<EntryId>> {
+            let build = read::running_snapshot(&self.node.view())?;
+            Ok(build.filter(|build| build.request == request).map(|build| build.source))
+        };
+        let built = async {
+            while under_way()?.is_some() {
+                applied.changed().await.map_err(Error::unavailable)?;
+            }
+            Ok(())
+        };
+        match tokio::time::timeout(BUILD_PATIENCE, built).await {
+            Ok(built) => built,
+            Err(_) => match under_way()? {
+                Some(entry) => Err(explain_if_frozen(&self.caller_view(), Rejected::Frozen { entry })),
+                None => Ok(()),
+            },
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The service `Drafts` creates or fills small files with one commit (docs/develop/protocol.md, Small files).
+
+use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+use crate::service::messages::attributes;
+use crate::service::messages::convert::{self, check_group_size};
+use crate::service::{Answer, CommittedCommand, Service};
+use crate::state::namespace::small_files;
+use crate::state::schema::command::ATTRIBUTES_LEVEL;
+use crate::state::{Applied, Command, Entry, Framed, SmallFile};
+
+/// Maximum number of drafts in one answer.
+const DRAFTS_MAX: u32 = 64;
+/// This many drafts in a row get the same servers, so that each server stores them with one sync.
+const PLACED_TOGETHER: usize = 16;
+
+#[tonic::async_trait]
+impl pb::drafts_server::Drafts for Service {
+    async fn begin(&self, request: Request<pb::BeginRequest>) -> Answer<pb::BeginReply> {
+        let request = request.into_inner();
+        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        self.check_servers_support_drafts()?;
+        let at = attributes::parse_address(request.at.as_ref())?;
+        // An outdated state is good enough to choose the number of replicas: the number is checked again when
+        // the file is published.
+        let goal = small_files::replication_at(&self.caller_view(), &at, request.replication)
+            .map_err(Error::from)?;
+        let handles = self.parts.drafts.allocate_handles(request.count.clamp(1, DRAFTS_MAX)).await?;
+        let mut drafts = Vec::with_capacity(handles.len());
+        for together in handles.chunks(PLACED_TOGETHER) {
+            let (members, _) = self.place_new_chunk(goal)?;
+            let servers: Vec<_> =
+                members.into_iter().map(|server| self.soft.describe_server(server)).collect();
+            let draft = |handle: &ChunkHandle| pb::Draft {
+                handle: handle.raw(),
+                servers: servers.clone(),
+                ..Default::default()
+            };
+            drafts.extend(together.iter().map(draft));
+        }
+        Ok(Response::new(pb::BeginReply { drafts: self.with_draft_passes(drafts)? }))
+    }
+
+    async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
+        let request = request.into_inner();
+        check_group_size(request.files.len())?;
+        self.leader.require_leadership()?;
+        let files =
+            request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;
+        let files = mixed_up_if_bug(files);
+        let command = Command::PublishAll { files: files.iter().cloned().map(Framed).collect() };
+        let mut unaudited =
+            UnauditedFiles { service: self, files: &files, error: Error::unavailable("the caller has left") };
+        let committed = self.propose_mutation(request.request, command).await;
+        let CommittedCommand { rev, applied } =
+            committed.inspect_err(|refusal| unaudited.error = refusal.error().clone())?;
+        let Applied::Published { files: made } = applied else {
+            return Err(convert::unexpected_answer_error(&applied).into());
+        };
+        unaudited.files = &[];
+        let published = || files.iter().zip(&made).filter(|(_, entry)| entry.is_some()).map(|(file, _)| file);
+        published().for_each(|file| self.record_publication(file, Ok(rev)));
+        self.parts.drafts.record_published(published().map(|file| (file.handle, &*file.members)));
+        let view = self.caller_view();
+        let describe = |entry: &Option<Framed<Entry>>| {
+            let file = entry.as_ref().map(|entry| attributes::describe_committed_entry(&view, &entry.0));
+            pb::FileReply { file, rev, chunks: Vec::new() }
+        };
+        Ok(Response::new(pb::PublishAllReply { files: made.iter().map(describe).collect() }))
+    }
+
+    async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        self.leader.require_leadership()?;
+        let at = attributes::parse_address(request.target.as_ref())?;
+        let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
+        let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
+        let length = request.length;
+        let changes = attributes::parse_changes(request.changes);
+        if request.entry != 0 {
+            let entry = EntryId::from_raw(request.entry);
+            let command = Command::Add { at, entry, length, handle, members: members.clone(), changes };
+            let added = self.propose_mutation(request.request, command).await?;
+            self.parts.drafts.record_published([(handle, &*members)]);
+            return self.file_reply(added);
+        }
+        let command = Command::Publish {
+            at: at.clone(),
+            replace: request.replace,
+            condition: attributes::parse_condition(request.condition),
+            length,
+            handle,
+            members: members.clone(),
+            changes,
+        };
+        let published = if request.replace {
+            self.end_leases_and_propose_unlink(request.request, &at, command).await?
+        } else {
+            self.propose_mutation(request.request, command).await?
+        };
+        self.parts.drafts.record_published([(handle, &*members)]);
+        self.file_reply(published)
+    }
+
+    async fn publish_into(&self, request: Request<pb::PublishIntoRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        self.leader.require_leadership()?;
+        let handle = self.verified_handle_or_dummy(request.handle, &request.servers, &request.receipt)?;
+        let members: Vec<ServerId> = request.servers.into_iter().map(ServerId::from_raw).collect();
+        let command = Command::PublishInto {
+            file: EntryId::from_raw(request.file),
+            length: request.length,
+            handle,
+            members: members.clone(),
+        };
+        let published = self.propose_mutation(request.request, command).await?;
+        self.parts.drafts.record_published([(handle, &*members)]);
+        self.file_reply(published)
+    }
+}
+
+/// The deliberate bug of giving two files of a group each other's name, for `make bugs`.
+fn mixed_up_if_bug(mut files: Vec<SmallFile>) -> Vec<SmallFile> {
+    if let ([first, .., last], true) = (&mut files[..], gfs_proto::fault::has_bug("publish-all")) {
+        std::mem::swap(&mut first.at, &mut last.at);
+    }
+    files
+}
+
+/// Files whose command was proposed. Unless it succeeds, the audit log gets their lines when this is dropped, also if
+/// the caller has disconnected.
+struct UnauditedFiles<'a> {
+    service: &'a Service,
+    files: &'a [SmallFile],
+    error: Error,
+}
+
+impl Drop for UnauditedFiles<'_> {
+    fn drop(&mut self) {
+        self.files.iter().for_each(|file| self.service.record_publication(file, Err(&self.error)));
+    }
+}
+
+impl Service {
+    fn parse_small_file(&self, file: pb::PublishRequest) -> Result<SmallFile> {
+        if file.replace || file.condition.is_some() {
+            return Err(Error::bad_argument("a file that replaces another one must be published alone"));
+        }
+        Ok(SmallFile {
+            at: attributes::parse_address(file.target.as_ref())?,
+            id: (file.entry != 0).then(|| EntryId::from_raw(file.entry)),
+            length: file.length,
+            handle: self.verified_handle_or_dummy(file.handle, &file.servers, &file.receipt)?,
+            members: file.servers.into_iter().map(ServerId::from_raw).collect(),
+            changes: attributes::parse_changes(file.changes),
+        })
+    }
+
+    /// Checks that all live chunkservers are new enough to store drafts.
+    fn check_servers_support_drafts(&self) -> Result<()> {
+        let older = self.soft.with(|cluster, _, now| {
+            let mut alive = cluster.servers().values().filter(|server| server.is_alive(now));
+            alive.find(|server| server.release.is_empty()).map(|server| server.address.clone())
+        });
+        let Some(address) = older else { return Ok(()) };
+        Err(Error::NotUpgraded {
+            what: format!("the chunkserver {address} runs an older release: upgrade it first"),
+        })
+    }
+}

@@ -1,0 +1,360 @@
+//! The service `Files`: files, directories and links with their attributes. Lookups work at any cluster
+//! version. Changes need cluster version 2, because older masters don't know the commands.
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ClientId, EntryId};
+use gfs_proto::path::Name;
+use gfs_proto::pattern::{PathPattern, Pattern};
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+use super::lookup::StateAge;
+use super::master::page_limit;
+use crate::leader::{ClientRequest, Truncation};
+use crate::raft::ReadView;
+use crate::service::messages::refusal::Refusal;
+use crate::service::messages::{attributes, convert};
+use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
+use crate::state::chunks::write_tracking;
+use crate::state::lookup::find::Search;
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::read::NameFilter;
+use crate::state::lookup::{path_permissions, path_walk, read};
+use crate::state::metadata::{extended_attributes, quota};
+use crate::state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
+use crate::state::{Address, Applied, Command, Condition, Entry, replication_and_quota_left};
+
+#[tonic::async_trait]
+impl pb::files_server::Files for Service {
+    async fn look(&self, request: Request<pb::LookRequest>) -> Answer<pb::FileReply> {
+        Ok(Response::new(self.look_up(request.into_inner(), StateAge::Unchecked).await?))
+    }
+
+    async fn look_all(&self, request: Request<pb::LookAllRequest>) -> Answer<pb::LookAllReply> {
+        Ok(Response::new(self.look_up_all(request.into_inner()).await?))
+    }
+
+    async fn browse(&self, request: Request<pb::BrowseRequest>) -> Answer<pb::BrowseReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("list", || at.clone());
+        for name in [&request.after, &request.prefix].into_iter().filter(|name| !name.is_empty()) {
+            Name::parse(name).map_err(|reason| Error::bad_path(name, reason))?;
+        }
+        let names = NameFilter { after: &request.after, prefix: &request.prefix };
+        let extended = attributes::check_extended_names(&request.extended)?;
+        let page = |view: &ReadView| {
+            let page = read::list_entries(view, &at, names, page_limit(request.limit))?;
+            let files = page.items.iter().map(|entry| {
+                attributes::describe_with_extended(view, entry, extended, attributes::PAGED_VALUE_BYTES_MAX)
+            });
+            Ok((files.collect::<Result<Vec<_>, _>>()?, page.more))
+        };
+        let ((files, more), rev) = self.read_state(request.freshness, page).await?;
+        Ok(Response::new(pb::BrowseReply { files, more, rev }))
+    }
+
+    async fn find(&self, request: Request<pb::FindRequest>) -> Answer<pb::FindReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("search", || at.clone());
+        let pattern = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let name = pattern(&request.name).map(|name| Pattern::parse(&name)).transpose();
+        let path = pattern(&request.path).map(|path| PathPattern::parse(&path)).transpose();
+        let name = name.map_err(Error::bad_argument)?;
+        let path = path.map_err(Error::bad_argument)?;
+        let after = pattern(&request.after).map(|after| convert::parse_path(&after)).transpose()?;
+        let depth_max = if request.depth_max == 0 { u32::MAX } else { request.depth_max };
+        let page = |view: &ReadView| {
+            let matches = |entry: &Entry| attributes::matches_search(&request, entry);
+            let search = Search { at, name, path, depth_max, matches: &matches };
+            let found = search.page(view, after.as_ref(), page_limit(request.limit))?;
+            let mut items = Vec::with_capacity(found.items.len());
+            for (path, entry) in found.items {
+                let file = Some(attributes::describe_entry(view, &entry)?);
+                items.push(pb::Found { path, file, closed: false });
+            }
+            for closed in found.closed.into_iter().rev().filter(|_| request.report_closed) {
+                let file = Some(attributes::describe_entry(view, &closed.entry)?);
+                items.insert(closed.items_before, pb::Found { path: closed.path, file, closed: true });
+            }
+            Ok((items, found.next.unwrap_or_default()))
+        };
+        let ((found, next), rev) = self.read_state(request.freshness, page).await?;
+        Ok(Response::new(pb::FindReply { found, next, rev }))
+    }
+
+    async fn make(&self, request: Request<pb::MakeRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        let kind = attributes::parse_kind(&request)?;
+        let changes = attributes::parse_changes(request.changes);
+        let command = Command::Make { at, kind, parents: request.parents, changes };
+        self.file_reply(self.propose_file_change(request.request, command).await?)
+    }
+
+    async fn link(&self, request: Request<pb::LinkRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        let target = attributes::parse_address(request.target.as_ref())?;
+        self.file_reply(self.propose_file_change(request.request, Command::Link { at, target }).await?)
+    }
+
+    async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        let at = attributes::parse_address(request.at.as_ref())?;
+        let only = attributes::parse_removable_kinds(&request)?;
+        let pb::RemoveRequest { recursive, forever, .. } = request;
+        let condition = attributes::parse_condition(request.condition);
+        let condition = without_condition_if_bug("remove", condition);
+        let command = Command::Remove { at: at.clone(), recursive, only, forever, condition };
+        let rev = self.end_leases_and_propose_unlink(request.request, &at, command).await?.rev;
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn r#move(&self, request: Request<pb::MoveRequest>) -> Answer<pb::FileReply> {
+        self.move_entry(request.into_inner(), None).await
+    }
+
+    async fn move_if(&self, request: Request<pb::MoveIfRequest>) -> Answer<pb::FileReply> {
+        let pb::MoveIfRequest { move_request, source_condition } = request.into_inner();
+        self.move_entry(move_request.unwrap_or_default(), Some(attributes::parse_condition(source_condition)))
+            .await
+    }
+
+    async fn change(&self, request: Request<pb::ChangeRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        let condition = attributes::parse_condition(request.condition);
+        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        let file = self.file_with_undecided_condition(request.request, &at, condition).await?;
+        let command = Command::Change { at, condition, changes: attributes::parse_changes(request.changes) };
+        if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
+            self.parts.lengths.record_latest_writes(&self.leader.require_leadership()?, file).await?;
+        }
+        self.file_reply(self.propose_mutation(request.request, command).await?)
+    }
+
+    async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        let _permit = self.acquire_call_permit()?;
+        let reign = self.leader.require_leadership()?;
+        let first_unacked = request.request.map_or(0, |request| request.first_unacked);
+        let truncation = Truncation {
+            request: ClientRequest { id: parse_request_id(request.request)?, first_unacked },
+            file: EntryId::from_raw(request.file),
+            length: request.length,
+        };
+        self.note_write(
+            truncation.file,
+            format_args!("truncate {} to {} bytes", truncation.file, request.length),
+        );
+        // Catch up with the log first: it may hold the answer to an earlier attempt of this request.
+        self.catch_up_with_leader().await?;
+        if let Some(first_answer) = self.check_truncation(truncation).await? {
+            return self.file_reply(first_answer);
+        }
+        let (rev, decided) = self.parts.truncations.truncate_file(&reign, truncation).await?;
+        crate::service::audit::note_index(rev);
+        let applied = decided.map_err(|rejected| Refusal::at_rev(rejected, rev))?;
+        self.file_reply(CommittedCommand { rev: rev.raw(), applied })
+    }
+
+    async fn settle(&self, request: Request<pb::SettleRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        let reign = self.leader.require_leadership()?;
+        let file = EntryId::from_raw(request.file);
+        let index = ChunkIndex::from_raw(request.index);
+        self.note_lookup_by_id("record the length of", file);
+        let chunk = |view: &ReadView| {
+            permissions::check_file(view, file, DataUse::Write)?;
+            Ok((read::file_by_id(view, file)?, read::file_chunks(view, file, index, 1)?.into_iter().next()))
+        };
+        let ((before, chunk), _) = self.read_state(None, chunk).await?;
+        let handle = ChunkHandle::from_raw(request.handle);
+        let chunk = chunk.map(|(_, chunk)| chunk).filter(|chunk| chunk.handle == handle);
+        let chunk = chunk.ok_or(Error::NoSuchChunk { handle })?;
+        let written = self.parts.lengths.ensure_primary_and_fetch_length(&reign, &chunk).await?;
+        let command = Command::NoteWrites { writes: vec![written], is_final: false };
+        let rev = self.propose_mutation(request.request, command).await?.rev;
+        // The file may have been deleted for good since the command.
+        let entry = read::file_by_id(&self.node.view(), file).unwrap_or(before);
+        self.file_reply(CommittedCommand { rev, applied: Applied::Entry { entry } })
+    }
+
+    async fn list_extended(
+        &self,
+        request: Request<pb::ListExtendedRequest>,
+    ) -> Answer<pb::ListExtendedReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("read the extended attributes of", || at.clone());
+        let list = |view: &ReadView| extended_attributes::read_visible(view, &at, &request.name);
+        let (found, rev) = self.read_state(request.freshness, list).await?;
+        let attributes = found.into_iter().map(|(name, value)| pb::Extended { name, value: value.into() });
+        Ok(Response::new(pb::ListExtendedReply { attributes: attributes.collect(), rev }))
+    }
+
+    async fn set_extended(&self, request: Request<pb::SetExtendedRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        let command = Command::SetExtended {
+            at,
+            name: request.name,
+            value: request.value.map(|value| value.to_vec()),
+            must_be_new: request.must_be_new,
+            must_exist: request.must_exist,
+        };
+        self.file_reply(self.propose_file_change(request.request, command).await?)
+    }
+
+    async fn hold(&self, request: Request<pb::HoldRequest>) -> Answer<pb::FileReply> {
+        let request = request.into_inner();
+        let command =
+            Command::Hold { file: EntryId::from_raw(request.file), client: requesting_client(&request) };
+        self.file_reply(self.propose_file_change(request.request, command).await?)
+    }
+
+    async fn release(&self, request: Request<pb::HoldRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        let file = EntryId::from_raw(request.file);
+        let client = requesting_client(&request);
+        let rev = self.propose_file_change(request.request, Command::Release { file, client }).await?.rev;
+        // The session no longer keeps the file open. If the file was deleted, nobody may write to it any more.
+        self.end_leases_if_deleted(file).await?;
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn usage(&self, request: Request<pb::UsageRequest>) -> Answer<pb::UsageReply> {
+        let request = request.into_inner();
+        let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup("sum up", || at.clone());
+        let usage = |view: &ReadView| {
+            let entry = path_walk::look_up(view, &at)?;
+            if entry.is_directory() {
+                permissions::check_list(view, &entry, &at)?;
+            }
+            let sums =
+                if entry.is_directory() { read::directory_sums(view, entry.id)? } else { entry.own_sums() };
+            let is_complete =
+                read::cluster_level(view)? >= ATTRIBUTES_LEVEL && read::uncounted_entries(view)?.is_none();
+            let allowance = match entry.is_directory() {
+                true => replication_and_quota_left(view, entry.id)?,
+                false => (entry.replication, None),
+            };
+            let trash = quota::trash_sums(view, entry.id)?;
+            Ok((entry, sums, trash, is_complete, allowance))
+        };
+        let ((entry, sums, trash, complete, allowance), rev) =
+            self.read_state(request.freshness, usage).await?;
+        Ok(Response::new(pb::UsageReply {
+            files: sums.files,
+            directories: sums.directories,
+            bytes: sums.bytes,
+            entries_max: entry.more.entries_max,
+            bytes_max: entry.more.bytes_max,
+            complete,
+            rev,
+            replication: allowance.0,
+            bytes_left: allowance.1,
+            trash_entries: trash.entries(),
+            trash_bytes: trash.bytes,
+        }))
+    }
+}
+
+fn requesting_client(request: &pb::HoldRequest) -> ClientId {
+    ClientId::from_raw(request.request.map_or(0, |request| request.client))
+}
+
+/// The deliberate bug of ignoring a condition, for `make bugs`.
+fn without_condition_if_bug(bug: &str, condition: Condition) -> Condition {
+    if gfs_proto::fault::has_bug(bug) { Condition::default() } else { condition }
+}
+
+impl Service {
+    /// Records what clients have written to a file up to now, so that its attributes include these writes. If no
+    /// chunkserver can report the writes, the attributes stay as they are.
+    pub(crate) async fn record_latest_writes(&self, at: &Address) -> Result<()> {
+        let written = |view: &ReadView| {
+            let entry = path_walk::look_up(view, at)?;
+            Ok((entry.id, entry.is_file() && !write_tracking::watched_chunks_of(view, entry.id)?.is_empty()))
+        };
+        // Ignore a missing file: the caller's lookup reports it.
+        let Ok(((file, true), _)) = self.read_state(None, written).await else { return Ok(()) };
+        let reign = self.leader.require_leadership()?;
+        if let Err(error) = self.parts.lengths.record_latest_writes(&reign, file).await {
+            tracing::debug!(%file, %error, "the attributes of a file may miss its last writes");
+        }
+        Ok(())
+    }
+
+    async fn move_entry(
+        &self,
+        request: pb::MoveRequest,
+        source_condition: Option<Condition>,
+    ) -> Answer<pb::FileReply> {
+        self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
+        let pb::MoveRequest { replace, length, .. } = request;
+        let source = Address { follow: false, ..attributes::parse_address(request.source.as_ref())? };
+        let at = attributes::parse_address(request.target.as_ref())?;
+        let target = at.clone();
+        let condition = attributes::parse_condition(request.condition);
+        let changes = attributes::parse_changes(request.changes);
+        let mut _no_leases = None;
+        let command = if let Some(source_condition) = source_condition {
+            self.node.require_level(MOVE_IF_LEVEL).await?;
+            // End the leases, so that no write is acknowledged between the check of the condition and the move.
+            let file = self.file_with_undecided_condition(request.request, &source, source_condition).await?;
+            let command =
+                Command::MoveIf { source, source_condition, target, replace, condition, length, changes };
+            if let Some(file) = self.file_if_command_is_allowed(file, request.request, &command).await? {
+                let reign = self.leader.require_leadership()?;
+                _no_leases = Some(self.parts.unlinks.end_and_block_leases(&reign, file).await?);
+                self.parts.lengths.record_latest_writes(&reign, file).await?;
+            }
+            command
+        } else {
+            let condition = without_condition_if_bug("move", condition);
+            Command::Move { source, target, replace, condition, length, changes }
+        };
+        let moved = if replace {
+            self.end_leases_and_propose_unlink(request.request, &at, command).await?
+        } else {
+            self.propose_mutation(request.request, command).await?
+        };
+        self.file_reply(moved)
+    }
+
+    async fn propose_file_change(
+        &self,
+        request: Option<pb::RequestId>,
+        command: Command,
+    ) -> Result<CommittedCommand, Refusal> {
+        self.leader.require_leadership()?;
+        self.propose_mutation(request, command).await
+    }
+
+    /// The answer to a command that made or changed an entry.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "each command has one kind of answer")]
+    pub(crate) fn file_reply(
+        &self,
+        CommittedCommand { rev, applied }: CommittedCommand,
+    ) -> Answer<pb::FileReply> {
+        let entry: Entry = match applied {
+            Applied::Entry { entry } | Applied::Moved { entry, .. } | Applied::Truncated { entry, .. } => {
+                entry
+            }
+            other => return Err(convert::unexpected_answer_error(&other).into()),
+        };
+        let view = self.caller_view();
+        let mut file = attributes::describe_committed_entry(&view, &entry);
+        // With hard links, the stored name may be in a directory that the caller may not search. If so, hide it.
+        if entry.more.further_names > 0 && path_permissions::check_main_name(&view, &entry).is_err() {
+            (file.name, file.parent) = (String::new(), 0);
+        }
+        Ok(Response::new(pb::FileReply { file: Some(file), rev, chunks: Vec::new() }))
+    }
+}

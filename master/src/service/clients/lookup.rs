@@ -1,0 +1,94 @@
+//! Looks up entries by their addresses, one or many in a call.
+
+use gfs_proto::access::table::Method;
+use gfs_proto::access::{current_call, with_own_notes};
+use gfs_proto::id::ChunkIndex;
+use gfs_proto::{Result, Retry, pb};
+use prost::Message;
+
+use super::master::LOCATE_MAX;
+use crate::raft::ReadView;
+use crate::service::Service;
+use crate::service::messages::refusal::Refusal;
+use crate::service::messages::{attributes, convert};
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::{path_walk, read};
+use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
+
+/// Larger answers are left out of a group, so that all of them fit into one message.
+const GROUPED_BYTES_MAX: usize = 16 * 1024;
+
+/// Whether the call has already made sure that this master's state is the newest.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum StateAge {
+    Unchecked,
+    Checked,
+}
+
+impl Service {
+    pub(crate) async fn look_up(
+        &self,
+        request: pb::LookRequest,
+        state: StateAge,
+    ) -> Result<pb::FileReply, Refusal> {
+        let at = attributes::parse_address(request.at.as_ref())?;
+        self.note_lookup(if request.chunks > 0 { "open" } else { "look up" }, || at.clone());
+        if request.exact {
+            self.record_latest_writes(&at).await?;
+        }
+        let count = request.chunks.min(LOCATE_MAX) as usize;
+        let names = attributes::check_extended_names(&request.extended)?;
+        let look = |view: &ReadView| {
+            let entry = path_walk::look_up(view, &at)?;
+            let chunks = if count > 0
+                && entry.is_file()
+                && permissions::check_data(view, &entry, DataUse::Read).is_ok()
+            {
+                read::file_chunks(view, entry.id, ChunkIndex::default(), count)?
+            } else {
+                Vec::new()
+            };
+            Ok((attributes::describe_with_extended(view, &entry, names, EXTENDED_BYTES_MAX)?, chunks))
+        };
+        let ((mut file, chunks), rev) = match state {
+            StateAge::Unchecked => self.read_state(request.freshness, look).await?,
+            StateAge::Checked => self.read_present_state(look)?,
+        };
+        if at.path.is_root() {
+            // The client asked by id, not by path, so don't return a name.
+            file.name = String::new();
+        }
+        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
+        let chunks = self.with_read_passes(chunks)?;
+        Ok(pb::FileReply { file: Some(file), rev, chunks })
+    }
+
+    pub(crate) async fn look_up_all(&self, request: pb::LookAllRequest) -> Result<pb::LookAllReply> {
+        convert::check_group_size(request.lookups.len())?;
+        let _permit = self.acquire_call_permit()?;
+        self.catch_up_with_leader().await?;
+        let mut results = Vec::new();
+        for lookup in request.lookups {
+            let (found, notes) = with_own_notes(self.look_up(lookup, StateAge::Checked)).await;
+            if let Some(notes) = notes {
+                let error = found.as_ref().err().map(Refusal::error);
+                self.record_in_audit_log(&current_call(), Method::FilesLook, Some(&notes), error);
+            }
+            let result = match found {
+                Ok(found) => pb::LookResult { found: Some(found), ..Default::default() },
+                Err(refusal) if refusal.error().retry() == Retry::Never => pb::LookResult {
+                    found: None,
+                    error: refusal.error().to_wire().into(),
+                    rev: refusal.rev(),
+                },
+                Err(_) => pb::LookResult::default(),
+            };
+            results.push(if result.encoded_len() <= GROUPED_BYTES_MAX {
+                result
+            } else {
+                pb::LookResult::default()
+            });
+        }
+        Ok(pb::LookAllReply { results })
+    }
+}

@@ -1,0 +1,470 @@
+//! Calls of clients and administrators.
+
+use std::collections::BTreeSet;
+
+use gfs_proto::id::{ChunkIndex, ClientId, EntryId, LogIndex, ServerId};
+use gfs_proto::path::{FilePath, Name};
+use gfs_proto::size::REPLICATION_MAX;
+use gfs_proto::time::UnixMs;
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+use super::caller::open_session_command;
+use crate::leader::{ChunkPosition, ClientLease, busy_error};
+use crate::plan;
+use crate::plan::placement::Urgency;
+use crate::raft::ReadView;
+use crate::service::admin::fsck::read_chunk_page;
+use crate::service::messages::convert;
+use crate::service::messages::refusal::Refusal;
+use crate::service::{Answer, CommittedCommand, Service, to_millis};
+use crate::state::lookup::path_walk::Address;
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::{path_permissions, read};
+use crate::state::metadata::quota;
+use crate::state::{Applied, Chunk, Command};
+
+/// Default and maximum number of entries on a page.
+const PAGE_DEFAULT: u32 = 1000;
+const PAGE_MAX: u32 = 10_000;
+/// Maximum number of chunks that one lookup locates.
+pub(crate) const LOCATE_MAX: u32 = 1024;
+
+/// The number of entries on a page, if the client wants `wanted`; 0 means the default.
+pub(crate) fn page_limit(wanted: u32) -> usize {
+    (if wanted == 0 { PAGE_DEFAULT } else { wanted.min(PAGE_MAX) }) as usize
+}
+
+#[tonic::async_trait]
+impl pb::master_server::Master for Service {
+    async fn leader(&self, _: Request<pb::LeaderRequest>) -> Answer<pb::LeaderReply> {
+        let leadership = self.node.leadership().borrow().clone();
+        Ok(Response::new(pb::LeaderReply {
+            cluster: self.node.cluster().to_string(),
+            term: leadership.term.raw(),
+            leader: leadership.leader.map(|(_, address)| address).unwrap_or_default(),
+            members: self.members_reply().members,
+            chunk_bytes: read::settings(&self.node.view()).map_or(0, |settings| settings.chunk_bytes.raw()),
+        }))
+    }
+
+    async fn open_session(&self, request: Request<pb::OpenSessionRequest>) -> Answer<pb::OpenSessionReply> {
+        let _permit = self.acquire_call_permit()?;
+        let nonce = convert::parse_nonce(&request.into_inner())?;
+        let CommittedCommand { rev, applied } = self.propose(None, 0, open_session_command(nonce)).await?;
+        let Applied::SessionOpened { client, expires_at } = applied else {
+            return Err(convert::unexpected_answer_error(&applied).into());
+        };
+        let settings = read::settings(&self.node.view()).map_err(Error::from)?;
+        Ok(Response::new(pb::OpenSessionReply {
+            client: client.raw(),
+            expires_in_ms: self.millis_until(expires_at).min(settings.session_ms),
+            cluster: self.node.cluster().to_string(),
+            chunk_bytes: settings.chunk_bytes.raw(),
+            rev,
+        }))
+    }
+
+    async fn renew_session(
+        &self,
+        request: Request<pb::RenewSessionRequest>,
+    ) -> Answer<pb::RenewSessionReply> {
+        let _permit = self.acquire_call_permit()?;
+        let request = request.into_inner();
+        let command = Command::RenewSession { client: ClientId::from_raw(request.client) };
+        match self.propose(None, request.first_unacked, command).await? {
+            CommittedCommand { rev, applied: Applied::SessionRenewed { expires_at } } => {
+                // If the masters' clocks were once set too far ahead, `expires_at` is too late. Return at most the
+                // normal life of a session: chunkservers rely on this limit when they delete request ids (decision
+                // 0012).
+                let life_ms = read::settings(&self.node.view()).map_err(Error::from)?.session_ms;
+                let expires_in_ms = self.millis_until(expires_at).min(life_ms);
+                Ok(Response::new(pb::RenewSessionReply { expires_in_ms, rev }))
+            }
+            other => Err(convert::unexpected_answer_error(&other.applied).into()),
+        }
+    }
+
+    async fn close_session(&self, request: Request<pb::CloseSessionRequest>) -> Answer<pb::RevReply> {
+        let _permit = self.acquire_call_permit()?;
+        let client = ClientId::from_raw(request.into_inner().client);
+        let rev = self.propose(None, 0, Command::CloseSession { client }).await?.rev;
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn mkdir(&self, request: Request<pb::MkdirRequest>) -> Answer<pb::EntryReply> {
+        let request = request.into_inner();
+        let command = Command::Mkdir { path: convert::parse_path(&request.path)?, parents: request.parents };
+        let made = self.propose_mutation(request.request, command).await?;
+        Ok(Response::new(convert::entry_reply(made)?))
+    }
+
+    async fn create(&self, request: Request<pb::CreateRequest>) -> Answer<pb::EntryReply> {
+        let request = request.into_inner();
+        let path = convert::parse_path(&request.path)?;
+        let replication = request.replication;
+        let made = self.propose_mutation(request.request, Command::Create { path, replication }).await?;
+        Ok(Response::new(convert::entry_reply(made)?))
+    }
+
+    async fn delete(&self, request: Request<pb::DeleteRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        let path = convert::parse_path(&request.path)?;
+        let command = Command::Delete { path: path.clone(), recursive: request.recursive };
+        let rev =
+            self.end_leases_and_propose_unlink(request.request, &Address::from(&path), command).await?.rev;
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn rename(&self, request: Request<pb::RenameRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        let source = convert::parse_path(&request.source)?;
+        let target = convert::parse_path(&request.target)?;
+        let command = Command::Rename { source, target: target.clone(), replace: request.replace };
+        let rev = if request.replace {
+            self.end_leases_and_propose_unlink(request.request, &Address::from(&target), command).await?.rev
+        } else {
+            self.propose_mutation(request.request, command).await?.rev
+        };
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Answer<pb::EntryReply> {
+        let request = request.into_inner();
+        let source = convert::parse_path(&request.source)?;
+        let target = convert::parse_path(&request.target)?;
+        let entry = self.make_snapshot(request.request, source, target).await?;
+        Ok(Response::new(entry))
+    }
+
+    async fn stat(&self, request: Request<pb::StatRequest>) -> Answer<pb::EntryReply> {
+        let request = request.into_inner();
+        let (entry, rev) = if request.id == 0 {
+            let path = convert::parse_path(&request.path)?;
+            self.note_lookup("look up", || Address::from(&path).following_links());
+            self.read_state(request.freshness, |view| read::stat(view, &path)).await?
+        } else {
+            let id = EntryId::from_raw(request.id);
+            self.note_lookup_by_id("look up", id);
+            self.read_state(request.freshness, |view| path_permissions::entry_by_id(view, id)).await?
+        };
+        // Unlike the newer service `Files`, this one knows only files and directories. So it reports links and special
+        // files as not found, and `list` leaves them out.
+        if !entry.is_file() && !entry.is_directory() {
+            let what = if request.id == 0 { request.path } else { entry.id.to_string() };
+            return Err(Refusal::at_rev(Error::NotFound { what }, LogIndex::from_raw(rev)).into());
+        }
+        Ok(Response::new(pb::EntryReply { entry: Some(convert::entry_to_message(&entry)), rev }))
+    }
+
+    async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListReply> {
+        let request = request.into_inner();
+        let path = convert::parse_path(&request.path)?;
+        self.note_lookup("list", || Address::from(&path).following_links());
+        if !request.after.is_empty() {
+            Name::parse(&request.after).map_err(|reason| Error::bad_path(&request.after, reason))?;
+        }
+        let page = |view: &ReadView| {
+            read::list_files_and_directories(view, &path, &request.after, page_limit(request.limit))
+        };
+        let (page, rev) = self.read_state(request.freshness, page).await?;
+        let entries = page.items.iter().map(convert::entry_to_message).collect();
+        Ok(Response::new(pb::ListReply { entries, more: page.more, rev }))
+    }
+
+    async fn list_trash(&self, request: Request<pb::ListTrashRequest>) -> Answer<pb::ListTrashReply> {
+        let request = request.into_inner();
+        let below =
+            if request.path.is_empty() { FilePath::root() } else { convert::parse_path(&request.path)? };
+        self.note_lookup("list the trash of", || Address::from(&below));
+        let after = request.after.map(|at| (UnixMs::from_raw(at.collect_ms), EntryId::from_raw(at.id)));
+        let clock = &self.environment.clock;
+        let page = |view: &ReadView| {
+            read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))
+        };
+        let (page, rev) = self.read_state(request.freshness, page).await?;
+        Ok(Response::new(convert::trash_reply(&page, rev)))
+    }
+
+    async fn undelete(&self, request: Request<pb::UndeleteRequest>) -> Answer<pb::EntryReply> {
+        let request = request.into_inner();
+        let entry = EntryId::from_raw(request.id);
+        let target = convert::parse_path(&request.target)?;
+        let restored = self.propose_mutation(request.request, Command::Undelete { entry, target }).await?;
+        Ok(Response::new(convert::entry_reply(restored)?))
+    }
+
+    async fn expedite(&self, request: Request<pb::ExpediteRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        let command = Command::Expedite { entry: EntryId::from_raw(request.id) };
+        let rev = self.propose_mutation(request.request, command).await?.rev;
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn add_chunk(&self, request: Request<pb::AddChunkRequest>) -> Answer<pb::AddChunkReply> {
+        let request = request.into_inner();
+        let reign = self.leader.require_leadership()?;
+        let file = EntryId::from_raw(request.file);
+        if self.parts.writers.is_blocked(file) {
+            return Err(busy_error(file, "a deletion, truncation or snapshot is under way").into());
+        }
+        // Look the file up in the newest state: a new leader may not have applied the file's creation yet.
+        let expected_count = request.expected_count;
+        let wanted = ChunkIndex::from_raw(expected_count);
+        self.note_write(file, format_args!("write chunk {expected_count} of {file}"));
+        let lookup = |view: &ReadView| {
+            let entry = permissions::file_for(view, file, DataUse::Write)?;
+            let existing = read::file_chunks(view, file, wanted, 1)?.into_iter().next();
+            if existing.is_some() {
+                quota::check_write(view, file, wanted)?;
+            } else {
+                // For the quota, count all chunks before the new one as full. Otherwise `truncate -s 1T` would evade
+                // any quota.
+                let start = u64::from(expected_count) * u64::from(read::settings(view)?.chunk_bytes.raw());
+                let bytes = start.saturating_sub(entry.length().unwrap_or(start));
+                if bytes > 0 {
+                    quota::check_growth(view, &entry, bytes)?;
+                }
+            }
+            Ok((entry, existing))
+        };
+        let ((entry, existing), _) = self.read_state(None, lookup).await?;
+        let (index, handle) = match existing {
+            // The chunk exists, so no command is needed. This works even if the masters' disks are nearly full.
+            Some((index, chunk)) => (index, chunk.handle),
+            None => {
+                let (members, primary) = self.place_new_chunk(entry.replication)?;
+                let command = Command::AddChunk { file, expected_count, members, primary };
+                let applied = self.propose_mutation(request.request, command).await?.applied;
+                let Applied::ChunkAdded { index, handle, .. } = applied else {
+                    return Err(convert::unexpected_answer_error(&applied).into());
+                };
+                (index, handle)
+            }
+        };
+        let position = ChunkPosition { file, index };
+        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, None).await?;
+        let lease = Some(self.with_write_passes(self.lease_message(&leased), position.file)?);
+        let rev = self.applied_rev();
+        Ok(Response::new(pb::AddChunkReply { index: index.raw(), lease, rev }))
+    }
+
+    async fn find_lease(&self, request: Request<pb::FindLeaseRequest>) -> Answer<pb::FindLeaseReply> {
+        let request = request.into_inner();
+        let reign = self.leader.require_leadership()?;
+        let position = convert::parse_chunk_position(&request)?;
+        let wanted = if request.reads { DataUse::Read } else { DataUse::Write };
+        if request.reads {
+            self.note_lookup_by_id("read", position.file);
+        } else {
+            self.note_write(
+                position.file,
+                format_args!("write chunk {} of {}", request.index, position.file),
+            );
+        }
+        let chunk = |view: &ReadView| {
+            permissions::check_file(view, position.file, wanted)?;
+            if !request.reads {
+                quota::check_write(view, position.file, position.index)?;
+            }
+            Ok(read::file_chunks(view, position.file, position.index, 1)?.into_iter().next())
+        };
+        let (chunk, rev) = self.read_state(None, chunk).await?;
+        let what = || format!("chunk {} of file {}", request.index, request.file);
+        let (_, chunk) = chunk.ok_or_else(|| Error::NotFound { what: what() })?;
+        if request.reads && chunk.references > 1 {
+            return Ok(Response::new(pb::FindLeaseReply { lease: None, rev }));
+        }
+        let handle = chunk.handle;
+        let hint = convert::parse_failure_hint(&request, handle);
+        if request.reads {
+            self.parts.primaries.ensure_active_primary(&reign, handle).await?;
+            return Ok(Response::new(pb::FindLeaseReply { lease: None, rev: self.applied_rev() }));
+        }
+        let leased = self.parts.leases.unshare_and_lease_chunk(&reign, position, handle, hint).await?;
+        let lease = Some(self.with_write_passes(self.lease_message(&leased), position.file)?);
+        Ok(Response::new(pb::FindLeaseReply { lease, rev: self.applied_rev() }))
+    }
+
+    async fn locate(&self, request: Request<pb::LocateRequest>) -> Answer<pb::LocateReply> {
+        let request = request.into_inner();
+        let file = EntryId::from_raw(request.file);
+        self.note_lookup_by_id("locate the data of", file);
+        let first = ChunkIndex::from_raw(request.first);
+        let count = request.count.clamp(1, LOCATE_MAX) as usize;
+        let found = |view: &ReadView| read_chunk_page(view, file, first, count);
+        let ((chunk_count, chunks), rev) = self.read_state(request.freshness, found).await?;
+        let chunks = chunks.iter().map(|(index, chunk)| self.locate_chunk(*index, chunk)).collect();
+        let chunks = self.with_read_passes(chunks)?;
+        let slow =
+            self.soft.with(|cluster, _, _| cluster.slow_or_draining_servers().map(ServerId::raw).collect());
+        Ok(Response::new(pb::LocateReply { chunks, chunk_count, rev, slow }))
+    }
+
+    async fn check_chunks(&self, request: Request<pb::CheckChunksRequest>) -> Answer<pb::CheckChunksReply> {
+        Ok(Response::new(self.find_unhealthy_chunks(request.into_inner()).await?))
+    }
+
+    async fn inspect_chunk(
+        &self,
+        request: Request<pb::InspectChunkRequest>,
+    ) -> Answer<pb::InspectChunkReply> {
+        Ok(Response::new(self.inspect_chunk_replicas(request.into_inner()).await?))
+    }
+
+    async fn accept_replica(
+        &self,
+        request: Request<pb::AcceptReplicaRequest>,
+    ) -> Answer<pb::AcceptReplicaReply> {
+        Ok(Response::new(self.accept_partial_replica(request.into_inner()).await?))
+    }
+
+    async fn list_orphans(&self, request: Request<pb::ListOrphansRequest>) -> Answer<pb::ListOrphansReply> {
+        Ok(Response::new(self.list_orphans_page(&request.into_inner()).await?))
+    }
+
+    async fn release_orphans(&self, request: Request<pb::ReleaseOrphansRequest>) -> Answer<pb::RevReply> {
+        self.leader.require_leadership()?;
+        let rev = self.propose_mutation(request.into_inner().request, Command::ReleaseSkipped {}).await?.rev;
+        tracing::warn!("an operator let chunkservers delete all orphans");
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn cluster_status(&self, _: Request<pb::ClusterStatusRequest>) -> Answer<pb::ClusterStatusReply> {
+        Ok(Response::new(self.status_reply().await?))
+    }
+
+    async fn cluster_details(
+        &self,
+        _: Request<pb::ClusterDetailsRequest>,
+    ) -> Answer<pb::ClusterDetailsReply> {
+        Ok(Response::new(self.details_reply().await?))
+    }
+
+    async fn set_min_replicas(&self, request: Request<pb::SetMinReplicasRequest>) -> Answer<pb::RevReply> {
+        let request = request.into_inner();
+        let replicas = request.replicas;
+        if !(1..=REPLICATION_MAX).contains(&replicas) {
+            return Err(Error::bad_argument(format!(
+                "the number of replicas that writes need must be 1 to {REPLICATION_MAX}"
+            ))
+            .into());
+        }
+        let rev = self.propose_mutation(request.request, Command::SetMinReplicas { replicas }).await?.rev;
+        tracing::info!(replicas, "an operator changed the number of live replicas that a write needs");
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn disk_free(&self, _: Request<pb::DiskFreeRequest>) -> Answer<pb::DiskFreeReply> {
+        self.leader.require_leadership()?;
+        let ((), rev) = self.read_state(None, |_| Ok(())).await?;
+        Ok(Response::new(pb::DiskFreeReply { servers: self.server_statuses()?, rev }))
+    }
+
+    async fn misplaced_chunks(
+        &self,
+        request: Request<pb::MisplacedChunksRequest>,
+    ) -> Answer<pb::MisplacedChunksReply> {
+        Ok(Response::new(self.list_misplaced_chunks(request.into_inner()).await?))
+    }
+
+    async fn forget_server(&self, request: Request<pb::ForgetServerRequest>) -> Answer<pb::RevReply> {
+        Ok(Response::new(self.forget_lost_server(request.into_inner()).await?))
+    }
+
+    async fn hold_version(&self, request: Request<pb::HoldVersionRequest>) -> Answer<pb::HoldVersionReply> {
+        let hold = request.into_inner().hold;
+        crate::service::audit::note_change(if hold {
+            "hold the cluster version"
+        } else {
+            "let the cluster version rise"
+        });
+        let version = self.node.hold_version(hold).await?;
+        if hold {
+            tracing::info!(version, "an operator keeps the cluster version from rising");
+        } else {
+            tracing::info!(version, "an operator lets the cluster version rise");
+        }
+        Ok(Response::new(pb::HoldVersionReply { version }))
+    }
+}
+
+impl Service {
+    /// The log index that is returned with a new lease. The state at this index includes the lease's grant. A client
+    /// never reads a state before an index that it has seen, so it always sees the grant (promise P8).
+    fn applied_rev(&self) -> u64 {
+        self.node.view().applied().raw()
+    }
+
+    fn lease_message(&self, leased: &ClientLease) -> pb::Lease {
+        pb::Lease {
+            handle: leased.handle.raw(),
+            version: leased.version.raw(),
+            primary: leased.primary.raw(),
+            replicas: leased.members.iter().map(|server| self.soft.describe_server(*server)).collect(),
+            remaining_ms: to_millis(leased.remaining),
+            decisions: read::decision_count(&self.node.view(), leased.handle).unwrap_or_default(),
+            passes: Vec::new(),
+        }
+    }
+
+    /// Milliseconds from now to a date.
+    pub(crate) fn millis_until(&self, date: UnixMs) -> u64 {
+        to_millis(date.since(self.environment.clock.wall()))
+    }
+
+    /// Chooses servers for the replicas of a new chunk; the first of them is the primary.
+    pub(crate) fn place_new_chunk(&self, goal: u32) -> Result<(Vec<ServerId>, ServerId)> {
+        let salt = self.environment.random.bits64();
+        self.soft.with(|cluster, view, now| {
+            let chunk_bytes = read::settings(view)?.chunk_bytes.raw();
+            let candidates = cluster.placement_candidates(chunk_bytes, &BTreeSet::new(), now);
+            let members = plan::placement::pick_servers(&candidates, &[], goal as usize, Urgency::Now, salt);
+            let enough = goal.min(read::min_replicas(view)?);
+            match members.first().copied() {
+                Some(primary) if members.len() >= enough as usize => {
+                    cluster.count_placements(&members);
+                    Ok((members, primary))
+                }
+                Some(_) | None => {
+                    let alive = u32::try_from(members.len()).unwrap_or(u32::MAX);
+                    // Distinguish full disks from missing servers, so that programs can say "No space left on device".
+                    let all = cluster.placement_candidates(0, &BTreeSet::new(), now);
+                    let full = all.iter().find(|server| !server.has_room(chunk_bytes));
+                    match full.filter(|_| all.len() >= enough as usize) {
+                        Some(full) => Err(Error::DiskFull { server: full.server }),
+                        None => Err(Error::NotEnoughServers { wanted: enough, alive }),
+                    }
+                }
+            }
+        })
+    }
+
+    /// Where a chunk can be read.
+    pub(crate) fn locate_chunk(&self, index: ChunkIndex, chunk: &Chunk) -> pb::ChunkLocation {
+        let salt = self.environment.random.bits64();
+        let mut alive: Vec<(bool, u64, ServerId)> = self.soft.with(|cluster, _, now| {
+            let alive = chunk.members.iter().copied().filter(|server| cluster.is_alive(*server, now));
+            alive
+                .map(|server| {
+                    (cluster.is_slow_or_draining(server), plan::tie_break_hash(salt, server.raw()), server)
+                })
+                .collect()
+        });
+        // Slow and drained servers come last. Distances are not known, so readers are spread evenly over the
+        // other servers.
+        alive.sort();
+        let wall = self.environment.clock.wall();
+        let running = chunk.lease.as_ref().filter(|lease| lease.expires_at > wall);
+        pb::ChunkLocation {
+            index: index.raw(),
+            handle: chunk.handle.raw(),
+            version: chunk.confirmed.raw(),
+            replicas: alive.into_iter().map(|(_, _, server)| self.soft.describe_server(server)).collect(),
+            goal: chunk.goal,
+            primary: running.map(|lease| lease.primary.raw()).unwrap_or_default(),
+            members: u32::try_from(chunk.members.len()).unwrap_or(u32::MAX),
+            passes: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Calls of clients. `master.rs` has the service `Master`, which also has some calls of operators.
+
+pub(crate) mod caller;
+pub(crate) mod claims;
+pub(crate) mod delete_and_replace;
+pub(crate) mod drafts;
+pub(crate) mod files;
+pub(crate) mod lookup;
+pub(crate) mod master;
+pub(crate) mod passes;

@@ -1,0 +1,412 @@
+//! Registrations, reports and heartbeats of chunkservers, which every master gets (GFS §2.6.2).
+
+use std::time::Duration;
+
+use gfs_proto::access::{Caller, current_call};
+use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, Epoch, ServerId};
+use gfs_proto::{Error, Result, fault, pb};
+use tonic::{Request, Response};
+
+use super::data_directories;
+use crate::cluster::{Admission, HeartbeatRefusal, Registration};
+use crate::leader::lease_extension_threshold;
+use crate::raft::ReadView;
+use crate::raft::reports::cluster_version::BEFORE_FILES;
+use crate::service::messages::convert;
+use crate::service::{Answer, Service, to_millis};
+use crate::state::lookup::read;
+use crate::state::schema::command::{GROUPS_LEVEL, WriteReport};
+use crate::state::{Applied, Command, Point, Rejected, Server};
+
+/// Maximum number of leases, and of failures, in one heartbeat. The chunkserver sends the rest with its next
+/// heartbeats.
+const NAMED_MAX: usize = 1024;
+/// Maximum number of clients in one request that asks which sessions have expired.
+const CLIENTS_MAX: usize = 8192;
+/// How long a client's request may be under way in the network. Chunkservers keep the request ids of an ended
+/// session at least this long, because its last requests may still arrive (decision 0012).
+const REQUEST_TRAVEL_MAX: Duration = Duration::from_secs(60);
+
+#[tonic::async_trait]
+impl pb::registry_server::Registry for Service {
+    async fn register(&self, request: Request<pb::RegisterRequest>) -> Answer<pb::RegisterReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        if matches!(current_call().caller, Caller::Server(caller) if caller.uuid.bytes() != request.uuid[..])
+        {
+            return Err(crate::service::admin::access::other_server_error().into());
+        }
+        let server = self.find_or_register_server(&request).await?;
+        crate::service::audit::note_change(format_args!("register {server} at {}", request.address));
+        let outdated = self.find_outdated_or_record_dirs(server, &request).await?;
+        fault::try_reach("registry::registered").await?;
+        if outdated.is_empty() {
+            let boot = convert::parse_boot_id(&request);
+            let epoch = Epoch::from_raw(request.epoch);
+            let registration = Registration { address: request.address.clone(), rack: request.rack, epoch };
+            // Check again: another process with the same identity may have registered since the first check.
+            let admission = self.soft.with(|cluster, _, now| {
+                let admission = cluster.admit_process(server, boot, &registration.address, now);
+                if admission == Admission::Admitted {
+                    cluster.register(server, registration, now);
+                    cluster.set_release(server, convert::truncate_text(&request.release));
+                }
+                admission
+            });
+            admission_to_result(server, admission, &request.address)?;
+        }
+        let chunk_bytes = read::settings(&self.node.view()).map_err(Error::from)?.chunk_bytes.raw();
+        Ok(Response::new(pb::RegisterReply {
+            cluster: self.node.cluster().to_string(),
+            server: server.raw(),
+            term: self.current_term(),
+            chunk_bytes,
+            masters: self.master_addresses(),
+            outdated,
+        }))
+    }
+
+    async fn report(&self, request: Request<pb::ReportRequest>) -> Answer<pb::ReportReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        let report = convert::parse_report(&request)?;
+        let server = ServerId::from_raw(request.server);
+        self.check_caller_is_server(server)?;
+        let taken = self.soft.with(|cluster, view, now| cluster.add_report(server, &report, view, now));
+        fault::try_reach("registry::before_report_reply").await?;
+        Ok(Response::new(pb::ReportReply { term: self.current_term(), full_report_wanted: !taken }))
+    }
+
+    async fn heartbeat(&self, request: Request<pb::HeartbeatRequest>) -> Answer<pb::HeartbeatReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        let server = ServerId::from_raw(request.server);
+        let epoch = Epoch::from_raw(request.epoch);
+        let has_certificate = self.check_caller_is_server(server)?;
+        let space = convert::parse_disk_space(&request);
+        fault::try_reach("registry::heartbeat_received").await?;
+        let known = self.soft.with(|cluster, _, now| {
+            let known = cluster.record_heartbeat(server, epoch, space, now);
+            if known {
+                cluster.add_pace_report(server, request.pace_period, &convert::parse_paces(&request));
+            }
+            known
+        });
+        let mut reply = pb::HeartbeatReply {
+            term: self.current_term(),
+            epoch: request.epoch,
+            sequence: request.sequence,
+            reported: request.reported,
+            register_wanted: !known,
+            masters: self.master_addresses(),
+            ..pb::HeartbeatReply::default()
+        };
+        if known && let Err(error) = self.add_leader_heartbeat_fields(&request, &mut reply).await {
+            tracing::trace!(%server, %error, "could not answer a heartbeat as the leader");
+        }
+        // Guard policy_of_old_leader: only a leader that a quorum has confirmed knows the present access policy.
+        if known && (reply.leader || reply.full_report_wanted) {
+            reply.access = self.access_update(server, request.access.as_ref(), has_certificate)?;
+        }
+        fault::try_reach("registry::before_heartbeat_reply").await?;
+        Ok(Response::new(reply))
+    }
+
+    async fn leave(&self, request: Request<pb::LeaveRequest>) -> Answer<pb::LeaveReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        let server = ServerId::from_raw(request.server);
+        let epoch = Epoch::from_raw(request.epoch);
+        self.check_caller_is_server(server)?;
+        crate::service::audit::note_change(format_args!("{server} stops"));
+        self.soft.with(|cluster, _, _| cluster.mark_left(server, epoch));
+        tracing::info!(%server, "a chunkserver is stopping or has ended");
+        Ok(Response::new(pb::LeaveReply {}))
+    }
+
+    async fn expired_clients(
+        &self,
+        request: Request<pb::ExpiredClientsRequest>,
+    ) -> Answer<pb::ExpiredClientsReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        if request.clients.len() > CLIENTS_MAX {
+            return Err(Error::bad_argument("the request names too many clients").into());
+        }
+        // Read a state that is newer than this request. All sessions in the request were opened before it was sent, so
+        // a session that is missing in this state has ended.
+        let lookup = |view: &ReadView| {
+            let mut expired = Vec::new();
+            // Skip session ids that were not given out yet: a client can send any id with a write. If such an id
+            // counted as expired, the chunkserver would refuse the writes of the session that gets it later.
+            let newest = read::first_id_after_skip(view)?.saturating_add(view.applied().raw());
+            for client in request.clients.iter().filter(|client| **client <= newest) {
+                match read::session(view, ClientId::from_raw(*client)) {
+                    Err(Rejected::SessionExpired { .. }) => expired.push(*client),
+                    other => other.map(drop)?,
+                }
+            }
+            Ok((expired, read::settings(view)?.session_ms))
+        };
+        let ((expired, session_ms), _) = self.read_state(None, lookup).await?;
+        let keep = Duration::from_millis(session_ms) + REQUEST_TRAVEL_MAX;
+        let keep_ms = to_millis(keep);
+        Ok(Response::new(pb::ExpiredClientsReply { expired, keep_ms }))
+    }
+}
+
+impl Service {
+    fn current_term(&self) -> u64 {
+        self.node.leadership().borrow().term.raw()
+    }
+
+    /// The id of a server, from the replicated state. The leader registers a new server, and a new address or
+    /// rack; the other masters learn them from the log.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "each command has one kind of answer")]
+    async fn find_or_register_server(&self, request: &pb::RegisterRequest) -> Result<ServerId> {
+        let uuid = convert::check_registration(request)?;
+        let stated_id = ServerId::from_raw(request.server);
+        let (by_id, by_uuid) = {
+            let view = self.node.view();
+            (read::server(&view, stated_id)?, read::server_by_uuid(&view, uuid)?)
+        };
+        if by_id.is_some_and(|row| row.uuid != uuid) {
+            return Err(Error::WrongServer { ours: 0, theirs: request.server });
+        }
+        if let Some(row) = &by_uuid {
+            let is_current = row.address == request.address && row.rack == request.rack;
+            if !is_current {
+                self.leader.require_leadership()?;
+            }
+            self.admit_process(row, request)?;
+            if is_current && (request.server == 0 || row.server == stated_id) {
+                return Ok(row.server);
+            }
+        }
+        self.leader.require_leadership()?;
+        if by_uuid.is_none() {
+            let view = self.node.view();
+            let mut known = Vec::new();
+            for row in read::servers(&view)? {
+                let directories = read::server_directories(&view, row.server)?;
+                known.extend(directories.map(|directories| (row, directories)));
+            }
+            data_directories::parse_directories(request)?.check_mounted(&request.address, &known)?;
+        }
+        let address = request.address.clone();
+        let rack = request.rack.clone();
+        let is_lost = by_uuid.is_none() && request.server != 0;
+        let command = if is_lost && self.leader.check_level(BEFORE_FILES).is_ok() {
+            Command::ReadmitServer { server: stated_id, uuid, address, rack }
+        } else {
+            Command::RegisterServer { uuid, address, rack }
+        };
+        match self.propose(None, 0, command).await?.applied {
+            Applied::ServerRegistered { server } if request.server == 0 || server == stated_id => Ok(server),
+            Applied::ServerRegistered { server } => {
+                Err(Error::WrongServer { ours: server.raw(), theirs: request.server })
+            }
+            other => Err(convert::unexpected_answer_error(&other)),
+        }
+    }
+
+    /// On the leader: returns the data directories of a server that were restored from an older copy. If
+    /// there are none, stores the list of directories in the state.
+    async fn find_outdated_or_record_dirs(
+        &self,
+        server: ServerId,
+        request: &pb::RegisterRequest,
+    ) -> Result<Vec<pb::OutdatedDirectory>> {
+        let reported = data_directories::parse_directories(request)?;
+        let (known, level) = {
+            let view = self.node.view();
+            (read::server_directories(&view, server)?, read::cluster_level(&view)?)
+        };
+        // Only the leader compares the directories with the state: the state of other masters may be old, so
+        // that a current directory looks outdated.
+        if self.leader.require_leadership().is_err() || level < BEFORE_FILES {
+            return Ok(Vec::new());
+        }
+        let mut outdated = known.as_ref().map(|known| reported.find_outdated(known)).unwrap_or_default();
+        if outdated.is_empty() && reported.has_new(known.as_ref()) {
+            outdated = self.find_outdated_or_take_over(server, &reported).await?;
+        }
+        if !outdated.is_empty() {
+            tracing::warn!(
+                %server,
+                directories = outdated.len(),
+                "a chunkserver uses an older copy of its data: comparing its replicas before they are read"
+            );
+            return Ok(outdated);
+        }
+        let directories = reported.merge_with_known(known.as_ref());
+        if known.as_ref() != Some(&directories) {
+            self.propose(None, 0, Command::NoteDirectories { server, directories }).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// On the leader: hands the directories that other servers had before over to this server, unless some of them are
+    /// older copies. These are returned.
+    async fn find_outdated_or_take_over(
+        &self,
+        server: ServerId,
+        reported: &data_directories::ReportedDirectories,
+    ) -> Result<Vec<pb::OutdatedDirectory>> {
+        let mut former = Vec::new();
+        {
+            let view = self.node.view();
+            for row in read::servers(&view)?.into_iter().filter(|row| row.server != server) {
+                let Some(known) = read::server_directories(&view, row.server)? else { continue };
+                former.extend(reported.take_over_from(&known).map(|changed| (row.server, known, changed)));
+            }
+        }
+        let had_time = self.soft.servers_had_time_to_register();
+        for (other, known, _) in &former {
+            // Guard moved_while_used: a copy lacks the mutations that the original takes later.
+            if let Some(path) = reported.find_used_by(known)
+                && (!had_time || self.soft.with(|cluster, _, now| cluster.is_alive(*other, now)))
+            {
+                return Err(Error::unavailable(format!(
+                    "{other} may still run with {path}, or with the directory of which it is a copy: waiting until \
+                     that server is silent, or has started without it"
+                )));
+            }
+            let outdated = reported.find_outdated(known);
+            if !outdated.is_empty() {
+                return Ok(outdated);
+            }
+        }
+        for (other, _, directories) in former {
+            self.propose(None, 0, Command::NoteDirectories { server: other, directories }).await?;
+            tracing::info!(%server, from = %other, "a chunkserver has taken over a data directory");
+        }
+        Ok(Vec::new())
+    }
+
+    /// Whether the leader has checked that a server's current process has no data directory restored from an older
+    /// copy. The check is missing if the process registered before this master led, or before all masters were
+    /// upgraded.
+    fn has_checked_directories(&self, server: ServerId) -> Result<bool> {
+        let view = self.node.view();
+        if read::cluster_level(&view)? < BEFORE_FILES {
+            return Ok(true);
+        }
+        let known = read::server_directories(&view, server)?;
+        let boot = self.soft.with(|cluster, _, _| cluster.registered_boot_id(server));
+        Ok(boot.is_none_or(|boot| known.is_some_and(|known| known.boot == boot)))
+    }
+
+    /// Decides whether a process may run as a known server. Two processes can have the same identity,
+    /// because a copied data directory contains the identity of the original.
+    fn admit_process(&self, row: &Server, request: &pb::RegisterRequest) -> Result<()> {
+        let server = row.server;
+        let address = &request.address;
+        let had_time = self.soft.servers_had_time_to_register();
+        let admission = self.soft.with(|cluster, _, now| {
+            if cluster.server(server).is_none() && row.address != *address && !had_time {
+                return Admission::Wait(row.address.clone());
+            }
+            cluster.admit_process(server, convert::parse_boot_id(request), address, now)
+        });
+        admission_to_result(server, admission, address)
+    }
+
+    /// Fills in the parts of the answer that only a leader may give.
+    async fn add_leader_heartbeat_fields(
+        &self,
+        request: &pb::HeartbeatRequest,
+        reply: &mut pb::HeartbeatReply,
+    ) -> Result<()> {
+        let reign = self.leader.require_leadership()?;
+        let server = ServerId::from_raw(request.server);
+        if !self.has_checked_directories(server)? {
+            reply.register_wanted = true;
+            return Ok(());
+        }
+        // Guard answer_without_quorum: the read index is requested after the heartbeat arrived. It confirms
+        // that this master leads, and tells how new the state must be.
+        let confirmed = self.node.leader_read_index().await?;
+        if confirmed.term != reign.term {
+            return Err(self.leader.not_leader_error());
+        }
+        self.node.until_applied(confirmed.index).await?;
+        let epoch = Epoch::from_raw(request.epoch);
+        let denied = self.soft.with(|cluster, _, now| {
+            cluster.record_answer_and_list_denied(server, epoch, request.reported, reign.term, now)
+        });
+        // If the state could not be read, `denied` is not valid.
+        self.node.view().check()?;
+        let denied = match denied {
+            Ok(denied) => denied,
+            Err(HeartbeatRefusal::ReportsMissing) => {
+                reply.full_report_wanted = true;
+                return Ok(());
+            }
+            Err(HeartbeatRefusal::DeniesTooMany) => {
+                tracing::warn!(%server, "too many replicas to delete: the chunkserver can't serve reads until some are deleted");
+                return Ok(());
+            }
+        };
+        self.take_lease_and_failure_reports(server, request, reply);
+        reply.denied = denied;
+        reply.allows_packs = read::cluster_level(&self.node.view())? >= GROUPS_LEVEL;
+        reply.term = reign.term.raw();
+        reply.leader = true;
+        Ok(())
+    }
+
+    fn take_lease_and_failure_reports(
+        &self,
+        server: ServerId,
+        request: &pb::HeartbeatRequest,
+        reply: &mut pb::HeartbeatReply,
+    ) {
+        let view = self.node.view();
+        for lease in request.extend.iter().take(NAMED_MAX) {
+            let handle = ChunkHandle::from_raw(lease.handle);
+            let version = ChunkVersion::from_raw(lease.version);
+            let remaining = self.parts.leases.remaining_lease_time(&view, server, handle, version);
+            let Some(remaining) = remaining else { continue };
+            if let Some(length) = lease.length {
+                let point = Point { version, serial: lease.serial };
+                self.parts.lengths.add_write_report(WriteReport { handle, point, length });
+            }
+            if remaining < lease_extension_threshold() {
+                self.leader.duties().request_extension(handle, version);
+            }
+            reply.extended.push(pb::LeaseExtension {
+                handle: lease.handle,
+                version: lease.version,
+                remaining_ms: to_millis(remaining),
+            });
+        }
+        for failure in request.failures.iter().take(NAMED_MAX) {
+            let handle = ChunkHandle::from_raw(failure.handle);
+            let version = ChunkVersion::from_raw(failure.version);
+            self.leader.duties().add_failure_report(
+                server,
+                handle,
+                version,
+                ServerId::from_raw(failure.server),
+            );
+        }
+    }
+}
+
+fn admission_to_result(server: ServerId, admission: Admission, address: &str) -> Result<()> {
+    match admission {
+        Admission::Admitted => Ok(()),
+        Admission::Wait(at) => Err(Error::unavailable(format!(
+            "another process may still run as {server} at {at}: waiting until it is silent"
+        ))),
+        Admission::Refused(at) => {
+            tracing::warn!(%server, address, registered = at, "refusing a second server with the same identity");
+            Err(Error::bad_argument(format!(
+                "{server} runs at {at} already, so this data directory is a copy of its directory: stop that server to \
+                 run it here, or start with an empty directory to add a new server; if this is another of its disks, run \
+                 `gfs detach-disk` on it first"
+            )))
+        }
+    }
+}

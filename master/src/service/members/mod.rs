@@ -1,0 +1,5 @@
+//! Calls of the cluster's own servers: chunkservers and other masters.
+
+pub(crate) mod data_directories;
+pub(crate) mod heartbeats;
+pub(crate) mod peer;

@@ -1,0 +1,73 @@
+//! The service `Peer`: calls from other masters.
+
+use gfs_proto::access::{Caller, current_call};
+use gfs_proto::id::MasterId;
+use gfs_proto::{Error, pb};
+use tonic::{Request, Response};
+
+use crate::leader::busy_error;
+use crate::service::messages::convert;
+use crate::service::{Answer, Service};
+use crate::state::admin::access::AccessRefusal;
+use crate::state::lookup::{checksum, read};
+
+#[tonic::async_trait]
+impl pb::peer_server::Peer for Service {
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Answer<pb::JoinReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        let uuid = convert::check_join_request(&request)?;
+        let version = read::cluster_level(&self.node.view()).map_err(Error::from)?;
+        if version > request.level {
+            let what = format!(
+                "this cluster is at version {version}, which this release does not know: start a newer release"
+            );
+            return Err(Error::NotUpgraded { what }.into());
+        }
+        // Refuse a new master without credentials: by joining, it would get the cluster's keys.
+        if request.cluster.is_empty()
+            && current_call().caller == Caller::Stranger
+            && self.access.settings()?.is_some()
+        {
+            return Err(Error::from(&AccessRefusal::NotInvited {}).into());
+        }
+        let cluster = self.node.cluster().to_string();
+        // If the caller already knows the cluster's id, it was a member before. A removed member can't join again.
+        if !request.cluster.is_empty() && !self.node.is_member_by_uuid(uuid).await? {
+            return Ok(Response::new(pb::JoinReply { cluster, id: 0, stranger: true }));
+        }
+        if self.leader.require_leadership().is_ok() {
+            let kind = if request.shadow { "shadow" } else { "master" };
+            crate::service::audit::note_change(format_args!("join as a {kind} at {}", request.address));
+        }
+        let id = self.node.join(uuid, &request.address, request.shadow).await?;
+        Ok(Response::new(pb::JoinReply { id: id.raw(), cluster, stranger: false }))
+    }
+
+    async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> Answer<pb::ReadIndexReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        Ok(Response::new(self.node.answer_read_index(&request).await?))
+    }
+
+    async fn introduce(&self, request: Request<pb::IntroduceRequest>) -> Answer<pb::IntroduceReply> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster)?;
+        convert::check_address(&request.address)?;
+        let master = self.node.answer_introduction(MasterId::from_raw(request.master), &request.address);
+        Ok(Response::new(pb::IntroduceReply { master: master.raw() }))
+    }
+
+    async fn state_hash(&self, request: Request<pb::StateHashRequest>) -> Answer<pb::StateHashReply> {
+        self.check_cluster(&request.into_inner().cluster)?;
+        // Answer one request at a time, because each request reads the whole state.
+        let busy = || busy_error("the master", "another request is reading the whole state");
+        let _turn = self.hashing.try_acquire().map_err(|_| busy())?;
+        let view = self.node.view();
+        let hashed = tokio::task::spawn_blocking(move || {
+            let (rows, crc) = checksum::hash(&view);
+            view.check().map(|()| pb::StateHashReply { applied: view.applied().raw(), rows, crc })
+        });
+        Ok(Response::new(hashed.await.map_err(Error::internal)??))
+    }
+}

@@ -1,0 +1,210 @@
+//! Converts between the messages of the service `Files` and our own types.
+
+use gfs_proto::id::{ChunkIndex, EntryId};
+use gfs_proto::{Error, Result, pb};
+
+use super::convert;
+use crate::raft::ReadView;
+use crate::state::chunks::write_tracking;
+use crate::state::lookup::path_walk::Address;
+use crate::state::lookup::{permissions, read};
+use crate::state::metadata::extended_attributes;
+use crate::state::schema::attributes::{Changes, Condition, to_nanoseconds};
+use crate::state::schema::command::KindFilter;
+use crate::state::{Entry, EntryKind, Rejected};
+
+/// Largest number of extended attributes that a lookup returns with an entry.
+const EXTENDED_NAMES_MAX: usize = 4;
+/// Longest extended attribute that a directory listing returns. It is short, because one message holds
+/// thousands of entries.
+pub(crate) const PAGED_VALUE_BYTES_MAX: usize = 1024;
+/// The length of a file with more empty chunks at its end counts as inexact, so that a lookup reads few rows.
+const EMPTY_CHUNKS_MAX: u32 = 16;
+
+pub(crate) fn parse_address(at: Option<&pb::Address>) -> Result<Address> {
+    let at = at.ok_or_else(|| Error::bad_argument("the request lacks the address of an entry"))?;
+    Ok(Address { base: EntryId::from_raw(at.base), path: convert::parse_path(&at.path)?, follow: at.follow })
+}
+
+pub(crate) fn parse_kind(request: &pb::MakeRequest) -> Result<EntryKind> {
+    let number = request.device;
+    Ok(match request.kind() {
+        pb::FileKind::File => EntryKind::File {},
+        pb::FileKind::Directory => EntryKind::Directory {},
+        pb::FileKind::Symlink => EntryKind::Symlink { target: request.target.clone() },
+        pb::FileKind::Fifo => EntryKind::Fifo {},
+        pb::FileKind::Socket => EntryKind::Socket {},
+        pb::FileKind::CharacterDevice => EntryKind::CharacterDevice { number },
+        pb::FileKind::BlockDevice => EntryKind::BlockDevice { number },
+        pb::FileKind::Unspecified => {
+            return Err(Error::bad_argument("the kind of entry is missing or unknown"));
+        }
+    })
+}
+
+pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Changes {
+    let changes = changes.unwrap_or_default();
+    Changes {
+        mode: changes.mode,
+        owner: changes.owner,
+        group: changes.group,
+        modified: changes.modified_ns,
+        accessed: changes.accessed_ns,
+        modified_now: changes.modified_now,
+        accessed_now: changes.accessed_now,
+        replication: changes.replication,
+        trash_ms: changes.trash_ms,
+        entries_max: changes.entries_max,
+        bytes_max: changes.bytes_max,
+        extended: changes.extended.into_iter().map(|one| (one.name, one.value.into())).collect(),
+    }
+}
+
+/// Converts a condition on an entry. Without a condition, any entry is accepted.
+pub(crate) fn parse_condition(condition: Option<pb::Condition>) -> Condition {
+    let condition = condition.unwrap_or_default();
+    Condition { id: EntryId::from_raw(condition.id), change: condition.change }
+}
+
+/// Which kinds of entries a request may remove.
+pub(crate) fn parse_removable_kinds(request: &pb::RemoveRequest) -> Result<KindFilter> {
+    match (request.only_directory, request.only_file) {
+        (true, true) => Err(Error::bad_argument("only_directory and only_file exclude each other")),
+        (true, false) => Ok(KindFilter::Directory {}),
+        (false, true) => Ok(KindFilter::File {}),
+        (false, false) => Ok(KindFilter::Any {}),
+    }
+}
+
+pub(crate) fn kind_to_message(entry: &Entry) -> pb::FileKind {
+    match entry.kind {
+        EntryKind::File {} => pb::FileKind::File,
+        EntryKind::Directory {} => pb::FileKind::Directory,
+        EntryKind::Symlink { .. } => pb::FileKind::Symlink,
+        EntryKind::Fifo {} => pb::FileKind::Fifo,
+        EntryKind::Socket {} => pb::FileKind::Socket,
+        EntryKind::CharacterDevice { .. } => pb::FileKind::CharacterDevice,
+        EntryKind::BlockDevice { .. } => pb::FileKind::BlockDevice,
+    }
+}
+
+/// An entry of `view` as clients see it.
+pub(crate) fn describe_entry(view: &ReadView, entry: &Entry) -> Result<pb::Attributes, Rejected> {
+    Ok(entry_to_attributes(entry, is_settled(view, entry)?))
+}
+
+/// The entry in the result of a command, as clients see it. `view` is a later state, in which others may have changed
+/// or deleted the entry. The command has happened nevertheless, so this can't fail.
+pub(crate) fn describe_committed_entry(view: &ReadView, entry: &Entry) -> pb::Attributes {
+    let is_still_settled =
+        |present: Entry| present.length() == entry.length() && is_settled(view, &present) == Ok(true);
+    let settled = if entry.chunk_count == 0 {
+        entry.length().is_some()
+    } else {
+        read::entry(view, entry.id).is_ok_and(is_still_settled)
+    };
+    entry_to_attributes(entry, settled)
+}
+
+/// Whether the length of an entry is exact. The entry must have been read from `view`.
+fn is_settled(view: &ReadView, entry: &Entry) -> Result<bool, Rejected> {
+    Ok(entry.length().is_some() && !may_have_unrecorded_writes(view, entry)?)
+}
+
+fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
+    let more = &entry.more;
+    let replication = if entry.is_directory() { more.replication } else { entry.replication };
+    let (target, device) = match &entry.kind {
+        EntryKind::Symlink { target } => (target.clone(), 0),
+        EntryKind::CharacterDevice { number } | EntryKind::BlockDevice { number } => (String::new(), *number),
+        EntryKind::File {} | EntryKind::Directory {} | EntryKind::Fifo {} | EntryKind::Socket {} => {
+            (String::new(), 0)
+        }
+    };
+    pb::Attributes {
+        id: entry.id.raw(),
+        kind: kind_to_message(entry).into(),
+        name: entry.name().to_owned(),
+        parent: entry.parent().map(EntryId::raw).unwrap_or_default(),
+        length: entry.length(),
+        created_ns: to_nanoseconds(entry.created_at),
+        modified_ns: entry.modified_ns(),
+        changed_ns: entry.changed_ns(),
+        accessed_ns: more.accessed,
+        change: more.change,
+        mode: entry.mode(),
+        owner: more.owner,
+        group: more.group,
+        links: entry.link_count(),
+        chunk_count: entry.chunk_count,
+        replication: Some(replication).filter(|replicas| *replicas > 0),
+        trash_ms: more.trash_ms,
+        target,
+        device,
+        settled,
+        extended: Vec::new(),
+    }
+}
+
+pub(crate) fn check_extended_names(names: &[String]) -> Result<&[String]> {
+    if names.len() > EXTENDED_NAMES_MAX {
+        return Err(Error::bad_argument(format!(
+            "a lookup returns at most {EXTENDED_NAMES_MAX} extended attributes"
+        )));
+    }
+    Ok(names)
+}
+
+/// An entry as clients see it, with the extended attributes in `names`. Omits attributes that the entry
+/// lacks or the caller may not read, and values longer than `bytes_max`.
+pub(crate) fn describe_with_extended(
+    view: &ReadView,
+    entry: &Entry,
+    names: &[String],
+    bytes_max: usize,
+) -> Result<pb::Attributes, Rejected> {
+    let mut file = describe_entry(view, entry)?;
+    if names.is_empty()
+        || entry.more.extended == 0
+        || permissions::check_read_extended(view, entry, "").is_err()
+    {
+        return Ok(file);
+    }
+    for name in names.iter().filter(|name| permissions::is_attribute_visible(view, name)) {
+        let value = extended_attributes::find(view, entry.id, name)?.filter(|value| value.len() <= bytes_max);
+        file.extended.extend(value.map(|value| pb::Extended { name: name.clone(), value: value.into() }));
+    }
+    Ok(file)
+}
+
+/// Whether a client may have made a file longer since the masters stored its length. That length may end before the last
+/// chunk: a writer adds the chunks up to its own, and may fail before it writes.
+fn may_have_unrecorded_writes(view: &ReadView, entry: &Entry) -> Result<bool, Rejected> {
+    let Some(last) = entry.chunk_count.checked_sub(1).filter(|_| entry.is_file()) else { return Ok(false) };
+    let mut first = 0;
+    if last > 0 {
+        let full = entry.length().unwrap_or(0) / u64::from(read::settings(view)?.chunk_bytes.raw());
+        first = u32::try_from(full).map_or(last, |full| full.min(last));
+    }
+    if last - first > EMPTY_CHUNKS_MAX {
+        return Ok(true);
+    }
+    for index in (first..=last).map(ChunkIndex::from_raw) {
+        if write_tracking::expects_writes(view, read::file_chunk(view, entry.id, index)?, entry.id)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether an entry meets the conditions of a search, apart from those on its name.
+pub(crate) fn matches_search(search: &pb::FindRequest, entry: &Entry) -> bool {
+    let modified = entry.modified_ns();
+    let is_long_enough = |least: u64| entry.length().is_some_and(|length| length >= least);
+    let is_short_enough = |most: u64| entry.length().is_some_and(|length| length <= most);
+    (search.kinds.is_empty() || search.kinds.contains(&kind_to_message(entry).into()))
+        && search.length_min.is_none_or(is_long_enough)
+        && search.length_max.is_none_or(is_short_enough)
+        && search.modified_min_ns.is_none_or(|first| modified >= first)
+        && search.modified_max_ns.is_none_or(|last| modified <= last)
+}

@@ -1,0 +1,226 @@
+//! Converts between protobuf messages and our own types.
+
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, Epoch, ServerId, Uuid};
+use gfs_proto::path::FilePath;
+use gfs_proto::size::GROUP_MAX;
+use gfs_proto::{Error, Result, pb};
+
+use crate::cluster::{Disk, DiskSpace, Pace, Report, ReportPart, ReportedReplica};
+use crate::leader::{ChunkPosition, FailureHint};
+use crate::service::CommittedCommand;
+use crate::state::lookup::read::RestorablePage;
+use crate::state::{Applied, Entry};
+
+/// Longest address or rack name.
+const TEXT_BYTES_MAX: usize = 256;
+/// Maximum number of data directories that are read from one heartbeat.
+const DISKS_MAX: usize = 64;
+/// Maximum number of servers whose mutation latencies are read from one heartbeat.
+const PACES_MAX: usize = 64;
+/// Maximum number of replicas in one batch of a report.
+const REPORT_MAX: usize = 200_000;
+
+/// Checks that a message is for this cluster. An empty id is accepted: the sender does not know the cluster yet.
+pub(crate) fn check_cluster(ours: ClusterId, theirs: &str) -> Result<()> {
+    if theirs.is_empty() || theirs == ours.to_string() {
+        return Ok(());
+    }
+    Err(Error::wrong_cluster(ours, theirs))
+}
+
+pub(crate) fn check_group_size(files: usize) -> Result<()> {
+    if files > GROUP_MAX {
+        return Err(Error::TooLarge {
+            what: "a group of files".into(),
+            size: files as u64,
+            limit: GROUP_MAX as u64,
+        });
+    }
+    Ok(())
+}
+
+pub(crate) fn parse_path(text: &str) -> Result<FilePath> {
+    FilePath::parse(text).map_err(|reason| Error::bad_path(text, reason))
+}
+
+pub(crate) fn entry_to_message(entry: &Entry) -> pb::Entry {
+    let kind = if entry.is_directory() { pb::EntryKind::Directory } else { pb::EntryKind::File };
+    pb::Entry {
+        id: entry.id.raw(),
+        kind: kind.into(),
+        created_ms: entry.created_at.raw(),
+        modified_ms: entry.modified_at.raw(),
+        replication: entry.replication,
+        chunk_count: entry.chunk_count,
+        name: entry.name().to_owned(),
+    }
+}
+
+/// A page of deleted entries that can be restored.
+pub(crate) fn trash_reply(page: &RestorablePage, rev: u64) -> pb::ListTrashReply {
+    let entries = page.items.iter().map(|(trashed, found)| pb::TrashEntry {
+        entry: Some(entry_to_message(found)),
+        path: trashed.path.clone(),
+        deleted_ms: trashed.deleted_at.raw(),
+        collect_ms: trashed.collect_at.raw(),
+    });
+    let next = page.next.map(|(date, id)| pb::TrashCursor { collect_ms: date.raw(), id: id.raw() });
+    pb::ListTrashReply { entries: entries.collect(), next, rev }
+}
+
+/// The answer to a command that makes an entry.
+#[expect(clippy::wildcard_enum_match_arm, reason = "each command has one kind of answer")]
+pub(crate) fn entry_reply(CommittedCommand { rev, applied }: CommittedCommand) -> Result<pb::EntryReply> {
+    match applied {
+        Applied::Entry { entry: made } => Ok(pb::EntryReply { entry: Some(entry_to_message(&made)), rev }),
+        other => Err(unexpected_answer_error(&other)),
+    }
+}
+
+pub(crate) fn unexpected_answer_error(applied: &Applied) -> Error {
+    Error::internal(format!("a command got an unexpected answer: {applied}"))
+}
+
+pub(crate) fn parse_report(request: &pb::ReportRequest) -> Result<Report> {
+    let size = request.replicas.len().max(request.removed.len());
+    if size > REPORT_MAX {
+        return Err(Error::TooLarge {
+            what: "the report".into(),
+            size: size as u64,
+            limit: REPORT_MAX as u64,
+        });
+    }
+    let parse_replica =
+        |replica: &pb::ReplicaReport| (ChunkHandle::from_raw(replica.handle), ReportedReplica::from(replica));
+    Ok(Report {
+        epoch: Epoch::from_raw(request.epoch),
+        sequence: request.sequence,
+        full: request.full.then_some(ReportPart { first: request.first, last: request.last }),
+        replicas: request.replicas.iter().map(parse_replica).collect(),
+        removed: request.removed.iter().copied().map(ChunkHandle::from_raw).collect(),
+    })
+}
+
+fn parse_uuid(bytes: &[u8]) -> Result<Uuid> {
+    Uuid::from_slice(bytes).ok_or_else(|| Error::bad_argument("the uuid must have 16 bytes"))
+}
+
+/// Returns the uuid from a chunkserver's registration. Also checks its address and rack.
+pub(crate) fn check_registration(request: &pb::RegisterRequest) -> Result<Uuid> {
+    let uuid = parse_uuid(&request.uuid)?;
+    // In the state, an empty address marks a server that was removed from the cluster.
+    if request.address.is_empty() {
+        return Err(Error::bad_argument("a chunkserver needs an address"));
+    }
+    if request.address.len() > TEXT_BYTES_MAX || request.rack.len() > TEXT_BYTES_MAX {
+        return Err(Error::bad_argument("the chunkserver's address or rack is too long"));
+    }
+    Ok(uuid)
+}
+
+/// The random bytes that identify a chunkserver's process; all 0 if the request has none.
+pub(crate) fn parse_boot_id(request: &pb::RegisterRequest) -> [u8; 16] {
+    request.boot.as_ref().try_into().unwrap_or_default()
+}
+
+/// Returns the uuid from a master's request to join. Also checks the length of its address, because all
+/// masters store the address.
+pub(crate) fn check_join_request(request: &pb::JoinRequest) -> Result<Uuid> {
+    let uuid = parse_uuid(&request.uuid)?;
+    check_address(&request.address)?;
+    Ok(uuid)
+}
+
+pub(crate) fn check_address(address: &str) -> Result<()> {
+    if address.len() > TEXT_BYTES_MAX {
+        return Err(Error::bad_argument("the master's address is too long"));
+    }
+    Ok(())
+}
+
+/// The nonce of a new session. A repeated request has the same nonce, and gets the same session.
+pub(crate) fn parse_nonce(request: &pb::OpenSessionRequest) -> Result<[u8; 16]> {
+    let nonce = request.nonce.as_ref().try_into();
+    nonce.map_err(|_| Error::bad_argument("the nonce of a session must have 16 bytes"))
+}
+
+/// A request for a lease must name a file. A handle is not enough: its chunk may belong to no file any more.
+pub(crate) fn parse_chunk_position(request: &pb::FindLeaseRequest) -> Result<ChunkPosition> {
+    if request.file == 0 {
+        return Err(Error::bad_argument("a request for a lease needs a file and a chunk index"));
+    }
+    Ok(ChunkPosition { file: EntryId::from_raw(request.file), index: ChunkIndex::from_raw(request.index) })
+}
+
+/// The failure that a client reports when it asks for a lease. `None` if it concerns another chunk than `handle`.
+pub(crate) fn parse_failure_hint(request: &pb::FindLeaseRequest, handle: ChunkHandle) -> Option<FailureHint> {
+    let server = Some(ServerId::from_raw(request.failed_server)).filter(|server| server.raw() != 0);
+    let version = ChunkVersion::from_raw(request.failed_version);
+    let is_of_it = request.handle == 0 || request.handle == handle.raw();
+    (version != ChunkVersion::NONE && is_of_it).then_some(FailureHint { version, server })
+}
+
+/// Reads the space on a chunkserver's disks from a heartbeat. Limits the number of disks and the length of texts.
+pub(crate) fn parse_disk_space(request: &pb::HeartbeatRequest) -> DiskSpace {
+    let disk = |disk: &pb::DiskReport| Disk {
+        directory: truncate_text(&disk.directory),
+        total_bytes: disk.total_bytes,
+        free_bytes: disk.free_bytes,
+        reserved_bytes: disk.reserved_bytes,
+        used_bytes: disk.used_bytes,
+        chunks: disk.chunks,
+        failure: truncate_text(&disk.failure),
+    };
+    DiskSpace {
+        total_bytes: request.total_bytes,
+        free_bytes: request.free_bytes,
+        used_bytes: request.used_bytes,
+        disks: request.disks.iter().take(DISKS_MAX).map(disk).collect(),
+    }
+}
+
+/// Reads from a heartbeat how long each server took for mutations.
+pub(crate) fn parse_paces(request: &pb::HeartbeatRequest) -> Vec<(ServerId, Pace)> {
+    let pace = |pace: &pb::MemberPace| {
+        let own = Duration::from_micros(pace.own_us);
+        let others = Duration::from_micros(pace.others_us);
+        (ServerId::from_raw(pace.server), Pace { mutations: pace.mutations, own, others })
+    };
+    request.paces.iter().take(PACES_MAX).map(pace).collect()
+}
+
+pub(crate) fn truncate_text(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}
+
+pub(crate) fn disk_to_message(disk: &Disk) -> pb::DiskReport {
+    pb::DiskReport {
+        directory: disk.directory.clone(),
+        total_bytes: disk.total_bytes,
+        free_bytes: disk.free_bytes,
+        reserved_bytes: disk.reserved_bytes,
+        used_bytes: disk.used_bytes,
+        chunks: disk.chunks,
+        failure: disk.failure.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joining_master_with_a_long_address_is_refused() {
+        let joins = |address: String| {
+            check_join_request(&pb::JoinRequest {
+                uuid: vec![1; 16].into(),
+                address,
+                ..pb::JoinRequest::default()
+            })
+        };
+        assert_eq!(joins("host:7000".into()), Ok(Uuid::from_bytes([1; 16])));
+        assert!(joins("x".repeat(TEXT_BYTES_MAX + 1)).is_err());
+    }
+}

@@ -1,0 +1,77 @@
+//! Repairs files after a restore from a backup: replaces chunks that no longer exist by their newer copies.
+//!
+//! A file gets a copy of a chunk when it is truncated, or written while a snapshot shares the chunk. If that was
+//! after the backup, the restored masters know only the old chunk, but chunkservers may have only the copy.
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+
+use crate::state::change::Change;
+use crate::state::chunks::lease;
+use crate::state::chunks::truncate;
+use crate::state::chunks::write_tracking;
+use crate::state::lookup::read;
+use crate::state::metadata::directory_sums;
+use crate::state::metadata::extended_attributes;
+use crate::state::namespace::large_snapshot;
+use crate::state::namespace::snapshot;
+use crate::state::schema::format::Chunk;
+use crate::state::schema::reply::{Applied, GrantRule, Rejected};
+
+/// Arguments of [`replace_lost_chunk`], as in [`Command::ReplaceLost`](crate::state::Command::ReplaceLost).
+pub(crate) struct Replacement<'a> {
+    pub(crate) file: EntryId,
+    pub(crate) index: ChunkIndex,
+    pub(crate) lost: ChunkHandle,
+    pub(crate) copy: ChunkHandle,
+    pub(crate) members: &'a [ServerId],
+    pub(crate) is_last: bool,
+}
+
+/// Replaces a chunk that has no replicas after a restore by its copy-on-write copy. With `is_last`, the file
+/// ends at this chunk, and its length is unknown until a replica reports it.
+pub(crate) fn replace_lost_chunk(
+    change: &mut Change<'_>,
+    replacement: &Replacement<'_>,
+) -> Result<Applied, Rejected> {
+    let &Replacement { file, index, lost, copy, members, is_last } = replacement;
+    let old = read::file_by_id(change.view(), file)?;
+    large_snapshot::check_not_frozen(change.view(), file)?;
+    let is_there = index.raw() < old.chunk_count && read::file_chunk(change.view(), file, index)? == lost;
+    if !is_there {
+        return Err(Rejected::NoSuchChunk { handle: lost });
+    }
+    // The copy must be an orphan, made after the backup: then no other file has this chunk.
+    if !read::is_orphaned(change.view(), copy, ChunkVersion::NONE)? || members.is_empty() {
+        return Err(Rejected::BadGrant { rule: GrantRule::Copy {} });
+    }
+    lease::check_members(change.view(), members, |_| true)?;
+    // Start at version 1, although the replicas have a higher one. The next grant compares the replicas and gives
+    // all of them a new version.
+    let version = ChunkVersion::NONE.next();
+    change.increment_chunk_count()?;
+    change.put_chunk(&Chunk {
+        handle: copy,
+        file,
+        goal: old.replication,
+        references: 1,
+        version,
+        confirmed: version,
+        members: members.to_vec(),
+        pending: None,
+        lease: None,
+    });
+    change.put_or_remove_watched_chunk(lost, file, None);
+    change.put_file_chunk(file, index, copy);
+    snapshot::unreference_and_remove_if_last(change, lost)?;
+    let mut new = old.clone();
+    if is_last {
+        new.chunk_count = index.raw() + 1;
+        truncate::move_chunks_to_hidden_tail(change, &old, new.chunk_count)?;
+        new.more.length = None;
+        write_tracking::watch_if_length_unknown(change, &new)?;
+    }
+    extended_attributes::mark_file_written(change, &mut new)?;
+    change.put_entry(&new);
+    directory_sums::update_sums_for_new_length(change, &old, &new)?;
+    Ok(Applied::Done {})
+}

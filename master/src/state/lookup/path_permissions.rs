@@ -1,0 +1,195 @@
+//! Which entries an actor can reach. For a path, each directory is checked from the top down. For an entry id, the
+//! directories above the entry are checked, so that a guessed id can't bypass a private directory.
+
+use gfs_proto::id::EntryId;
+
+use crate::state::change::Change;
+use crate::state::lookup::read;
+use crate::state::namespace::held_files;
+use crate::state::schema::actor::{Actor, SEARCH, STICKY};
+use crate::state::schema::command::{ACCESS_LEVEL, USER_TRASH_LEVEL};
+use crate::state::schema::format::{self, Entry, Place, TrashRecord, system};
+use crate::state::schema::reply::{Denial, Rejected};
+use crate::state::schema::table::{Table, View};
+
+/// The directory in the root that only administrators and gateways can use, whatever its mode.
+const RESERVED: &str = ".gfs";
+/// How many hard links of a file are tried to find one that the actor can reach. Each try walks up to the root.
+const NAMES_TRIED: usize = 8;
+/// The mode bits of a directory like `/tmp`: sticky, and writable by others.
+const SHARED_DIRECTORY: u32 = STICKY | 0o002;
+
+/// Caches, for each login token, the directories that it can reach: it has the right `x` on them and on all
+/// their ancestors. Only lookups use the cache, not commands.
+pub trait SearchCache {
+    /// Whether the token could search the directory when [`directory_epoch`] had this value.
+    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
+    fn insert(&self, token: u64, directory: EntryId, epoch: u64);
+}
+
+/// A number that rises when the mode, owner, group or place of any directory changes.
+fn directory_epoch(view: &dyn View) -> Result<u64, Rejected> {
+    Ok(read::row(view, Table::System, &system::DIRECTORY_EPOCH)?.unwrap_or_default())
+}
+
+/// Call this when the mode, owner, group or place of an entry changes. It makes each [`SearchCache`] outdated.
+pub(crate) fn raise_epoch_if_directory(change: &mut Change<'_>, entry: &Entry) {
+    if entry.is_directory() && change.level() >= ACCESS_LEVEL {
+        change.raise_directory_epoch();
+    }
+}
+
+/// Whether actors can neither see nor use this name in a directory.
+pub(crate) fn is_reserved(directory: EntryId, name: &str) -> bool {
+    directory == EntryId::ROOT && name == RESERVED
+}
+
+/// Whether the actor may look up a name in a directory that it has reached.
+pub(crate) fn check_name(view: &dyn View, directory: &Entry, name: &str) -> Result<(), Denial> {
+    match view.actor() {
+        Some(actor) if !actor.may(directory, SEARCH) => Err(Denial::Search {}),
+        Some(_) if is_reserved(directory.id, name) => Err(Denial::Reserved {}),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Refuses to follow another user's symbolic link in a directory like `/tmp`, unless that user owns the directory.
+pub(crate) fn check_link(view: &dyn View, directory: &Entry, link: &Entry) -> Result<(), Denial> {
+    let is_foreign = |actor: &Actor| !actor.owns(link) && link.owner_or_root() != directory.owner_or_root();
+    let is_shared = directory.mode() & SHARED_DIRECTORY == SHARED_DIRECTORY;
+    if is_shared && view.actor().is_some_and(is_foreign) { Err(Denial::ForeignLink {}) } else { Ok(()) }
+}
+
+/// Looks up an entry by its id, if the actor can reach it. A file with several names is returned under a name that the
+/// actor can reach.
+pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
+    let entry = read::entry(view, id)?;
+    let Some(actor) = view.actor() else { return Ok(entry) };
+    let mut best = match &entry.place {
+        Place::Root {} => Reach::Open,
+        Place::Trash { .. } => reach_of_deleted(view, &entry)?,
+        Place::In { parent, name } => reach_of_name(view, actor, *parent, name)?,
+    };
+    if best == Reach::Open {
+        return Ok(entry);
+    }
+    for (parent, name) in read::names_of(view, &entry)?.into_iter().take(NAMES_TRIED).skip(1) {
+        best = best.min(reach_of_name(view, actor, parent, &name)?);
+        if best == Reach::Open {
+            return Ok(entry.with_name_if_hard_linked(parent, &name));
+        }
+    }
+    // A user may keep using a deleted file that it holds open, even if the file belongs to another user.
+    if best == Reach::Deleted && entry.more.held && held_files::is_held_by(view, id, actor)? {
+        return Ok(entry);
+    }
+    best.check(id).map(|()| entry)
+}
+
+/// Checks that the actor can reach the entry by the name in `entry.place`. Other hard links are not tried.
+pub(crate) fn check_main_name(view: &dyn View, entry: &Entry) -> Result<(), Rejected> {
+    match (view.actor(), &entry.place) {
+        (Some(actor), Place::In { parent, name }) => {
+            reach_of_name(view, actor, *parent, name)?.check(entry.id)
+        }
+        (Some(_) | None, _) => Ok(()),
+    }
+}
+
+/// Whether the view's caller may list, read, restore and expire a deleted entry.
+pub(crate) fn may_use_deleted(
+    view: &dyn View,
+    trashed: &TrashRecord,
+    entry: &Entry,
+) -> Result<bool, Rejected> {
+    let Some(actor) = view.actor() else { return Ok(true) };
+    // An empty `path` marks a part of a tree being collected, or of an unfinished snapshot: always refuse it.
+    let top = trashed.path.split('/').nth(1);
+    if !actor.owns(entry) || top.is_none_or(|top| is_reserved(EntryId::ROOT, top)) {
+        return Ok(false);
+    }
+    if entry.more.deleted_from.is_empty() {
+        return Ok(
+            read::cluster_level(view)? < USER_TRASH_LEVEL || may_search_above(view, actor, &trashed.path)?
+        );
+    }
+    for former in &entry.more.deleted_from {
+        let present: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(former.id))?;
+        if !present.map_or_else(|| actor.could_search(former), |directory| actor.may(&directory, SEARCH)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether the actor may search those directories above a path that exist. An entry that was deleted before cluster
+/// version 9 has only its path.
+fn may_search_above(view: &dyn View, actor: &Actor, path: &str) -> Result<bool, Rejected> {
+    let mut next = Some(EntryId::ROOT);
+    for name in path.split('/').skip(1) {
+        let Some(id) = next else { break };
+        let above = read::entry(view, id).map_err(|_| Rejected::Damaged {})?;
+        if above.is_directory() && !actor.may(&above, SEARCH) {
+            return Ok(false);
+        }
+        next = read::child_id(view, id, name)?;
+    }
+    Ok(true)
+}
+
+/// Whether the actor can reach an entry from the root, and if not, why. Ordered from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Open,
+    /// The actor can't search a directory above the entry.
+    Closed,
+    /// The entry is in the trash, and the actor may not use it there.
+    Deleted,
+}
+
+impl Reach {
+    fn check(self, entry: EntryId) -> Result<(), Rejected> {
+        match self {
+            Self::Open => Ok(()),
+            Self::Closed => Err(Denial::Search {}.refuse(entry)),
+            Self::Deleted => Err(Rejected::NoSuchEntry { entry }),
+        }
+    }
+}
+
+fn reach_of_deleted(view: &dyn View, entry: &Entry) -> Result<Reach, Rejected> {
+    let Place::Trash { collect_at } = entry.place else { return Ok(Reach::Closed) };
+    let trashed = read::row(view, Table::Trash, &format::trash_key(collect_at, entry.id))?;
+    let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
+    Ok(if may_use_deleted(view, &trashed, entry)? { Reach::Open } else { Reach::Deleted })
+}
+
+fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str) -> Result<Reach, Rejected> {
+    if is_reserved(directory, name) {
+        return Ok(Reach::Closed);
+    }
+    let cache = view.search_cache();
+    let epoch = if cache.is_some() { directory_epoch(view)? } else { 0 };
+    if cache.is_some_and(|cache| cache.contains(actor.token, directory, epoch)) {
+        return Ok(Reach::Open);
+    }
+    let mut at = directory;
+    for _ in 0..read::CLIMB_MAX {
+        let above = read::entry(view, at).map_err(|_| Rejected::Damaged {})?;
+        if !actor.may(&above, SEARCH) {
+            return Ok(Reach::Closed);
+        }
+        match &above.place {
+            Place::In { parent, name } if is_reserved(*parent, name) => return Ok(Reach::Closed),
+            Place::In { parent, .. } => at = *parent,
+            Place::Trash { .. } => return reach_of_deleted(view, &above),
+            Place::Root {} => {
+                if let Some(cache) = cache {
+                    cache.insert(actor.token, directory, epoch);
+                }
+                return Ok(Reach::Open);
+            }
+        }
+    }
+    Ok(Reach::Closed)
+}

@@ -1,0 +1,274 @@
+//! Finds the entry at a path, and follows symbolic links as POSIX does. If the view has an actor, checks that it
+//! may search each directory on the way.
+
+use std::fmt;
+
+use gfs_proto::id::EntryId;
+use gfs_proto::path::FilePath;
+
+use crate::state::lookup::path_permissions;
+use crate::state::lookup::read;
+use crate::state::schema::codec::record;
+use crate::state::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
+use crate::state::schema::reply::{Denial, Rejected};
+use crate::state::schema::table::{Table, View};
+
+/// Maximum number of symbolic links followed for one path, as on Linux. A path with more links counts as a loop.
+pub const LINKS_MAX: u32 = 40;
+/// Maximum number of names visited for one path, including link targets: a long walk holds up all later commands.
+const NAMES_MAX: u32 = 4096;
+
+record! {
+    /// Where an entry is, or will be.
+    pub struct Address {
+        /// The directory that the path starts from; 0 is the root.
+        base: EntryId,
+        /// The path, relative to the base. `/` is the base itself, which may be a file.
+        path: FilePath,
+        /// Whether to follow a symbolic link at the end of the path. Commands that change names ignore this,
+        /// and use the link itself.
+        follow: bool,
+    }
+}
+
+impl From<&FilePath> for Address {
+    fn from(path: &FilePath) -> Self {
+        Self { base: EntryId::default(), path: path.clone(), follow: false }
+    }
+}
+
+impl Address {
+    pub fn start_directory(&self) -> EntryId {
+        if self.base == EntryId::default() { EntryId::ROOT } else { self.base }
+    }
+    /// The same address, but a symbolic link at its end is followed.
+    #[must_use]
+    pub fn following_links(self) -> Self {
+        Self { follow: true, ..self }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.start_directory() {
+            EntryId::ROOT => self.path.fmt(f),
+            base => write!(f, "{base}:{}", self.path),
+        }
+    }
+}
+
+/// Why a path can't be followed to its end.
+enum WalkError {
+    /// An entry is missing. Holds the number of path components up to that entry.
+    NotFound(usize),
+    /// An entry in the middle of the path is not a directory. Holds the number of path components up to that entry.
+    NotADirectory(usize),
+    Links,
+    Denied(Denial),
+    /// The state can't be read.
+    Damaged,
+}
+
+impl WalkError {
+    fn to_refusal(&self, path: &FilePath) -> Rejected {
+        match self {
+            Self::NotFound(count) => Rejected::NotFound { path: path_prefix(path, *count) },
+            Self::NotADirectory(count) => Rejected::NotADirectory { path: path_prefix(path, *count) },
+            Self::Links => Rejected::TooManyLinks { path: path.clone() },
+            Self::Denied(denial) => denial.refuse(path),
+            Self::Damaged => Rejected::Damaged {},
+        }
+    }
+}
+
+impl From<Rejected> for WalkError {
+    fn from(_: Rejected) -> Self {
+        Self::Damaged
+    }
+}
+
+fn path_prefix(path: &FilePath, count: usize) -> FilePath {
+    let mut first = path.clone();
+    for _ in count..path.names().count() {
+        first = first.split().map_or_else(FilePath::root, |(parent, _)| parent);
+    }
+    first
+}
+
+struct PathWalk<'a> {
+    view: &'a dyn View,
+    /// The directories that were entered so far, each inside the one before it. The last entry may be of another kind.
+    ancestors: Vec<Entry>,
+    links: u32,
+    names: u32,
+}
+
+impl<'a> PathWalk<'a> {
+    fn starting_at(view: &'a dyn View, start: EntryId) -> Result<Self, Rejected> {
+        let first = match path_permissions::entry_by_id(view, start) {
+            Err(Rejected::NoSuchEntry { .. }) if start == EntryId::ROOT => Err(Rejected::NotBootstrapped {}),
+            found => found,
+        };
+        Ok(Self { view, ancestors: vec![first?], links: 0, names: 0 })
+    }
+
+    /// Follows these names. After an error, `ancestors` ends at the last directory that was reached.
+    fn follow_names<'n>(
+        &mut self,
+        names: impl Iterator<Item = &'n str>,
+        follow_last: bool,
+    ) -> Result<(), WalkError> {
+        let mut names = names.enumerate().peekable();
+        while let Some((at, name)) = names.next() {
+            self.names += 1;
+            if self.names > NAMES_MAX {
+                return Err(WalkError::Links);
+            }
+            let here = self.ancestors.last().ok_or(WalkError::Damaged)?;
+            if !here.is_directory() {
+                return Err(WalkError::NotADirectory(at));
+            }
+            if !name.is_empty() {
+                path_permissions::check_name(self.view, here, name).map_err(WalkError::Denied)?;
+            }
+            match name {
+                // Only the targets of symbolic links contain such names.
+                "" | "." => continue,
+                ".." => {
+                    self.go_to_parent()?;
+                    continue;
+                }
+                _ => {}
+            }
+            let directory = here.id;
+            let id = read::child_id(self.view, directory, name)?.ok_or(WalkError::NotFound(at + 1))?;
+            let entry = read::entry(self.view, id)?.with_name_if_hard_linked(directory, name);
+            if let EntryKind::Symlink { target } = &entry.kind
+                && (follow_last || names.peek().is_some())
+            {
+                path_permissions::check_link(self.view, here, &entry).map_err(WalkError::Denied)?;
+                self.follow_link(target).map_err(|error| match error {
+                    WalkError::NotFound(_) | WalkError::NotADirectory(_) => WalkError::NotFound(at + 1),
+                    WalkError::Links | WalkError::Denied(_) | WalkError::Damaged => error,
+                })?;
+            } else {
+                self.ancestors.push(entry);
+            }
+        }
+        Ok(())
+    }
+
+    fn follow_link(&mut self, target: &str) -> Result<(), WalkError> {
+        self.links += 1;
+        if self.links > LINKS_MAX {
+            return Err(WalkError::Links);
+        }
+        let before = self.ancestors.clone();
+        if target.starts_with('/') {
+            self.ancestors = vec![read::entry(self.view, EntryId::ROOT)?];
+        }
+        let followed = self.follow_names(target.split('/'), true);
+        if followed.is_err() {
+            self.ancestors = before;
+        }
+        followed
+    }
+
+    /// Goes to the parent directory. The root is its own parent.
+    fn go_to_parent(&mut self) -> Result<(), WalkError> {
+        if self.ancestors.len() > 1 {
+            self.ancestors.pop();
+            return Ok(());
+        }
+        let here = self.ancestors.last().ok_or(WalkError::Damaged)?;
+        match here.place {
+            Place::Root {} => {}
+            Place::In { parent, .. } => self.ancestors = vec![read::entry(self.view, parent)?],
+            Place::Trash { .. } => return Err(WalkError::NotFound(0)),
+        }
+        Ok(())
+    }
+}
+
+/// The entries on the way to an address, from the base or the root down to the entry itself. If a file has
+/// several names, the returned entry has the name in this path.
+pub fn resolve(view: &dyn View, at: &Address) -> Result<Vec<Entry>, Rejected> {
+    let mut walk = PathWalk::starting_at(view, at.start_directory())?;
+    walk.follow_names(at.path.names(), at.follow).map_err(|error| error.to_refusal(&at.path))?;
+    Ok(walk.ancestors)
+}
+
+/// Like [`resolve`], but follows all links, and stops without an error where an entry is missing. Also
+/// returns how many names of the path were found.
+pub(crate) fn resolve_existing_prefix(
+    view: &dyn View,
+    at: &Address,
+) -> Result<(Vec<Entry>, usize), Rejected> {
+    let mut walk = PathWalk::starting_at(view, at.start_directory())?;
+    let reached = match walk.follow_names(at.path.names(), true) {
+        Ok(()) => at.path.names().count(),
+        Err(WalkError::NotFound(count)) => count.saturating_sub(1),
+        Err(error) => return Err(error.to_refusal(&at.path)),
+    };
+    Ok((walk.ancestors, reached))
+}
+
+pub fn look_up(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
+    resolve(view, at)?.pop().ok_or(Rejected::Damaged {})
+}
+
+/// The path from the root that an address means, without symbolic links. Names that lead to nothing stay as they are.
+/// A deleted entry has the path from which it was deleted. `None` if the address starts at an id without a path.
+pub fn real_path(view: &dyn View, at: &Address) -> Option<String> {
+    let mut walk = PathWalk::starting_at(view, at.start_directory()).ok()?;
+    let mut reached = 0;
+    let count = at.path.names().count();
+    for name in at.path.names() {
+        if walk.follow_names(std::iter::once(name), at.follow || reached + 1 < count).is_err() {
+            break;
+        }
+        reached += 1;
+    }
+    let (first, below) = walk.ancestors.split_first()?;
+    let names = below.iter().map(Entry::name).chain(at.path.names().skip(reached));
+    let mut path = present_or_former_path(view, first)?.trim_end_matches('/').to_owned();
+    path.extend(names.flat_map(|name| ["/", name]));
+    Some(if path.is_empty() { "/".to_owned() } else { path })
+}
+
+fn present_or_former_path(view: &dyn View, entry: &Entry) -> Option<String> {
+    if let Some(path) = read::path_of(view, entry.id).ok()? {
+        return Some(path);
+    }
+    let entries = directories_down_to(view, entry.id).ok()?;
+    let (top, below) = entries.split_first()?;
+    let Place::Trash { collect_at } = top.place else { return None };
+    let trashed: TrashRecord =
+        read::row(view, Table::Trash, &format::trash_key(collect_at, top.id)).ok()??;
+    let mut path = Some(trashed.path).filter(|path| !path.is_empty())?;
+    path.extend(below.iter().flat_map(|entry| ["/", entry.name()]));
+    Some(path)
+}
+
+/// The directories from the root down to `directory`.
+///
+/// # Errors
+/// [`Rejected::NoSuchEntry`] if the directory does not exist, or is in the trash.
+pub(crate) fn directories_from_root(view: &dyn View, directory: EntryId) -> Result<Vec<Entry>, Rejected> {
+    let ancestors = directories_down_to(view, directory)?;
+    if ancestors.first().is_some_and(|first| first.id == EntryId::ROOT) {
+        return Ok(ancestors);
+    }
+    Err(Rejected::NoSuchEntry { entry: directory })
+}
+
+/// The directories from the root, or from the trash, down to `directory`.
+pub(crate) fn directories_down_to(view: &dyn View, directory: EntryId) -> Result<Vec<Entry>, Rejected> {
+    let mut ancestors = vec![read::entry(view, directory)?];
+    for _ in 0..read::CLIMB_MAX {
+        let Some(parent) = ancestors.last().and_then(Entry::parent) else { break };
+        ancestors.push(read::entry(view, parent).map_err(|_| Rejected::Damaged {})?);
+    }
+    ancestors.reverse();
+    Ok(ancestors)
+}

@@ -1,0 +1,6 @@
+//! What commands keep up to date beside names and chunks: the totals and quotas of directories, and extended
+//! attributes.
+
+pub(crate) mod directory_sums;
+pub mod extended_attributes;
+pub mod quota;

@@ -1,0 +1,36 @@
+//! The locks for appends across the border of a chunk (`client/src/unpadded.rs`). They are empty files in the root,
+//! where users may add no names. So whoever may write a file makes and removes its lock with full rights. The lock then
+//! belongs to root, and can't be used to store anything.
+
+use gfs_proto::id::EntryId;
+use gfs_proto::path::UNFINISHED_PREFIX;
+
+use crate::state::lookup::path_walk::Address;
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::read;
+use crate::state::schema::attributes::Changes;
+use crate::state::schema::command::{BORDER_LOCKS_LEVEL, Command};
+use crate::state::schema::format::EntryKind;
+use crate::state::schema::table::View;
+
+/// The file whose lock would have this name in the root.
+pub(crate) fn locked_file(name: &str) -> Option<EntryId> {
+    let id = u64::from_str_radix(name.strip_prefix(UNFINISHED_PREFIX)?, 16).ok()?;
+    (name == format!("{UNFINISHED_PREFIX}{id:016x}")).then(|| EntryId::from_raw(id))
+}
+
+/// Whether the command only makes or removes the lock of a file that the view's actor may write.
+pub(crate) fn is_use_of_own_lock(view: &dyn View, command: &Command) -> bool {
+    let is_own_lock = |at: &Address| {
+        let file = at.path.as_str().strip_prefix('/').and_then(locked_file);
+        file.is_some_and(|file| {
+            at.start_directory() == EntryId::ROOT
+                && read::cluster_level(view).is_ok_and(|level| level >= BORDER_LOCKS_LEVEL)
+                && permissions::file_for(view, file, DataUse::Write).is_ok()
+        })
+    };
+    if let Command::Make { at, kind: EntryKind::File {}, parents: false, changes } = command {
+        return is_own_lock(at) && *changes == Changes::default();
+    }
+    matches!(command, Command::Remove { at, recursive: false, forever: true, .. } if is_own_lock(at))
+}

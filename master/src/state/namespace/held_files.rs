@@ -1,0 +1,124 @@
+//! Sessions can hold files open. As POSIX demands, a held file stays readable and writable after its last name is
+//! removed. When a session ends, its holds no longer count, although their rows remain.
+
+use std::time::Duration;
+
+use gfs_proto::id::{ClientId, EntryId};
+
+use crate::state::change::Change;
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::read;
+use crate::state::metadata::directory_sums;
+use crate::state::metadata::quota;
+use crate::state::schema::actor::Actor;
+use crate::state::schema::format::{self, Entry, Place, Session, TrashRecord};
+use crate::state::schema::reply::{Applied, Limit, Rejected};
+use crate::state::schema::table::{Table, View};
+
+/// Maximum number of sessions that hold one file. A lookup of a deleted file may have to check all of them.
+const HOLDERS_MAX: usize = 1000;
+/// If a deleted file expires while a session holds it, the collection is put off for this time.
+const HELD: Duration = Duration::from_secs(60);
+
+pub(crate) fn hold_file(
+    change: &mut Change<'_>,
+    file: EntryId,
+    client: ClientId,
+) -> Result<Applied, Rejected> {
+    read::session(change.view(), client)?;
+    let mut entry = permissions::file_for(change.view(), file, DataUse::Hold)?;
+    // Refuse a deleted file that has expired: garbage collection may have removed some of its chunks already.
+    if !may_be_held(change, &entry)? {
+        return Err(Rejected::NoSuchEntry { entry: file });
+    }
+    let mut holders = 0;
+    let mut gone = Vec::new();
+    for other in holding_sessions(change.view(), file)? {
+        match read::session(change.view(), other) {
+            Ok(_) => holders += usize::from(other != client),
+            Err(Rejected::SessionExpired { .. }) => gone.push(other),
+            Err(damaged) => return Err(damaged),
+        }
+    }
+    Limit::Holders {}.check(holders + 1, HOLDERS_MAX)?;
+    gone.into_iter().for_each(|other| change.remove_file_holder(file, other));
+    change.put_file_holder(file, client);
+    if !entry.more.held {
+        entry.more.held = true;
+        change.put_entry(&entry);
+    }
+    Ok(Applied::Entry { entry })
+}
+
+pub(crate) fn release_file(
+    change: &mut Change<'_>,
+    file: EntryId,
+    client: ClientId,
+) -> Result<Applied, Rejected> {
+    match read::file_by_id(change.view(), file) {
+        Ok(entry) if entry.more.held => change.remove_file_holder(file, client),
+        // The file is already collected, or was never held.
+        Ok(_) | Err(Rejected::NoSuchEntry { .. }) => {}
+        // Don't reveal to a user that a guessed id exists.
+        Err(Rejected::NotAFile { .. }) if change.view().actor().is_some() => {}
+        Err(rejected) => return Err(rejected),
+    }
+    Ok(Applied::Done {})
+}
+
+fn may_be_held(change: &Change<'_>, entry: &Entry) -> Result<bool, Rejected> {
+    if is_held(change.view(), entry.id)? {
+        return Ok(true);
+    }
+    let top = match entry.parent() {
+        Some(parent) => directory_sums::directories_down_to(change.view(), parent)?.into_iter().next(),
+        None => Some(entry.clone()),
+    };
+    // A file with several hard links survives the collection of a deleted directory that has one of them.
+    let is_due = |place: &Place| matches!(place, Place::Trash { collect_at } if *collect_at <= change.now());
+    Ok(entry.more.further_names > 0 || !top.is_some_and(|top| is_due(&top.place)))
+}
+
+fn holding_sessions(view: &dyn View, file: EntryId) -> Result<Vec<ClientId>, Rejected> {
+    let (from, until) = format::holder_key_range(file);
+    let rows = view.scan(Table::Entry, &from, &until, read::PAGE_ROWS_MAX);
+    rows.iter().map(|(key, _)| format::parse_holder_key(key).ok_or(Rejected::Damaged {})).collect()
+}
+
+/// Whether an open session holds a file.
+pub fn is_held(view: &dyn View, file: EntryId) -> Result<bool, Rejected> {
+    has_holder(view, file, |_| true)
+}
+
+/// Whether an open session of this user holds a file.
+pub(crate) fn is_held_by(view: &dyn View, file: EntryId, actor: &Actor) -> Result<bool, Rejected> {
+    has_holder(view, file, |session| session.owner.actor.as_ref() == Some(actor))
+}
+
+fn has_holder(view: &dyn View, file: EntryId, counts: impl Fn(&Session) -> bool) -> Result<bool, Rejected> {
+    for client in holding_sessions(view, file)? {
+        match read::session(view, client) {
+            Ok(session) if counts(&session) => return Ok(true),
+            Ok(_) | Err(Rejected::SessionExpired { .. }) => {}
+            Err(damaged) => return Err(damaged),
+        }
+    }
+    Ok(false)
+}
+
+/// Puts off the collection of a deleted file if a session holds it. Returns whether it was put off.
+pub(crate) fn postpone_collection_if_held(
+    change: &mut Change<'_>,
+    file: &Entry,
+    trashed: &TrashRecord,
+) -> Result<bool, Rejected> {
+    if !file.more.held || !is_held(change.view(), file.id)? {
+        return Ok(false);
+    }
+    let mut file = file.clone();
+    change.detach_entry(&file);
+    let collect_at = change.now().plus(HELD);
+    change.put_in_trash(&mut file, &TrashRecord { collect_at, ..trashed.clone() });
+    quota::recount_deleted(change, &file)?;
+    Ok(true)
+}

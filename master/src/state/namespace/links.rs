@@ -1,0 +1,86 @@
+//! Files with several names (hard links). One name is stored in the row of the file, each other name in a row
+//! of its own.
+
+use gfs_proto::id::EntryId;
+
+use crate::state::change::Change;
+use crate::state::lookup::path_walk::{self, Address};
+use crate::state::lookup::permissions;
+use crate::state::lookup::read;
+use crate::state::metadata::directory_sums;
+use crate::state::metadata::quota;
+use crate::state::namespace::claimed_directories;
+use crate::state::namespace::entries::NameSlot;
+use crate::state::namespace::large_snapshot;
+use crate::state::schema::format::{Entry, Place};
+use crate::state::schema::reply::{Applied, Limit, Rejected};
+
+pub(crate) fn add_hard_link(
+    change: &mut Change<'_>,
+    at: &Address,
+    target: &Address,
+) -> Result<Applied, Rejected> {
+    let found = path_walk::look_up(change.view(), at)?;
+    if found.is_directory() {
+        return Err(Rejected::IsADirectory { path: at.path.clone() });
+    }
+    let mut entry = read::entry(change.view(), found.id)?;
+    let is_live = read::has_path(change.view(), entry.id)?;
+    // A file in the trash has no name, and can't get a new hard link.
+    if !is_live || !matches!(entry.place, Place::In { .. }) {
+        return Err(Rejected::NoSuchEntry { entry: entry.id });
+    }
+    Limit::Names {}.check(entry.more.further_names as usize + 2, read::NAMES_PER_FILE_MAX + 1)?;
+    let slot = NameSlot::find_free(change, target)?;
+    permissions::check_hard_link(change.view(), &entry, at)?;
+    permissions::check_add(change.view(), slot.directory()?, target)?;
+    large_snapshot::check_not_frozen(change.view(), slot.parent)?;
+    claimed_directories::check_not_claimed(change, slot.parent)?;
+    large_snapshot::check_not_frozen(change.view(), entry.id)?;
+    quota::check_addition(change.view(), &slot.ancestors, entry.own_sums())?;
+    change.put_name(slot.parent, &slot.name, entry.id);
+    change.put_further_name_row(entry.id, slot.parent, &slot.name);
+    entry.more.further_names += 1;
+    entry.mark_attributes_changed(change.date(), change.change_counter());
+    change.put_entry(&entry);
+    directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
+    Ok(Applied::Entry { entry: entry.with_name_if_hard_linked(slot.parent, &slot.name) })
+}
+
+fn is_main_name(entry: &Entry, directory: EntryId, found: &str) -> bool {
+    matches!(&entry.place, Place::In { parent, name } if *parent == directory && name == found)
+}
+
+/// Removes one of several names of a file. The caller stores the file.
+pub(crate) fn remove_one_name(
+    change: &mut Change<'_>,
+    file: &mut Entry,
+    parent: EntryId,
+    name: &str,
+) -> Result<(), Rejected> {
+    change.remove_name(parent, name);
+    if is_main_name(file, parent, name) {
+        let (parent, name) =
+            read::names_of(change.view(), file)?.into_iter().nth(1).ok_or(Rejected::Damaged {})?;
+        change.remove_further_name_row(file.id, parent, &name);
+        file.place = Place::In { parent, name };
+    } else {
+        change.remove_further_name_row(file.id, parent, name);
+    }
+    file.more.further_names = file.more.further_names.checked_sub(1).ok_or(Rejected::Damaged {})?;
+    Ok(())
+}
+
+/// Replaces one name of an entry by a new name, which must be free, and stores the entry.
+pub(crate) fn move_name(change: &mut Change<'_>, entry: &mut Entry, from: &NameSlot, to: &NameSlot) {
+    if is_main_name(entry, from.parent, &from.name) {
+        change.detach_entry(entry);
+        change.put_in_directory(entry, to.parent, &to.name);
+        return;
+    }
+    change.remove_name(from.parent, &from.name);
+    change.remove_further_name_row(entry.id, from.parent, &from.name);
+    change.put_name(to.parent, &to.name, entry.id);
+    change.put_further_name_row(entry.id, to.parent, &to.name);
+    change.put_entry(entry);
+}

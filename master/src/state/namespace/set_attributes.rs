@@ -1,0 +1,105 @@
+//! Commands that change the attributes of files and directories.
+
+use crate::state::change::Change;
+use crate::state::chunks::set_replication;
+use crate::state::chunks::write_tracking;
+use crate::state::lookup::path_permissions;
+use crate::state::lookup::path_walk::{self, Address};
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::read;
+use crate::state::metadata::directory_sums;
+use crate::state::metadata::extended_attributes;
+use crate::state::metadata::quota;
+use crate::state::namespace::claimed_directories;
+use crate::state::namespace::entries::{self, MovedEntry};
+use crate::state::namespace::large_snapshot;
+use crate::state::schema::attributes::{Changes, Condition};
+use crate::state::schema::format::Entry;
+use crate::state::schema::reply::{Applied, Rejected};
+
+/// Changes the attributes of an entry. A deleted entry can still be changed while a session keeps it open.
+pub(crate) fn change_attributes(
+    change: &mut Change<'_>,
+    at: &Address,
+    condition: Condition,
+    changes: &Changes,
+) -> Result<Applied, Rejected> {
+    let named = path_walk::look_up(change.view(), at)?;
+    let changes = &*permissions::allowed_changes(change.view(), &named, changes, at)?;
+    if changes.trash_ms.is_some() {
+        let above = named.parent().map(|parent| directory_sums::directories_down_to(change.view(), parent));
+        quota::check_trash_time(change, &above.transpose()?.unwrap_or_default(), Some(&named), changes, at)?;
+    }
+    condition.check(&named)?;
+    let mut entry = read_changeable_entry(change, &named)?;
+    apply_changes(change, &mut entry, changes)?;
+    change.put_entry(&entry);
+    Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
+}
+
+/// Reads the stored row of an entry that was looked up, or refuses if the entry can't be changed.
+pub(crate) fn read_changeable_entry(change: &Change<'_>, named: &Entry) -> Result<Entry, Rejected> {
+    if !read::has_path_or_is_held(change.view(), named.id)? {
+        return Err(Rejected::NoSuchEntry { entry: named.id });
+    }
+    // While a snapshot of a tree is built, attributes in the tree are frozen: entries that are already copied
+    // would miss the change.
+    large_snapshot::check_not_frozen(change.view(), named.id)?;
+    read::entry(change.view(), named.id)
+}
+
+/// Applies attribute changes to an entry; the caller stores the entry. A new replication also applies to the
+/// chunks of the file.
+fn apply_changes(change: &mut Change<'_>, entry: &mut Entry, changes: &Changes) -> Result<(), Rejected> {
+    entries::check_replication(changes)?;
+    if entry.is_directory() && changes.mode.or(changes.owner).or(changes.group).is_some() {
+        claimed_directories::check_not_claimed_by_actor(change, entry.id)?;
+        path_permissions::raise_epoch_if_directory(change, entry);
+    }
+    entry.apply_changes(changes, change.date())?;
+    extended_attributes::put_attributes(change, entry, &changes.extended)?;
+    entry.mark_attributes_changed(change.date(), change.change_counter());
+    let Some(replication) = changes.replication.filter(|_| entry.is_file()) else { return Ok(()) };
+    let replication = match (replication, entry.parent()) {
+        (0, Some(parent)) => directory_sums::inherited_replication(
+            change.view(),
+            &directory_sums::directories_down_to(change.view(), parent)?,
+        )?,
+        (0, None) => read::settings(change.view())?.replication,
+        (replication, _) => replication,
+    };
+    if replication != entry.replication {
+        entry.replication = replication;
+        set_replication::start_replication_change(change, entry)?;
+    }
+    Ok(())
+}
+
+/// Completes a move: stores the moved entry with its changed attributes and, if `length` is given, its final length.
+pub(crate) fn finish_move(
+    change: &mut Change<'_>,
+    moved: MovedEntry,
+    length: Option<u64>,
+    changes: &Changes,
+) -> Result<Applied, Rejected> {
+    let MovedEntry { slot, mut entry, replaced } = moved;
+    let before = entry.clone();
+    let changes = &*permissions::changes_of_move(change.view(), &entry, changes, &slot.name)?;
+    // A file may take over the time of the file that it replaces.
+    let present = if entry.is_directory() { Some(&entry) } else { slot.entry.as_ref() };
+    quota::check_trash_time(change, &slot.ancestors, present, changes, &slot.name)?;
+    if let Some(length) = length {
+        permissions::check_data(change.view(), &entry, DataUse::Write)?;
+        write_tracking::set_length_and_unwatch(change, &mut entry, length)?;
+    }
+    if *changes != Changes::default() {
+        apply_changes(change, &mut entry, changes)?;
+    }
+    change.put_entry(&entry);
+    directory_sums::update_sums_for_new_length(change, &before, &entry)?;
+    if length.is_some() {
+        quota::check_final_length(change, &before, &entry)?;
+    }
+    let replaced = replaced.map(|(old, _)| old);
+    Ok(Applied::Moved { replaced, entry: entry.with_name_if_hard_linked(slot.parent, &slot.name) })
+}

@@ -1,0 +1,324 @@
+//! Deleted entries: kept in the trash until they expire, then collected in bounded steps (GFS §4.4).
+//!
+//! Deleted entries are listed by id, so two deletions of one name don't clash (traps T18). A deleted
+//! directory keeps its entries, and deleted files keep their chunks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkIndex, EntryId};
+use gfs_proto::path::FilePath;
+use gfs_proto::time::UnixMs;
+
+use crate::state::change::Change;
+use crate::state::lookup::path_permissions;
+use crate::state::lookup::path_walk::Address;
+use crate::state::lookup::permissions;
+use crate::state::lookup::read;
+use crate::state::metadata::directory_sums;
+use crate::state::metadata::quota;
+use crate::state::namespace::claimed_directories;
+use crate::state::namespace::entries::NameSlot;
+use crate::state::namespace::held_files;
+use crate::state::namespace::large_snapshot;
+use crate::state::namespace::links;
+use crate::state::namespace::snapshot;
+use crate::state::schema::attributes::FormerDirectory;
+use crate::state::schema::codec::{DecodeError, decode};
+use crate::state::schema::command::USER_TRASH_LEVEL;
+use crate::state::schema::format::{self, Entry, Place, Sums, TrashRecord};
+use crate::state::schema::reply::{Applied, Rejected};
+use crate::state::schema::table::{Row, Table};
+
+/// Maximum number of chunks and names that one command collects, so that no command holds up the log.
+const STEPS_MAX: u32 = 4096;
+
+/// Moves an entry with only one name into the trash. Returns the time until which it can be restored. With
+/// `forever`, this time is now.
+pub(crate) fn move_to_trash(
+    change: &mut Change<'_>,
+    mut entry: Entry,
+    slot: &NameSlot,
+    forever: bool,
+) -> Result<UnixMs, Rejected> {
+    let trash_ms = if forever {
+        0
+    } else {
+        directory_sums::nearest_trash_ms(change.view(), slot.ancestors.iter().chain([&entry]))?
+    };
+    let deleted_at = change.now();
+    // The date `u64::MAX` is reserved: it marks the unfinished copy of a snapshot, which waits in the trash.
+    let last = UnixMs::from_raw(u64::MAX - 1);
+    let collect_at = deleted_at.plus(Duration::from_millis(trash_ms)).min(last);
+    change.detach_entry(&entry);
+    let directory = directory_sums::path_text(&slot.ancestors);
+    let path = format!("{}/{}", directory.trim_end_matches('/'), slot.name);
+    if change.level_allows_attributes() {
+        entry.mark_attributes_changed(change.date(), change.change_counter());
+    }
+    if change.level() >= USER_TRASH_LEVEL {
+        entry.more.deleted_from = slot.ancestors.iter().map(FormerDirectory::of).collect();
+    }
+    let trashed = TrashRecord { entry: entry.id, path, deleted_at, collect_at };
+    change.put_in_trash(&mut entry, &trashed);
+    quota::recount_deleted(change, &entry)?;
+    Ok(collect_at)
+}
+
+/// An entry that a client has deleted, with its row in the trash.
+fn find_deleted(change: &Change<'_>, id: EntryId) -> Result<(Entry, TrashRecord), Rejected> {
+    let entry = match read::entry(change.view(), id) {
+        Err(Rejected::NoSuchEntry { entry }) => return Err(Rejected::NotInTrash { entry }),
+        found => found?,
+    };
+    let Place::Trash { collect_at } = entry.place else {
+        return Err(Rejected::NotInTrash { entry: id });
+    };
+    let trashed = read::row(change.view(), Table::Trash, &format::trash_key(collect_at, id))?;
+    let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
+    // Only an entry that a client has deleted has a path. Other entries belong to a tree that is being
+    // collected, or to an unfinished snapshot.
+    if trashed.path.is_empty() || !path_permissions::may_use_deleted(change.view(), &trashed, &entry)? {
+        return Err(Rejected::NotInTrash { entry: id });
+    }
+    Ok((entry, trashed))
+}
+
+/// Restores an entry from the trash. An expired entry may be half collected, so it can't be restored.
+pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) -> Result<Applied, Rejected> {
+    let (mut entry, trashed) = find_deleted(change, id)?;
+    if trashed.collect_at <= change.now() {
+        return Err(Rejected::NotInTrash { entry: id });
+    }
+    let slot = NameSlot::find_free(change, &Address::from(target))?;
+    permissions::check_add(change.view(), slot.directory()?, target)?;
+    large_snapshot::check_not_frozen(change.view(), slot.parent)?;
+    claimed_directories::check_not_claimed(change, slot.parent)?;
+    quota::uncount_deleted(change, &entry)?;
+    entry.more.forget_deletion();
+    quota::check_move(change, &[], &slot.ancestors, &entry)?;
+    change.detach_entry(&entry);
+    if change.level_allows_attributes() {
+        entry.mark_attributes_changed(change.date(), change.change_counter());
+    }
+    change.put_in_directory(&mut entry, slot.parent, &slot.name);
+    directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
+    Ok(Applied::Entry { entry })
+}
+
+/// Makes a deleted entry expire now, so that it is collected.
+pub(crate) fn expire_now(change: &mut Change<'_>, id: EntryId) -> Result<Applied, Rejected> {
+    let (mut entry, mut trashed) = find_deleted(change, id)?;
+    change.detach_entry(&entry);
+    trashed.collect_at = trashed.collect_at.min(change.now());
+    change.put_in_trash(&mut entry, &trashed);
+    quota::recount_deleted(change, &entry)?;
+    Ok(Applied::Deleted { entry: id, collect_at: trashed.collect_at })
+}
+
+/// Expired entries by their key in the trash, which is the order of collection.
+type ExpiredEntries = BTreeMap<Vec<u8>, TrashRecord>;
+
+/// Removes expired entries, in at most `limit` steps.
+pub(crate) fn collect_expired(change: &mut Change<'_>, limit: u32) -> Result<Applied, Rejected> {
+    let limit = limit.clamp(1, STEPS_MAX);
+    // Read the expired entries only once, because a later scan would have to skip all rows removed so far.
+    // Each entry takes at least one step, so this command can't finish more than `limit` entries. One more is
+    // read, to tell the caller whether any are left.
+    let mut due = read_expired_entries(change, limit as usize + 1)?;
+    let mut left = limit;
+    while left > 0 {
+        let Some((key, trashed)) = due.pop_first() else { break };
+        let entry = read::entry(change.view(), trashed.entry).map_err(|_| Rejected::Damaged {})?;
+        let taken = if held_files::postpone_collection_if_held(change, &entry, &trashed)? {
+            1
+        } else if !entry.is_directory() {
+            delete_file_step(change, entry, left)?
+        } else {
+            let (taken, parts) = delete_directory_step(change, &entry, &trashed, left)?;
+            due.extend(parts);
+            taken
+        };
+        // The step limit was reached before the entry was fully removed.
+        if change.view().get(Table::Trash, &key).is_some() {
+            due.insert(key, trashed);
+        }
+        left = left.saturating_sub(taken);
+    }
+    Ok(Applied::Collected { steps: limit - left, more: !due.is_empty() })
+}
+
+fn read_expired_entries(change: &Change<'_>, limit: usize) -> Result<ExpiredEntries, Rejected> {
+    let rows = change.view().scan(Table::Trash, &[], &format::trash_key_after(change.now()), limit);
+    let entry = |(key, row): Row| decode(&row).map(|trashed| (key, trashed));
+    rows.into_iter()
+        .map(entry)
+        .collect::<Result<ExpiredEntries, DecodeError>>()
+        .map_err(|_| Rejected::Damaged {})
+}
+
+/// Removes chunks from the end of a file, then the file. Returns the steps taken, at least one.
+fn delete_file_step(change: &mut Change<'_>, mut file: Entry, limit: u32) -> Result<u32, Rejected> {
+    let keep = file.chunk_count.saturating_sub(limit);
+    let dropped = file.chunk_count - keep;
+    for index in (keep..file.chunk_count).map(ChunkIndex::from_raw) {
+        let handle = read::file_chunk(change.view(), file.id, index)?;
+        change.remove_file_chunk(file.id, index);
+        change.put_or_remove_watched_chunk(handle, file.id, None);
+        snapshot::unreference_and_remove_if_last(change, handle)?;
+    }
+    // The length is unknown now, because the new last chunk may have any length.
+    file.more.length = None;
+    if dropped < limit {
+        change.detach_entry(&file);
+        change.remove_entry(&file)?;
+        return Ok(dropped + 1);
+    }
+    file.chunk_count = keep;
+    change.put_entry(&file);
+    Ok(dropped)
+}
+
+/// Moves the entries of a directory into the trash, with the same expiry date as the directory. Then removes
+/// the directory. Returns the number of steps, at least one, and the moved entries.
+fn delete_directory_step(
+    change: &mut Change<'_>,
+    directory: &Entry,
+    trashed: &TrashRecord,
+    limit: u32,
+) -> Result<(u32, ExpiredEntries), Rejected> {
+    let from = format::name_key(directory.id, "");
+    let until = format::names_end_key(directory.id);
+    let names = change.view().scan(Table::Name, &from, &until, limit as usize);
+    let mut parts = ExpiredEntries::new();
+    let mut lost = Sums::default();
+    let mut subdirectories = 0;
+    for (key, id) in &names {
+        let id: EntryId = decode(id).map_err(|_| Rejected::Damaged {})?;
+        let mut entry = read::entry(change.view(), id).map_err(|_| Rejected::Damaged {})?;
+        if change.level_allows_attributes() {
+            lost = lost.plus(directory_sums::subtree_sums(change, &entry)?);
+            subdirectories += directory_sums::one_if_counted_directory(change, &entry);
+        }
+        if entry.more.further_names > 0 {
+            let name = format::parse_name_key(key).ok_or(Rejected::Damaged {})?;
+            links::remove_one_name(change, &mut entry, directory.id, name)?;
+            change.put_entry(&entry);
+            continue;
+        }
+        change.detach_entry(&entry);
+        // A file that a session holds outlasts the directory, and then counts for these quotas by itself.
+        let quotas = directory.more.deleted_from.iter().filter(|former| former.had_quota);
+        entry.more.deleted_from = quotas.cloned().collect();
+        let part = TrashRecord { entry: id, path: String::new(), ..trashed.clone() };
+        change.put_in_trash(&mut entry, &part);
+        parts.insert(format::trash_key(part.collect_at, id), part);
+    }
+    directory_sums::update_sums(
+        change,
+        std::slice::from_ref(directory),
+        directory_sums::SumsChange::removing(lost),
+    )?;
+    let moved = u32::try_from(names.len()).unwrap_or(limit);
+    if moved < limit {
+        change.detach_entry(directory);
+        change.remove_entry(directory)?;
+        return Ok((moved + 1, parts));
+    }
+    if subdirectories > 0 {
+        let mut directory = directory.clone();
+        directory.more.subdirectories = directory.more.subdirectories.saturating_add_signed(-subdirectories);
+        change.put_entry(&directory);
+    }
+    Ok((moved, parts))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use gfs_proto::id::LogIndex;
+
+    use super::*;
+    use crate::state::tests::{Counting, World};
+    use crate::state::{Command, MemoryState, Proposal, apply};
+
+    /// Collects in the simple way: looks up the next expired entry before each step.
+    fn collect_one_by_one(change: &mut Change<'_>, limit: u32) -> Result<Applied, Rejected> {
+        let mut left = limit;
+        while left > 0 {
+            let Some((_, trashed)) = read_expired_entries(change, 1)?.pop_first() else { break };
+            let entry = read::entry(change.view(), trashed.entry)?;
+            let taken = if !entry.is_directory() {
+                delete_file_step(change, entry, left)?
+            } else {
+                delete_directory_step(change, &entry, &trashed, left)?.0
+            };
+            left = left.saturating_sub(taken);
+        }
+        let more = !read_expired_entries(change, 1)?.is_empty();
+        Ok(Applied::Collected { steps: limit - left, more })
+    }
+
+    #[test]
+    fn collecting_a_file_takes_at_most_three_reads() {
+        let mut memory = World::with_servers().memory;
+        let propose = |memory: &mut MemoryState, number: u64, command: Command| {
+            let proposal = Proposal::internal(UnixMs::from_raw(0), command);
+            let outcome = apply(memory, LogIndex::from_raw(number), &proposal);
+            assert!(outcome.reply.is_ok(), "{proposal}");
+            memory.write(outcome.writes);
+        };
+        for number in 0..1000 {
+            let path = FilePath::parse(&format!("/f{number}")).unwrap();
+            let create = Command::Create { path: path.clone(), replication: 0 };
+            propose(&mut memory, 10 + 2 * number, create);
+            propose(&mut memory, 11 + 2 * number, Command::Delete { path, recursive: false });
+        }
+        let view = Counting { base: &memory, rows: Cell::new(0) };
+        let proposal = Proposal::internal(UnixMs::from_raw(1_000_000), Command::CollectTrash { limit: 1000 });
+        let outcome = apply(&view, LogIndex::from_raw(9999), &proposal);
+        assert_eq!(outcome.reply, Ok(Applied::Collected { steps: 1000, more: false }));
+        assert!(view.rows.get() <= 3000, "{} rows", view.rows.get());
+    }
+
+    #[test]
+    fn batched_collection_equals_one_by_one_collection() {
+        let mut world = World::with_servers();
+        for line in [
+            // `/old` has a lower id than `/t`, so it comes first in the trash, although `/t` contains it.
+            "create /old",
+            "mkdir -p /t/a/b",
+            "mv /old /t/old",
+            "create /t/f",
+            "create /t/a/g",
+            "add e6 0 s1 s1",
+            "add e6 1 s1 s1",
+            "add e7 0 s2 s2",
+            "create /x",
+            "add e8 0 s1 s1",
+            "rm -r /t",
+            "rm /x",
+            "now 500",
+            "create /y",
+            "create /z",
+            "rm /y",
+            "rm /z",
+            "expedite e10",
+            "now 900",
+            "create /late",
+            "rm /late",
+        ] {
+            let answer = world.line(line);
+            assert!(!answer.contains("rejected"), "{line}: {answer}");
+        }
+        let change = || Change::new(&world.memory, LogIndex::from_raw(99), UnixMs::from_raw(1500)).unwrap();
+        for limit in 1..=20 {
+            let (mut at_once, mut one_by_one) = (change(), change());
+            let collected = collect_expired(&mut at_once, limit);
+            assert_eq!(collected, collect_one_by_one(&mut one_by_one, limit), "limit {limit}");
+            assert_eq!(at_once.into_parts(), one_by_one.into_parts(), "limit {limit}");
+            assert_eq!(collected, Ok(Applied::Collected { steps: limit.min(18), more: limit < 18 }));
+        }
+    }
+}

@@ -1,0 +1,369 @@
+//! Attributes of files and directories: how they are stored, read and changed.
+
+use std::fmt;
+
+use gfs_proto::id::EntryId;
+use gfs_proto::time::UnixMs;
+
+use crate::state::schema::codec::{record, sparse};
+use crate::state::schema::format::{Entry, EntryKind, Place};
+use crate::state::schema::reply::Rejected;
+
+/// The bits that a mode may have: permissions, set-uid, set-gid and sticky.
+pub const MODE_MASK: u32 = 0o7777;
+/// This value of `trash_ms` means that the time is inherited from a directory above.
+pub const TRASH_INHERITED: u64 = u64::MAX;
+
+sparse! {
+    /// Attributes of an entry. Stored from cluster version 2 on.
+    pub struct Attributes {
+        /// Length of a file in bytes, up to the end of the last chunk with data. `None` if the file has no
+        /// chunks or the masters don't know the length.
+        1 length: Option<u64>,
+        /// Modification time in nanoseconds, if a client has set it since the last change of the content.
+        2 modified: Option<i64>,
+        /// When the attributes last changed; `None` if they haven't changed since `modified_at`.
+        3 changed: Option<UnixMs>,
+        /// Access time in nanoseconds. Reads don't change it: clients set it explicitly.
+        4 accessed: Option<i64>,
+        /// Change counter: each change of content or attributes sets a higher value.
+        5 change: u64,
+        /// Permission bits.
+        6 mode: Option<u32>,
+        7 owner: Option<u32>,
+        8 group: Option<u32>,
+        /// Number of a file's hard links, not counting its main name in `Entry::place`.
+        9 further_names: u32,
+        /// How long the entry stays in the trash after a deletion, in milliseconds. `None` if inherited from
+        /// a directory above.
+        10 trash_ms: Option<u64>,
+        /// Of a directory: wanted replicas of new files below it. 0 if inherited from a directory above.
+        11 replication: u32,
+        /// Of a directory: number of subdirectories directly in it.
+        12 subdirectories: u32,
+        /// Of a directory: maximum number of names below it. 0 for no limit.
+        13 entries_max: u64,
+        /// Of a directory: maximum number of bytes of files below it. 0 for no limit.
+        14 bytes_max: u64,
+        15 extended: u32,
+        /// Bytes of the values of all extended attributes.
+        16 extended_bytes: u32,
+        /// Whether a session has ever kept the file open with `Hold`. If not, there are no holder rows to look for.
+        17 held: bool,
+        /// Of a deleted entry: the directories that were above it, from the root on. Stored from cluster version 9 on.
+        18 deleted_from: Vec<FormerDirectory>,
+        /// Of a deleted entry: the entries and bytes that it counts for the quotas of those directories.
+        19 counted_entries: u64,
+        20 counted_bytes: u64,
+    }
+}
+
+record! {
+    /// A directory above a deleted entry, as it was at the deletion. The entry may outlast it.
+    pub struct FormerDirectory {
+        id: EntryId,
+        owner: u32,
+        group: u32,
+        mode: u32,
+        had_quota: bool,
+    }
+}
+
+impl FormerDirectory {
+    pub(crate) fn of(directory: &Entry) -> Self {
+        Self {
+            id: directory.id,
+            owner: directory.owner_or_root(),
+            group: directory.group_or_root(),
+            mode: directory.mode(),
+            had_quota: directory.has_quota(),
+        }
+    }
+}
+
+sparse! {
+    /// Number and size of the entries below a directory, without the directory itself. A file counts once for
+    /// each of its names.
+    #[derive(Copy)]
+    pub struct Sums {
+        /// Number of files, links and special files.
+        1 files: u64,
+        2 directories: u64,
+        /// Total length of the files, in bytes.
+        3 bytes: u64,
+    }
+}
+
+impl Attributes {
+    pub(crate) fn forget_deletion(&mut self) {
+        (self.deleted_from, self.counted_entries, self.counted_bytes) = (Vec::new(), 0, 0);
+    }
+    /// The attributes of a new copy of this entry. The copy has one name and nothing below it yet.
+    pub(crate) fn for_copy(&self, change: u64) -> Self {
+        Self {
+            change,
+            further_names: 0,
+            subdirectories: 0,
+            held: false,
+            extended: 0,
+            extended_bytes: 0,
+            ..self.clone()
+        }
+    }
+}
+
+impl Sums {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            files: self.files.saturating_add(other.files),
+            directories: self.directories.saturating_add(other.directories),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
+    #[must_use]
+    pub fn minus(self, other: Self) -> Self {
+        Self {
+            files: self.files.saturating_sub(other.files),
+            directories: self.directories.saturating_sub(other.directories),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
+    pub fn entries(self) -> u64 {
+        self.files.saturating_add(self.directories)
+    }
+}
+
+sparse! {
+    /// Changes to the attributes of an entry. Fields that are not set stay as they are.
+    pub struct Changes {
+        /// Permission bits.
+        1 mode: Option<u32>,
+        2 owner: Option<u32>,
+        3 group: Option<u32>,
+        /// Modification time in nanoseconds.
+        4 modified: Option<i64>,
+        /// Access time in nanoseconds.
+        5 accessed: Option<i64>,
+        /// Sets the modification time to the time of this command, unless `modified` is set.
+        6 modified_now: bool,
+        /// Sets the access time to the time of this command, unless `accessed` is set.
+        7 accessed_now: bool,
+        /// Wanted replicas; 0 inherits the number from a directory above. A file keeps the inherited number
+        /// when the directory's number changes.
+        8 replication: Option<u32>,
+        /// Time in the trash, in milliseconds. [`TRASH_INHERITED`] inherits it from a directory above.
+        9 trash_ms: Option<u64>,
+        /// Of a directory: maximum number of names below it. 0: no limit.
+        10 entries_max: Option<u64>,
+        /// Of a directory: maximum number of bytes below it. 0: no limit.
+        11 bytes_max: Option<u64>,
+        /// Names and values of extended attributes.
+        12 extended: Vec<(String, Vec<u8>)>,
+    }
+}
+
+impl Changes {
+    /// The part of these changes that also applies to parent directories created on the way: owner and group.
+    pub(crate) fn owner_and_group_only(&self) -> Self {
+        Self { owner: self.owner, group: self.group, ..Self::default() }
+    }
+}
+
+record! {
+    /// A condition on an entry: the command is refused if another entry is found, or if the entry has changed.
+    #[derive(Copy, Default)]
+    pub struct Condition {
+        /// The id of the entry; 0 for any.
+        id: EntryId,
+        /// The change counter of the entry; 0 for any.
+        change: u64,
+    }
+}
+
+impl Condition {
+    /// Whether the condition is empty. An empty condition accepts any entry, and even a missing one.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+    /// Refuses an entry that doesn't meet the condition.
+    pub(crate) fn check(&self, entry: &Entry) -> Result<(), Rejected> {
+        let is_it = self.id == EntryId::default() || self.id == entry.id;
+        let is_unchanged = self.change == 0 || self.change == entry.more.change;
+        if is_it && is_unchanged { Ok(()) } else { Err(Rejected::Changed { entry: entry.id }) }
+    }
+}
+
+impl Entry {
+    pub fn is_file(&self) -> bool {
+        self.kind == EntryKind::File {}
+    }
+    pub fn is_directory(&self) -> bool {
+        self.kind == EntryKind::Directory {}
+    }
+    /// The entry's name in its directory; empty for the root and in the trash.
+    pub fn name(&self) -> &str {
+        match &self.place {
+            Place::In { name, .. } => name,
+            Place::Root {} | Place::Trash { .. } => "",
+        }
+    }
+    /// The directory that contains the entry's name, if there is one.
+    pub fn parent(&self) -> Option<EntryId> {
+        match &self.place {
+            Place::In { parent, .. } => Some(*parent),
+            Place::Root {} | Place::Trash { .. } => None,
+        }
+    }
+    /// Returns this entry with the name under which it was found. The stored row of a file with hard links may contain
+    /// another of its names.
+    #[must_use]
+    pub(crate) fn with_name_if_hard_linked(mut self, parent: EntryId, name: &str) -> Self {
+        if self.more.further_names > 0 {
+            self.place = Place::In { parent, name: name.to_owned() };
+        }
+        self
+    }
+
+    /// Length in bytes of a file, or of the target of a link. `None` if the masters don't know the length of
+    /// the file yet. Then only the replicas of its last chunk with data know the length.
+    pub fn length(&self) -> Option<u64> {
+        match &self.kind {
+            EntryKind::File {} if self.chunk_count > 0 => self.more.length,
+            EntryKind::Symlink { target } => Some(target.len() as u64),
+            EntryKind::File {}
+            | EntryKind::Directory {}
+            | EntryKind::Fifo {}
+            | EntryKind::Socket {}
+            | EntryKind::CharacterDevice { .. }
+            | EntryKind::BlockDevice { .. } => Some(0),
+        }
+    }
+    /// Modification time in nanoseconds.
+    pub fn modified_ns(&self) -> i64 {
+        self.more.modified.unwrap_or_else(|| to_nanoseconds(self.modified_at))
+    }
+    /// When content or attributes last changed, in nanoseconds.
+    pub fn changed_ns(&self) -> i64 {
+        to_nanoseconds(self.more.changed.unwrap_or(self.modified_at))
+    }
+    /// Permission bits, or the default for this kind of entry if none were set.
+    pub fn mode(&self) -> u32 {
+        self.more.mode.unwrap_or(match self.kind {
+            EntryKind::Directory {} => 0o755,
+            EntryKind::Symlink { .. } => 0o777,
+            EntryKind::File {}
+            | EntryKind::Fifo {}
+            | EntryKind::Socket {}
+            | EntryKind::CharacterDevice { .. }
+            | EntryKind::BlockDevice { .. } => 0o644,
+        })
+    }
+    /// Link count as in POSIX: the number of names. For a directory, 2 plus the number of subdirectories. 0
+    /// in the trash.
+    pub fn link_count(&self) -> u32 {
+        match self.place {
+            Place::Trash { .. } => 0,
+            Place::Root {} | Place::In { .. } if self.is_directory() => {
+                self.more.subdirectories.saturating_add(2)
+            }
+            Place::Root {} | Place::In { .. } => self.more.further_names.saturating_add(1),
+        }
+    }
+
+    /// What each name of this entry adds to its ancestors' totals of files and bytes, without the entries below it.
+    pub(crate) fn own_sums(&self) -> Sums {
+        if self.is_directory() {
+            return Sums { directories: 1, ..Sums::default() };
+        }
+        let bytes = if self.is_file() { self.length().unwrap_or(0) } else { 0 };
+        Sums { files: 1, directories: 0, bytes }
+    }
+
+    /// Records a change of the content of a file, or of the names in a directory.
+    pub(crate) fn mark_content_changed(&mut self, now: UnixMs, change: u64) {
+        self.modified_at = now;
+        self.more.modified = None;
+        self.more.changed = None;
+        self.more.change = change;
+    }
+    /// Records a change of the entry's attributes or names.
+    pub(crate) fn mark_attributes_changed(&mut self, now: UnixMs, change: u64) {
+        self.more.changed = Some(now).filter(|now| *now != self.modified_at);
+        self.more.change = change;
+    }
+
+    /// Changes the attributes in the entry's own row, except a file's replication, which may be inherited from above.
+    pub(crate) fn apply_changes(&mut self, changes: &Changes, now: UnixMs) -> Result<(), Rejected> {
+        if changes.modified_now {
+            (self.modified_at, self.more.modified) = (now, None);
+        }
+        if changes.accessed_now {
+            self.more.accessed = Some(to_nanoseconds(now));
+        }
+        let more = &mut self.more;
+        more.modified = changes.modified.or(more.modified);
+        more.accessed = changes.accessed.or(more.accessed);
+        more.mode = changes.mode.map(|mode| mode & MODE_MASK).or(more.mode);
+        more.owner = changes.owner.or(more.owner);
+        more.group = changes.group.or(more.group);
+        if let Some(trash_ms) = changes.trash_ms {
+            more.trash_ms = Some(trash_ms).filter(|time| *time != TRASH_INHERITED);
+        }
+        if !self.is_directory() {
+            let is_limited = changes.entries_max.or(changes.bytes_max).is_some_and(|limit| limit > 0);
+            return if is_limited { Err(Rejected::NoQuota { entry: self.id }) } else { Ok(()) };
+        }
+        let more = &mut self.more;
+        more.replication = changes.replication.unwrap_or(more.replication);
+        more.entries_max = changes.entries_max.unwrap_or(more.entries_max);
+        more.bytes_max = changes.bytes_max.unwrap_or(more.bytes_max);
+        Ok(())
+    }
+}
+
+/// Converts a time to nanoseconds, the unit that clients use.
+pub fn to_nanoseconds(time: UnixMs) -> i64 {
+    i64::try_from(time.raw()).unwrap_or(i64::MAX).saturating_mul(1_000_000)
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = self.id;
+        match &self.kind {
+            EntryKind::File {} => write!(f, "file {id} *{} {} chunks", self.replication, self.chunk_count),
+            EntryKind::Directory {} => write!(f, "directory {id}"),
+            EntryKind::Symlink { target } => write!(f, "link {id} to {target}"),
+            EntryKind::Fifo {} => write!(f, "fifo {id}"),
+            EntryKind::Socket {} => write!(f, "socket {id}"),
+            EntryKind::CharacterDevice { number } => write!(f, "character device {id} {number}"),
+            EntryKind::BlockDevice { number } => write!(f, "block device {id} {number}"),
+        }
+    }
+}
+
+impl fmt::Display for Changes {
+    /// Lists the attributes to change, as `name=value` words.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { mode, owner, group, modified, accessed, modified_now, accessed_now, .. } = self;
+        let Self { replication, trash_ms, entries_max, bytes_max, extended, .. } = self;
+        let mode = mode.map(|mode| format!("{mode:o}"));
+        let now = |is_set: &bool| is_set.then(|| "now".to_owned());
+        let words = [
+            ("mode", mode),
+            ("owner", owner.map(|id| id.to_string())),
+            ("group", group.map(|id| id.to_string())),
+            ("modified", modified.map(|time| time.to_string()).or_else(|| now(modified_now))),
+            ("accessed", accessed.map(|time| time.to_string()).or_else(|| now(accessed_now))),
+            ("replication", replication.map(|count| count.to_string())),
+            ("trash_ms", trash_ms.map(|time| time.to_string())),
+            ("entries_max", entries_max.map(|limit| limit.to_string())),
+            ("bytes_max", bytes_max.map(|limit| limit.to_string())),
+            ("extended", (!extended.is_empty()).then(|| extended.len().to_string())),
+        ];
+        words.iter().try_for_each(|(name, value)| match value {
+            Some(value) => write!(f, " {name}={value}"),
+            None => Ok(()),
+        })
+    }
+}

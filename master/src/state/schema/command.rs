@@ -1,0 +1,734 @@
+//! Commands to the replicated state. The leader resolves everything that depends on time, randomness or soft
+//! state before it proposes a command (GFS §2.6.3; traps T31).
+
+mod text;
+
+use gfs_proto::id::{
+    ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, MasterId, RequestId, ServerId, Uuid,
+};
+use gfs_proto::path::FilePath;
+use gfs_proto::size::ChunkBytes;
+use gfs_proto::time::UnixMs;
+
+use crate::state::admin::access::AccessChange;
+use crate::state::lookup::path_walk::Address;
+use crate::state::schema::actor::Actor;
+use crate::state::schema::attributes::{Changes, Condition};
+use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
+use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
+
+/// The newest level (cluster version) that this release knows. A master that finds an unknown command in the log
+/// has to stop, so commands of a level above 0 are proposed only after [`Command::RaiseLevel`].
+///
+/// - 0: tags 1 to 25
+/// - 1: tags 26 to 33 and 40
+/// - 2: tags 50 to 70. From this level on, entries have attributes, and directories store the number and
+///   size of the entries below them
+/// - 3: tag 71
+/// - 4: tags 72 to 79
+/// - 5: tag 80. From this level on, files get the date of the command, not the state's clock
+/// - 6: tag 81
+/// - 7: tags 82 to 85
+/// - 8: tag 86
+/// - 9: the changes of access from tag 12 on, and new results of older commands (see the constants below)
+pub const LEVEL: u32 = 9;
+/// From this level on, deleted entries remember the directories that were above them, whose modes and quotas then
+/// apply to users.
+pub const USER_TRASH_LEVEL: u32 = 9;
+/// From this level on, a write removes what S3 gateways have stored about the content of the file.
+pub const OBJECT_RECORDS_LEVEL: u32 = 9;
+/// From this level on, users confirm a new authority, invitations can be ended, and a cluster with several masters is
+/// prepared through a temporary authority.
+pub const KEY_CHANGES_LEVEL: u32 = 9;
+/// From this level on, users may take the lock for an append across the border of a chunk.
+pub const BORDER_LOCKS_LEVEL: u32 = 9;
+/// From this level on, one command can make many files, and chunkservers keep small replicas in packs.
+pub const GROUPS_LEVEL: u32 = 8;
+/// From this level on, a cluster can have keys and users.
+pub const ACCESS_LEVEL: u32 = 7;
+/// From this level on, a move can have a condition on its source.
+pub const MOVE_IF_LEVEL: u32 = 6;
+/// From this level on, the times of files follow the masters' clocks.
+pub const DATES_LEVEL: u32 = 5;
+/// From this level on, a chunk that is lost after a restore from a backup can be replaced by a newer copy of it.
+pub const COPIES_LEVEL: u32 = 5;
+/// From this level on, sessions can claim directories.
+pub const CLAIMS_LEVEL: u32 = 4;
+/// From this level on, files and directories have attributes.
+pub const ATTRIBUTES_LEVEL: u32 = 2;
+
+record! {
+    /// One entry of the operation log.
+    pub struct Proposal {
+        /// Id of a client's request, so that a repeat gets the first answer; `None` for the leader's own commands.
+        request: Option<RequestId>,
+        /// The client has received the answers to all its requests below this sequence number, so the masters can
+        /// drop these stored answers. Only used with a request or a session renewal.
+        first_unacked: u64,
+        /// The date of the command: the masters' common time when the leader proposed it (decision 0023).
+        now: UnixMs,
+        command: Command,
+    }
+}
+
+impl Proposal {
+    /// A command of the leader itself, without a client session.
+    pub fn internal(now: UnixMs, command: Command) -> Self {
+        Self { request: None, first_unacked: 0, now, command }
+    }
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::decode(bytes)
+    }
+}
+
+tagged! {
+    /// A command. Tags are persisted in the log.
+    pub enum Command {
+        /// Initialises an empty state for a new cluster; a repeat for the same cluster changes nothing.
+        1 Bootstrap {
+            /// The cluster's id, drawn when the cluster is created.
+            cluster: ClusterId,
+            /// Size of every chunk.
+            chunk_bytes: ChunkBytes,
+            /// Default number of replicas of a file.
+            replication: u32,
+            /// How long a deleted file can be restored, in milliseconds (GFS §4.4: three days).
+            trash_ms: u64,
+            /// How long an idle session lives, in milliseconds.
+            session_ms: u64,
+            /// Id of the first master.
+            master: MasterId,
+            /// Identity of the first master's directory.
+            uuid: Uuid,
+            /// Address of the first master.
+            address: String,
+        }
+        /// Opens a client session. The session's id is computed from this command's log index.
+        2 OpenSession {
+            /// Random number chosen by the client. A repeated command has the same number and returns the same session.
+            nonce: [u8; 16],
+        }
+        /// Keeps a session alive.
+        3 RenewSession {
+            client: ClientId,
+        }
+        /// Removes expired sessions, at most `limit` in one command.
+        4 ExpireSessions {
+            limit: u32,
+        }
+        5 Mkdir {
+            path: FilePath,
+            /// Also makes missing parent directories; an existing directory is no error.
+            parents: bool,
+        }
+        6 Create {
+            path: FilePath,
+            /// Wanted replicas of the file's chunks; 0 is the cluster's default.
+            replication: u32,
+        }
+        /// Moves a file or directory into the trash in one step, whatever its size (GFS §4.4).
+        7 Delete {
+            path: FilePath,
+            /// Whether a directory that is not empty may be deleted.
+            recursive: bool,
+        }
+        /// Moves a file or directory in one step, whatever its size.
+        8 Rename {
+            source: FilePath,
+            target: FilePath,
+            /// Whether a file or empty directory at the target may be replaced. It then moves to the trash in
+            /// the same step.
+            replace: bool,
+        }
+        /// Restores a deleted entry before it expires.
+        9 Undelete {
+            /// The entry's id, from the list of the trash.
+            entry: EntryId,
+            /// The new path; the name must be free.
+            target: FilePath,
+        }
+        /// Makes a deleted entry expire now, so that it is collected (GFS §4.4).
+        10 Expedite {
+            /// The entry's id, from the list of the trash.
+            entry: EntryId,
+        }
+        /// Removes expired entries from the trash, in bounded steps.
+        11 CollectTrash {
+            /// Maximum number of rows (chunks of files, names in directories) to work through.
+            limit: u32,
+        }
+        /// Appends a chunk to a file that has `expected_count` chunks. If another client has already added a
+        /// chunk at this index, returns that chunk (traps T10). The state assigns the handle. The new chunk
+        /// is empty, and has a pending grant of version 1.
+        12 AddChunk {
+            file: EntryId,
+            /// The index of the new chunk.
+            expected_count: u32,
+            /// The servers that get the chunk's replicas.
+            members: Vec<ServerId>,
+            /// The primary of the new grant: one of the members.
+            primary: ServerId,
+        }
+        /// First commit of a grant: raises the version (protocol.md, Grant 1).
+        13 PrepareGrant {
+            handle: ChunkHandle,
+            /// Compare-and-set: the command is refused unless the chunk still has this version.
+            expected_version: ChunkVersion,
+            members: Vec<ServerId>,
+            /// The confirmed members with a whole replica: they have the current content. Ignored if `fresh`.
+            base: Vec<ServerId>,
+            /// The primary of the new grant: a server in the base.
+            primary: ServerId,
+            /// Whether the grant allows mutations. A grant that allows none revokes the lease.
+            writer: bool,
+            /// Whether no grant of this chunk was ever confirmed. If so, the chunk has no acknowledged content,
+            /// and all members start empty.
+            fresh: bool,
+        }
+        /// Second commit of a grant: all members have adopted the content, and all other servers have stopped
+        /// serving reads of the chunk (protocol.md, Grant 5). A repeat is harmless.
+        14 ConfirmGrant {
+            handle: ChunkHandle,
+            /// The version of the pending grant: compare-and-set.
+            version: ChunkVersion,
+            /// End of the lease, if the grant allows mutations.
+            lease_expires_at: UnixMs,
+        }
+        /// Extends leases. Skips chunks whose version has changed meanwhile, or whose lease has been revoked.
+        15 ExtendLeases {
+            /// Chunk and version of each lease.
+            leases: Vec<(ChunkHandle, ChunkVersion)>,
+            /// The new end of the leases. A lease is never shortened.
+            expires_at: UnixMs,
+        }
+        /// Adds a chunkserver to the cluster, or updates its address.
+        16 RegisterServer {
+            /// Identity of the server's data directories: the same identity gets the same id.
+            uuid: Uuid,
+            /// "host:port". An empty address removes the server: a separate command for that would need a new level.
+            address: String,
+            /// The server's rack; may be empty.
+            rack: String,
+        }
+        /// Stores the list of a chunkserver's data directories. Needs level 1.
+        40 NoteDirectories {
+            server: ServerId,
+            /// The server's process and directories.
+            directories: ServerDirectories,
+        }
+        /// Gives a joining master its id, or updates its address.
+        17 RegisterMaster {
+            /// Identity of the master's directory: the same identity gets the same id.
+            uuid: Uuid,
+            /// "host:port".
+            address: String,
+            /// Whether the master joins as a shadow.
+            shadow: bool,
+        }
+        /// Makes a copy of a file or a small tree that shares all chunks (GFS §3.4; docs/develop/decisions/0013). A
+        /// larger tree is refused: the leader then proposes [`Command::BeginSnapshot`].
+        18 Snapshot {
+            source: FilePath,
+            /// Path of the copy; the name must be free.
+            target: FilePath,
+        }
+        /// Reserves a handle for the copy of a chunk.
+        19 ReserveChunk {}
+        /// Replaces a shared chunk of a file by the file's own copy, whose replicas exist already. Clients can't
+        /// write the copy until the shared chunk has a new version, which stops readers that cached its location.
+        20 CopyChunk {
+            file: EntryId,
+            index: ChunkIndex,
+            /// The shared chunk that the leader saw at this index: compare-and-set.
+            old: ChunkHandle,
+            /// The version that was copied: compare-and-set.
+            version: ChunkVersion,
+            /// The reserved handle of the copy.
+            copy: ChunkHandle,
+            /// The servers that have copied the chunk: some of the confirmed members of the old chunk.
+            members: Vec<ServerId>,
+        }
+        /// Begins to build a snapshot that is too large for one command (docs/develop/decisions/0014). Until the
+        /// snapshot is finished, names below the source can't change.
+        21 BeginSnapshot {
+            source: FilePath,
+            /// Path of the copy; the name must be free now and when the build is complete.
+            target: FilePath,
+            /// The client's request. The last [`Command::BuildSnapshot`] answers it.
+            request: RequestId,
+        }
+        /// Copies the next names and chunks of a large snapshot. The last of these commands makes the copy visible.
+        22 BuildSnapshot {
+            /// Id of the copy, which identifies the build.
+            root: EntryId,
+            limit: u32,
+        }
+        /// Cancels the snapshot that is being built.
+        23 AbandonSnapshot {
+            /// Id of the copy, which identifies the build.
+            root: EntryId,
+            /// The chunk whose lease can't be revoked; 0 if the reason is that the masters' disks are nearly full.
+            handle: ChunkHandle,
+        }
+        /// An operator accepts a partial replica as the content of a chunk that has no whole replica
+        /// (docs/develop/decisions/0020). Prepares a grant whose only member is the server of this replica. Data may
+        /// be missing from the chunk afterwards.
+        24 AcceptReplica {
+            handle: ChunkHandle,
+            /// The version that the operator has seen: compare-and-set.
+            expected_version: ChunkVersion,
+            /// The confirmed member whose replica is accepted.
+            server: ServerId,
+        }
+        /// Ends a session that its client no longer needs.
+        25 CloseSession {
+            client: ClientId,
+        }
+        /// Allows the commands of a level, once every master knows them.
+        26 RaiseLevel {
+            level: u32,
+        }
+        /// Second commit of a grant that the leader made on its own, not for a writer (protocol.md, Older
+        /// replicas). Until a client gets the lease, the content can't change, so replicas of former members may
+        /// stay up to date.
+        27 ConfirmUnasked {
+            handle: ChunkHandle,
+            /// The version of the pending grant: compare-and-set.
+            version: ChunkVersion,
+            /// End of the lease, if the grant allows mutations.
+            lease_expires_at: UnixMs,
+            /// The points (version and mutation count) at which a replica has the same content that this grant's
+            /// members have adopted. A former member's replica at one of these points is still up to date.
+            sources: Vec<Point>,
+        }
+        /// First commit of a grant whose base may include former members, if their replicas are still up to
+        /// date (protocol.md, Older replicas). The grant allows no mutations: first, readers that have cached
+        /// the chunk's old location must be refused, or they could miss the next write (traps T15).
+        28 PrepareOlder {
+            handle: ChunkHandle,
+            /// Compare-and-set: the command is refused unless the chunk still has this version.
+            expected_version: ChunkVersion,
+            members: Vec<ServerId>,
+            /// The members that have reported the chunk's present content.
+            base: Vec<ServerId>,
+            /// The primary of the new grant: a server in the base.
+            primary: ServerId,
+        }
+        /// As [`Command::AcceptReplica`], for a server that is not a confirmed member. Its replica may lack
+        /// everything that was written since the server was last a member.
+        29 AcceptOlder {
+            handle: ChunkHandle,
+            /// The version that the operator has seen: compare-and-set.
+            expected_version: ChunkVersion,
+            server: ServerId,
+        }
+        /// Sets how many replicas are enough to write a chunk (docs/develop/decisions/0009).
+        30 SetMinReplicas {
+            replicas: u32,
+        }
+        /// Skips ids, so that new ids are higher than all used ones. This is the first command after a restart of all
+        /// masters, because their state may have been restored from an older copy (docs/develop/decisions/0026).
+        31 SkipIds {}
+        /// An operator declares all orphans (replicas that restored masters don't know) to be garbage.
+        32 ReleaseSkipped {}
+        /// Takes back a chunkserver that is missing in a restored state, because the server registered after
+        /// the state was copied.
+        33 ReadmitServer {
+            server: ServerId,
+            /// Identity of the server's data directories.
+            uuid: Uuid,
+            /// "host:port".
+            address: String,
+            /// The server's rack; may be empty.
+            rack: String,
+        }
+        /// Makes a file, directory, link or special file. This and the following commands, up to tag 70, need level 2.
+        50 Make {
+            /// The place and name of the new entry. The name must be free.
+            at: Address,
+            kind: EntryKind,
+            /// Also makes missing parent directories; an existing directory is no error.
+            parents: bool,
+            /// Attributes of the new entry.
+            changes: Changes,
+        }
+        51 Link {
+            at: Address,
+            /// The new name, which must be free.
+            target: Address,
+        }
+        /// Removes a name. If the entry has no other hard link, it moves to the trash, with everything below it.
+        52 Remove {
+            /// The name to remove. If it is a symbolic link, the link itself is removed.
+            at: Address,
+            /// Whether a directory that is not empty may be removed.
+            recursive: bool,
+            /// The kinds of entries that may be removed.
+            only: KindFilter,
+            /// Whether to delete the entry for good, so that it can't be restored.
+            forever: bool,
+            condition: Condition,
+        }
+        /// Moves an entry to another directory or name, with all that is below it.
+        53 Move {
+            /// The entry to move. If it is a symbolic link, the link itself is moved.
+            source: Address,
+            target: Address,
+            /// Whether a file or empty directory at the target may be replaced. The old entry loses this
+            /// name, as if the name had been removed.
+            replace: bool,
+            /// What the replaced entry must satisfy. If set, the move fails when the target does not exist.
+            condition: Condition,
+            /// The final length of the moved file. The client sets it only if it was the file's only writer.
+            length: Option<u64>,
+            /// Changes to the attributes of the moved entry.
+            changes: Changes,
+        }
+        54 Change {
+            at: Address,
+            condition: Condition,
+            changes: Changes,
+        }
+        /// Sets or removes an extended attribute.
+        55 SetExtended {
+            at: Address,
+            name: String,
+            /// The value of the attribute; `None` removes the attribute.
+            value: Option<Vec<u8>>,
+            must_be_new: bool,
+            must_exist: bool,
+        }
+        /// Updates files that clients have written: lengths, modification times and change counters. Ignores
+        /// chunks without a [`WatchedChunk`](crate::state::WatchedChunk) row.
+        56 NoteWrites {
+            /// For each chunk, a report from one of its whole replicas.
+            writes: Vec<WriteReport>,
+            /// Whether the leases had ended before the replicas reported. If so, the reports are final, and
+            /// the [`WatchedChunk`](crate::state::WatchedChunk) rows are removed.
+            is_final: bool,
+        }
+        /// Makes a file shorter. The removed chunks stay in a hidden file for a while, so that the leader can
+        /// raise their versions: chunkservers then refuse readers that have cached the chunks' locations.
+        57 Truncate {
+            /// The file. The leader must first end all leases on its chunks.
+            file: EntryId,
+            /// The new length, at most the present one. Files get longer only by writing.
+            length: u64,
+            /// A copy of the chunk that contains the new end, without the bytes after that end. `None` if the
+            /// new end is the end of a chunk.
+            cut: Option<TruncatedCopy>,
+        }
+        /// Keeps a file readable and writable for a session, even after the file's last name is removed.
+        58 Hold {
+            file: EntryId,
+            client: ClientId,
+        }
+        /// Ends a session's hold on a file. The end of the session has the same effect.
+        59 Release {
+            file: EntryId,
+            client: ClientId,
+        }
+        /// A step of the upgrade to level 2. Counts existing entries in the totals (entries and bytes) of the
+        /// directories above them. For a file of unknown length, marks its last chunk so that a replica is asked
+        /// for the length.
+        60 Fill {
+            /// Maximum number of rows to read.
+            limit: u32,
+        }
+        /// Applies a file's changed number of replicas to those of its chunks that still have the old number.
+        61 FollowGoal {
+            /// Maximum number of chunks to change.
+            limit: u32,
+        }
+        /// Reserves handles for drafts of new files, and gives up reserved handles that no file uses
+        /// (protocol.md, Small files).
+        62 OpenDrafts {
+            /// Number of handles to reserve; may be 0.
+            count: u32,
+            /// The reserved ranges of handles to give up, each named by its first handle.
+            given_up: Vec<ChunkHandle>,
+        }
+        /// Makes a file whose content is already on chunkservers.
+        63 Publish {
+            at: Address,
+            /// Whether an existing file may be replaced. The old file loses this name, as if the name had been removed.
+            replace: bool,
+            /// What the replaced file must satisfy. If set, the command fails when there is no file to replace.
+            condition: Condition,
+            length: u64,
+            /// The handle of the only chunk; 0 if the file is empty.
+            handle: ChunkHandle,
+            /// The servers that have a whole replica of the chunk.
+            members: Vec<ServerId>,
+            /// The attributes of the file.
+            changes: Changes,
+        }
+        /// Records that a client may write a chunk, so that the masters track the file's length and times. Must be
+        /// applied before a client gets a lease, unless a [`WatchedChunk`](crate::state::WatchedChunk) row exists.
+        64 ExpectWrites {
+            file: EntryId,
+            index: ChunkIndex,
+            /// The chunk that the leader saw at this index: compare-and-set.
+            handle: ChunkHandle,
+        }
+        /// Starts or ends a drain or maintenance of a chunkserver. `None` leaves that setting unchanged.
+        65 PlanServer {
+            server: ServerId,
+            drains: Option<bool>,
+            /// Until when the server is in maintenance; 0 ends the maintenance.
+            maintenance_until: Option<UnixMs>,
+        }
+        /// Sets how long a chunkserver may be silent before its replicas are replaced.
+        66 SetLostAfter {
+            lost_after_ms: u64,
+        }
+        /// Sets how many bytes per second each chunkserver copies for repairs.
+        70 SetRepairRate {
+            /// Maximum rate of sending. The same limit applies to receiving.
+            bytes_per_second: u64,
+        }
+        /// Gives an empty file its content, which is already on chunkservers.
+        71 PublishInto {
+            /// The file. It must not have a chunk yet.
+            file: EntryId,
+            /// Length of the content in bytes.
+            length: u64,
+            /// The handle of the only chunk.
+            handle: ChunkHandle,
+            /// The servers that have a whole replica of the chunk.
+            members: Vec<ServerId>,
+        }
+        /// Lets only one session add names to a directory, and reserves ids for its new files. This and the
+        /// following commands, up to tag 79, need level 4.
+        72 Claim {
+            directory: EntryId,
+            client: ClientId,
+            /// Number of ids to reserve; may be 0.
+            ids: u32,
+        }
+        /// Ends a session's claims.
+        73 Unclaim {
+            client: ClientId,
+            directories: Vec<EntryId>,
+        }
+        /// Makes a file with a reserved id. Its content is already on chunkservers.
+        74 Add {
+            /// The address of the new file. The name must be free.
+            at: Address,
+            /// The reserved id.
+            entry: EntryId,
+            length: u64,
+            /// The handle of the only chunk; 0 if the file is empty.
+            handle: ChunkHandle,
+            /// The servers that have a whole replica of the chunk.
+            members: Vec<ServerId>,
+            /// The attributes of the file.
+            changes: Changes,
+        }
+        /// After the masters were restored from a backup: replaces a chunk that no longer exists by a copy of it
+        /// that was made after the backup. Needs level 5.
+        80 ReplaceLost {
+            file: EntryId,
+            index: ChunkIndex,
+            /// The lost chunk that the leader saw at this index: compare-and-set.
+            lost: ChunkHandle,
+            /// The handle of the copy. The restored state has no chunk with this handle.
+            copy: ChunkHandle,
+            /// The servers that have a whole replica of the copy.
+            members: Vec<ServerId>,
+            /// Whether the file's later chunks are lost, too. If so, they are removed: the file ends with the
+            /// copy.
+            is_last: bool,
+        }
+        /// Like [`Command::Move`], with a condition on the moved entry. Needs level 6.
+        81 MoveIf {
+            source: Address,
+            source_condition: Condition,
+            target: Address,
+            replace: bool,
+            /// A condition on the replaced entry.
+            condition: Condition,
+            length: Option<u64>,
+            changes: Changes,
+        }
+        /// Changes who may use the cluster. Needs level 7.
+        82 ChangeAccess {
+            change: AccessChange,
+        }
+        /// Like [`Command::OpenSession`], for a user whose rights follow from owners and modes. Needs level 7.
+        85 OpenUserSession {
+            nonce: [u8; 16],
+            actor: Actor,
+        }
+        /// Makes files whose content is already on chunkservers. A file that can't be made, for example because its
+        /// name is taken, is left out. Needs level 8.
+        86 PublishAll {
+            files: Vec<Framed<SmallFile>>,
+        }
+    }
+}
+
+record! {
+    /// One file of [`Command::PublishAll`].
+    pub struct SmallFile {
+        at: Address,
+        /// The reserved id of the file; `None` to assign one.
+        id: Option<EntryId>,
+        length: u64,
+        /// The handle of the only chunk; 0 if the file is empty.
+        handle: ChunkHandle,
+        /// The servers that have a whole replica of the chunk.
+        members: Vec<ServerId>,
+        changes: Changes,
+    }
+}
+
+tagged! {
+    /// The kinds of entries that a removal may remove.
+    pub enum KindFilter {
+        1 Any {}
+        2 Directory {}
+        /// Everything except directories.
+        3 File {}
+    }
+}
+
+record! {
+    /// A replica's report about a chunk that clients may have written.
+    #[derive(Copy)]
+    pub struct WriteReport {
+        handle: ChunkHandle,
+        /// The chunk's content: the version that the replica has adopted, and the number of mutations since.
+        point: Point,
+        /// The chunk's committed length.
+        length: u32,
+    }
+}
+
+record! {
+    /// A copy of the first bytes of a chunk, for a truncation.
+    pub struct TruncatedCopy {
+        /// The chunk that the copy replaces: compare-and-set.
+        old: ChunkHandle,
+        /// The version that was copied: compare-and-set.
+        version: ChunkVersion,
+        /// The reserved handle of the copy.
+        copy: ChunkHandle,
+        /// The servers that have copied the chunk: some of the confirmed members of the old chunk.
+        members: Vec<ServerId>,
+    }
+}
+
+impl Command {
+    /// Whether the command lets a client grow the state. Such commands are refused while the masters' disks are nearly
+    /// full (decision 0025). Commands that free room, or keep existing data readable and writable, are still accepted.
+    pub(crate) fn grows_state(&self) -> bool {
+        match self {
+            Self::Mkdir { .. }
+            | Self::Create { .. }
+            | Self::AddChunk { .. }
+            | Self::Snapshot { .. }
+            | Self::BeginSnapshot { .. }
+            | Self::BuildSnapshot { .. }
+            | Self::Make { .. }
+            | Self::Link { .. }
+            | Self::Publish { .. }
+            | Self::PublishInto { .. }
+            | Self::PublishAll { .. }
+            | Self::Claim { .. }
+            | Self::Add { .. }
+            | Self::SetExtended { value: Some(_), .. } => true,
+            Self::Bootstrap { .. }
+            | Self::OpenSession { .. }
+            | Self::OpenUserSession { .. }
+            | Self::RenewSession { .. }
+            | Self::ExpireSessions { .. }
+            | Self::CloseSession { .. }
+            | Self::Delete { .. }
+            | Self::Rename { .. }
+            | Self::Undelete { .. }
+            | Self::Expedite { .. }
+            | Self::CollectTrash { .. }
+            | Self::PrepareGrant { .. }
+            | Self::ConfirmGrant { .. }
+            | Self::ExtendLeases { .. }
+            | Self::RegisterServer { .. }
+            | Self::NoteDirectories { .. }
+            | Self::RegisterMaster { .. }
+            | Self::ReserveChunk { .. }
+            | Self::CopyChunk { .. }
+            | Self::AbandonSnapshot { .. }
+            | Self::AcceptReplica { .. }
+            | Self::RaiseLevel { .. }
+            | Self::ConfirmUnasked { .. }
+            | Self::PrepareOlder { .. }
+            | Self::AcceptOlder { .. }
+            | Self::SetMinReplicas { .. }
+            | Self::SkipIds { .. }
+            | Self::ReleaseSkipped { .. }
+            | Self::ReadmitServer { .. }
+            | Self::Remove { .. }
+            | Self::Move { .. }
+            | Self::MoveIf { .. }
+            | Self::Change { .. }
+            | Self::SetExtended { value: None, .. }
+            | Self::NoteWrites { .. }
+            | Self::Truncate { .. }
+            | Self::Hold { .. }
+            | Self::Release { .. }
+            | Self::Fill { .. }
+            | Self::FollowGoal { .. }
+            | Self::OpenDrafts { .. }
+            | Self::ExpectWrites { .. }
+            | Self::PlanServer { .. }
+            | Self::SetLostAfter { .. }
+            | Self::SetRepairRate { .. }
+            | Self::ChangeAccess { .. }
+            | Self::Unclaim { .. }
+            | Self::ReplaceLost { .. } => false,
+        }
+    }
+
+    /// The session that this command renews or closes; `None` for other commands.
+    pub(crate) fn session_to_renew_or_close(&self) -> Option<ClientId> {
+        if let Self::RenewSession { client } | Self::CloseSession { client } = self {
+            Some(*client)
+        } else {
+            None
+        }
+    }
+
+    /// The condition on the entry that the command removes, replaces or changes; empty if there is none.
+    pub(crate) fn condition(&self) -> Condition {
+        if let Self::Remove { condition, .. }
+        | Self::Move { condition, .. }
+        | Self::MoveIf { condition, .. }
+        | Self::Change { condition, .. }
+        | Self::Publish { condition, .. } = self
+        {
+            *condition
+        } else {
+            Condition::default()
+        }
+    }
+
+    /// The lowest level at which the command may be proposed.
+    pub fn required_level(&self) -> u32 {
+        match self.tag() {
+            0..=25 => 0,
+            26..=49 => 1,
+            50..=70 => ATTRIBUTES_LEVEL,
+            71 => 3,
+            72..=79 => CLAIMS_LEVEL,
+            80 => COPIES_LEVEL,
+            81 => MOVE_IF_LEVEL,
+            82 if matches!(self, Self::ChangeAccess { change } if change.tag() >= 12) => KEY_CHANGES_LEVEL,
+            82..=85 => ACCESS_LEVEL,
+            86 => GROUPS_LEVEL,
+            _ => LEVEL,
+        }
+    }
+}

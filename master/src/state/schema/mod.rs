@@ -1,0 +1,10 @@
+//! The types of the state and their bytes: commands, replies, tables and rows. Logs and disks hold these bytes, so
+//! they may grow but never change (docs/develop/formats.md).
+
+pub mod actor;
+pub mod attributes;
+pub(crate) mod codec;
+pub mod command;
+pub mod format;
+pub mod reply;
+pub mod table;

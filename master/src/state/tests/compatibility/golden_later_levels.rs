@@ -1,0 +1,421 @@
+//! Golden bytes of everything that level 2 and later levels have added. `golden.rs` has the golden bytes of
+//! older levels.
+
+use expect_test::expect;
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, ServerId, Uuid};
+use gfs_proto::time::UnixMs;
+
+use super::golden_level_1::{self, golden, golden_enum, hex};
+use crate::state::schema::format::{self, system};
+use crate::state::schema::reply::{Limit, Quota};
+use crate::state::tests::script::path;
+use crate::state::{
+    Address, Applied, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed, KindFilter, Place,
+    Point, Rejected, Server, ServerPlans, SmallFile, Sums, TruncatedCopy, UncountedEntries, WatchedChunk,
+    WriteReport,
+};
+
+const FILE: EntryId = EntryId::from_raw(4);
+const CLIENT: ClientId = ClientId::from_raw(6);
+const HANDLE: ChunkHandle = ChunkHandle::from_raw(1);
+const VERSION: ChunkVersion = ChunkVersion::from_raw(1);
+const POINT: Point = Point { version: VERSION, serial: 300 };
+const TIME: UnixMs = UnixMs::from_raw(1_000_000);
+
+fn at(text: &str) -> Address {
+    Address { base: EntryId::default(), path: path(text), follow: true }
+}
+fn changes() -> Changes {
+    Changes {
+        mode: Some(0o640),
+        owner: Some(0),
+        group: Some(1000),
+        modified: Some(-1),
+        accessed: Some(1),
+        modified_now: true,
+        accessed_now: true,
+        replication: Some(2),
+        trash_ms: Some(0),
+        entries_max: Some(1),
+        bytes_max: Some(300),
+        extended: vec![("user.a".to_owned(), vec![0, 255])],
+    }
+}
+
+/// One command of each kind. Some of them name entries that exist in the tests of `robust.rs`, and succeed
+/// there.
+pub(in crate::state::tests) fn commands() -> Vec<Command> {
+    let condition = Condition { id: FILE, change: 0 };
+    let all = vec![
+        Command::Make {
+            at: Address { base: EntryId::from_raw(2), path: path("/n"), follow: false },
+            kind: EntryKind::Symlink { target: "/a".to_owned() },
+            parents: true,
+            changes: Changes { mode: Some(0o640), ..Changes::default() },
+        },
+        Command::Link { at: at("/a/f"), target: at("/l") },
+        Command::Remove {
+            at: at("/a/f"),
+            recursive: true,
+            only: KindFilter::File {},
+            forever: true,
+            condition,
+        },
+        Command::Move {
+            source: at("/a/f"),
+            target: at("/n"),
+            replace: true,
+            condition: Condition::default(),
+            length: Some(300),
+            changes: Changes { modified_now: true, ..Changes::default() },
+        },
+        Command::Change { at: at("/a"), condition: Condition::default(), changes: changes() },
+        Command::SetExtended {
+            at: at("/a/f"),
+            name: "user.a".to_owned(),
+            value: Some(vec![0, 255]),
+            must_be_new: true,
+            must_exist: false,
+        },
+        Command::NoteWrites {
+            writes: vec![WriteReport { handle: HANDLE, point: POINT, length: 5 }],
+            is_final: true,
+        },
+        Command::Truncate {
+            file: FILE,
+            length: 3,
+            cut: Some(TruncatedCopy {
+                old: HANDLE,
+                version: VERSION,
+                copy: ChunkHandle::from_raw(9),
+                members: vec![ServerId::from_raw(1)],
+            }),
+        },
+        Command::Hold { file: FILE, client: CLIENT },
+        Command::Release { file: FILE, client: CLIENT },
+        Command::Fill { limit: 100 },
+        Command::FollowGoal { limit: 100 },
+        Command::OpenDrafts { count: 300, given_up: vec![HANDLE] },
+        Command::Publish {
+            at: at("/a/n"),
+            replace: true,
+            condition: Condition::default(),
+            length: 300,
+            handle: HANDLE,
+            members: vec![ServerId::from_raw(1), ServerId::from_raw(2)],
+            changes: Changes { mode: Some(0o600), ..Changes::default() },
+        },
+        Command::ExpectWrites { file: FILE, index: ChunkIndex::default(), handle: HANDLE },
+        Command::PlanServer {
+            server: ServerId::from_raw(1),
+            drains: Some(true),
+            maintenance_until: Some(TIME),
+        },
+        Command::SetLostAfter { lost_after_ms: 300 },
+        Command::SetRepairRate { bytes_per_second: 300 },
+        Command::PublishInto {
+            file: FILE,
+            length: 300,
+            handle: HANDLE,
+            members: vec![ServerId::from_raw(1), ServerId::from_raw(2)],
+        },
+    ];
+    let open = Command::OpenUserSession {
+        nonce: [1; 16],
+        actor: crate::state::tests::user_sessions::user(300, &[1]),
+    };
+    let members = vec![ServerId::from_raw(1)];
+    let changes = Changes { mode: Some(0o600), ..Changes::default() };
+    let file =
+        Framed(SmallFile { at: at("/a/n"), id: Some(FILE), length: 300, handle: HANDLE, members, changes });
+    [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }]].concat()
+}
+fn claims() -> Vec<Command> {
+    let members = vec![ServerId::from_raw(1), ServerId::from_raw(2)];
+    let changes = Changes { mode: Some(0o600), ..Changes::default() };
+    vec![
+        Command::Claim { directory: FILE, client: CLIENT, ids: 300 },
+        Command::Unclaim { client: CLIENT, directories: vec![FILE] },
+        Command::Add {
+            at: at("/a/n"),
+            entry: FILE,
+            length: 300,
+            handle: HANDLE,
+            members: members.clone(),
+            changes,
+        },
+        Command::ReplaceLost {
+            file: FILE,
+            index: ChunkIndex::default(),
+            lost: HANDLE,
+            copy: ChunkHandle::from_raw(3),
+            members,
+            is_last: true,
+        },
+        Command::MoveIf {
+            source: at("/a/f"),
+            source_condition: Condition { id: FILE, change: 300 },
+            target: at("/n"),
+            replace: true,
+            condition: Condition::default(),
+            length: None,
+            changes: Changes { modified_now: true, ..Changes::default() },
+        },
+        Command::ChangeAccess { change: crate::state::admin::access::AccessChange::RaisePassEpoch { by: 3 } },
+    ]
+}
+
+fn attributes() -> Attributes {
+    Attributes {
+        length: Some(300),
+        modified: Some(-1),
+        changed: Some(TIME),
+        accessed: Some(1),
+        change: 300,
+        mode: Some(0o640),
+        owner: Some(0),
+        group: Some(1000),
+        further_names: 1,
+        trash_ms: Some(0),
+        replication: 2,
+        subdirectories: 3,
+        entries_max: 4,
+        bytes_max: 5,
+        extended: 6,
+        extended_bytes: 7,
+        held: true,
+        ..Attributes::default()
+    }
+}
+fn file() -> Entry {
+    let place = Place::In { parent: EntryId::ROOT, name: "f".to_owned() };
+    let (kind, more) = (EntryKind::File {}, attributes());
+    Entry { id: FILE, kind, place, created_at: TIME, modified_at: TIME, replication: 3, chunk_count: 2, more }
+}
+
+fn applied() -> Vec<Applied> {
+    let entry = Entry { more: Attributes { change: 7, ..Attributes::default() }, ..file() };
+    vec![
+        Applied::Moved { replaced: Some(FILE), entry: entry.clone() },
+        Applied::Removed { entry: FILE, collect_at: Some(TIME) },
+        Applied::Truncated { tail: None, entry },
+        Applied::Stepped { more: true },
+        Applied::Claimed { first: FILE, is_empty: true },
+        Applied::Published { files: vec![Some(Framed(file())), None] },
+    ]
+}
+
+fn rejected() -> Vec<Rejected> {
+    let name = "user.a".to_owned();
+    vec![
+        Rejected::TooEarly {},
+        Rejected::Changed { entry: FILE },
+        Rejected::TooManyLinks { path: path("/a") },
+        Rejected::OverQuota { directory: "/a".to_owned(), what: Quota::Entries {}, limit: 300 },
+        Rejected::NoQuota { entry: FILE },
+        Rejected::NoSuchAttribute { name: name.clone() },
+        Rejected::AttributeExists { name },
+        Rejected::Empty {},
+        Rejected::BadLength { asked: 300, limit: 5 },
+        Rejected::Draining { server: ServerId::from_raw(4) },
+        Rejected::Claimed { directory: FILE, client: CLIENT },
+        Rejected::Access { why: crate::state::admin::access::AccessRefusal::NoKeys {} },
+        Rejected::Denied { what: "/a".to_owned(), why: crate::state::schema::reply::Denial::Read {} },
+    ]
+}
+
+#[test]
+fn newer_commands_keep_their_golden_bytes() {
+    let old = golden_level_1::commands().len();
+    let encoded = golden_enum(&Command::TAGS[old..], &commands(), Command::tag);
+    assert!(commands().iter().all(|command| command.required_level() >= 2));
+    assert!(golden_level_1::commands().iter().all(|command| command.required_level() < 2));
+    expect![[r#"
+        Make                 013202022f6e0003022f610101a003
+        Link                 013300042f612f660100022f6c01
+        Remove               013400042f612f66010103010400
+        Move                 013500042f612f660100022f6e0101000001ac020601
+        Change               013600022f6101000001a003020003e8070401050206010701080209000a010bac020c0106757365722e610200ff
+        SetExtended          013700042f612f660106757365722e61010200ff0100
+        NoteWrites           0138010101ac020501
+        Truncate             01390403010101090101
+        Hold                 013a0406
+        Release              013b0406
+        Fill                 013c64
+        FollowGoal           013d64
+        OpenDrafts           013eac020101
+        Publish              013f00042f612f6e01010000ac0201020102018003
+        ExpectWrites         0140040001
+        PlanServer           014101010101c0843d
+        SetLostAfter         0142ac02
+        SetRepairRate        0146ac02
+        PublishInto          014704ac0201020102
+        Claim                01480406ac02
+        Unclaim              0149060104
+        Add                  014a00042f612f6e0104ac0201020102018003
+        ReplaceLost          01500400010302010201
+        MoveIf               015100042f612f660104ac0200022f6e01010000000601
+        ChangeAccess         01520403
+        OpenUserSession      015501010101010101010101010101010101ac0201ac02ac020101
+        PublishAll           0156021100042f612f6e010104ac020101010180031100042f612f6e010104ac02010101018003
+    "#]]
+    .assert_eq(&encoded);
+}
+
+#[test]
+fn replies_of_level_2_keep_their_golden_bytes() {
+    let mut encoded =
+        golden_enum(&Applied::TAGS[golden_level_1::applied().len()..], &applied(), Applied::tag);
+    encoded += &golden_enum(&Rejected::TAGS[golden_level_1::rejected().len()..], &rejected(), Rejected::tag);
+    let limits = [
+        Limit::Names {},
+        Limit::Target {},
+        Limit::ExtendedName {},
+        Limit::ExtendedBytes {},
+        Limit::ExtendedCount {},
+        Limit::Truncation {},
+        Limit::Writes {},
+        Limit::Holders {},
+        Limit::Drafts {},
+        Limit::Ids {},
+    ];
+    encoded += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
+    let quotas = [Quota::Entries {}, Quota::Bytes {}, Quota::EntriesWithTrash {}, Quota::BytesWithTrash {}];
+    encoded += &golden_enum(Quota::TAGS, &quotas, Quota::tag);
+    encoded += &golden_enum(
+        KindFilter::TAGS,
+        &[KindFilter::Any {}, KindFilter::Directory {}, KindFilter::File {}],
+        KindFilter::tag,
+    );
+    expect![[r#"
+        Moved                01100104040102010166c0843dc0843d03020507
+        Removed              01110401c0843d
+        Truncated            011200040102010166c0843dc0843d03020507
+        Stepped              011301
+        Claimed              01140401
+        Published            0115020136040102010166c0843dc0843d030201ac02020103c0843d040205ac0206a003070008e80709010a000b020c030d040e050f061007110100
+        TooEarly             011d
+        Changed              011e04
+        TooManyLinks         011f022f61
+        OverQuota            0120022f6101ac02
+        NoQuota              012104
+        NoSuchAttribute      012206757365722e61
+        AttributeExists      012306757365722e61
+        Empty                0124
+        BadLength            0125ac0205
+        Draining             012604
+        Claimed              01270406
+        Access               012801
+        Denied               012a022f6104
+        Names                0109
+        Target               010a
+        ExtendedName         010b
+        ExtendedBytes        010c
+        ExtendedCount        010d
+        Truncation           010e
+        Writes               010f
+        Holders              0110
+        Drafts               0111
+        Ids                  0112
+        Entries              0101
+        Bytes                0102
+        EntriesWithTrash     0103
+        BytesWithTrash       0104
+        Any                  0101
+        Directory            0102
+        File                 0103
+    "#]]
+    .assert_eq(&encoded);
+}
+
+#[test]
+fn rows_of_level_2_keep_their_golden_bytes() {
+    let kinds = [
+        EntryKind::File {},
+        EntryKind::Directory {},
+        EntryKind::Symlink { target: "/a".to_owned() },
+        EntryKind::Fifo {},
+        EntryKind::Socket {},
+        EntryKind::CharacterDevice { number: 300 },
+        EntryKind::BlockDevice { number: 300 },
+    ];
+    let mut encoded = golden_enum(EntryKind::TAGS, &kinds, EntryKind::tag);
+    encoded += &golden("file", &file());
+    encoded += &golden("sums", &Sums { files: 1, directories: 2, bytes: 300 });
+    encoded += &golden("noted", &WatchedChunk { index: ChunkIndex::from_raw(2), point: POINT });
+    let plans = ServerPlans { drains: true, maintenance_until: Some(TIME) };
+    let (address, rack) = ("s:1".to_owned(), "r".to_owned());
+    let uuid = Uuid::from_bytes([9; 16]);
+    encoded += &golden("server", &Server { server: ServerId::from_raw(1), uuid, address, rack, plans });
+    encoded += &golden("filling", &UncountedEntries { next: FILE, until: EntryId::from_raw(300) });
+    expect![[r#"
+        File                 0101
+        Directory            0102
+        Symlink              0103022f61
+        Fifo                 0104
+        Socket               0105
+        CharacterDevice      0106ac02
+        BlockDevice          0107ac02
+        file                 01040102010166c0843dc0843d030201ac02020103c0843d040205ac0206a003070008e80709010a000b020c030d040e050f0610071101
+        sums                 010101020203ac02
+        noted                010201ac02
+        server               01010909090909090909090909090909090903733a310172010102c0843d
+        filling              0104ac02
+    "#]].assert_eq(&encoded);
+}
+
+#[test]
+fn keys_of_level_2_keep_their_golden_bytes() {
+    let keys = [
+        ("filling", system::UNCOUNTED.to_vec()),
+        ("lost after", system::LOST_AFTER.to_vec()),
+        ("repair rate", system::REPAIR_RATE.to_vec()),
+        ("noted", system::watched_chunk_key(HANDLE, FILE)),
+        ("goal", system::goal_key(FILE)),
+        ("sums", format::sums_key(FILE)),
+        ("extended", format::extended_key(FILE, "é")),
+        ("further name", format::link_key(FILE, EntryId::ROOT, "é")),
+        ("holder", format::holder_key(FILE, CLIENT)),
+    ];
+    let encoded: String = keys.iter().map(|(name, key)| format!("{name:<20} {}\n", hex(key))).collect();
+    expect![[r#"
+        filling              08
+        lost after           0a
+        repair rate          0c
+        noted                2b00000000000000010000000000000004
+        goal                 2c0000000000000004
+        sums                 000000000000000401
+        extended             000000000000000402c3a9
+        further name         0000000000000004030000000000000001c3a9
+        holder               0000000000000004040000000000000006
+    "#]]
+    .assert_eq(&encoded);
+}
+
+#[test]
+fn rejections_new_in_level_2_become_client_errors() {
+    use gfs_proto::Error;
+    let encoded: String = rejected()
+        .into_iter()
+        .map(|rejected| {
+            let error = Error::from(rejected.clone());
+            assert_eq!(Error::from_wire(&error.to_wire()), error);
+            format!("{rejected}; {:?}: {error}\n", error.retry())
+        })
+        .collect();
+    expect![[r#"
+        the cluster version is too old for this: upgrade and start all masters; Never: the cluster version is too old for this: upgrade and start all masters
+        e4 has changed, or is not the expected entry: look it up again; Never: e4 has changed, or is not the expected entry: look it up again
+        /a: too many symbolic links; Never: bad argument: /a: too many symbolic links
+        the quota of /a is reached: at most 300 files and directories; Never: the quota of /a is reached: at most 300 files and directories
+        e4 is no directory: only directories have quotas; Never: bad argument: e4 is no directory: only directories have quotas
+        no extended attribute "user.a"; Never: extended attribute "user.a": not found
+        extended attribute "user.a" exists already; Never: extended attribute "user.a": exists already
+        attribute names and link targets must not be empty or contain NUL bytes; Never: bad argument: attribute names and link targets must not be empty or contain NUL bytes
+        the length can't be 300: only writes make the file longer than 5 bytes; Never: bad argument: the length can't be 300: only writes make the file longer than 5 bytes
+        s4 is being drained; Later: s4, which is being drained, is busy: try again later
+        e4 is claimed by k6; Later: e4, to which another client is adding files, is busy: try again later
+        bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
+        permission denied: /a: this needs the right r; Never: permission denied: /a: this needs the right r
+    "#]].assert_eq(&encoded);
+}

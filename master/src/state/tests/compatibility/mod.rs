@@ -1,0 +1,7 @@
+//! Tests that stored bytes keep their meaning, and that damaged ones are refused.
+
+pub(crate) mod damaged_bytes;
+pub(crate) mod first_release;
+pub(crate) mod golden_later_levels;
+pub(crate) mod golden_level_1;
+pub(crate) mod recorded_logs;
