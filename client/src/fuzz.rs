@@ -10,12 +10,12 @@ use gfs_proto::time::Moment;
 use gfs_proto::{Error, pb};
 use prost::Message;
 
-use crate::cache::{Cache, Lease, Location};
-use crate::entry::{Chunk, Entry, Server};
+use crate::chunk::leases::{self, RetryStep};
 use crate::fs::Bookmark;
-use crate::lease::{self, RetryStep};
+use crate::namespace::trash::Trashed;
 use crate::record::{HEAD_BYTES, Record, RecordId, Scanner, encode};
-use crate::trash::Trashed;
+use crate::state::location_cache::{Cache, Lease, Location};
+use crate::values::entry::{Chunk, Entry, Server};
 
 /// All targets of this crate.
 pub const TARGETS: &[Target] =
@@ -154,7 +154,7 @@ pub fn replies(data: &[u8]) {
             _ => {
                 let error = Error::from_wire(dice.bytes(100));
                 let primary = ServerId::from_raw(1);
-                let step = lease::retry_step_after(&error, primary);
+                let step = leases::retry_step_after(&error, primary);
                 assert!(step != RetryStep::Fail || error.retry() == gfs_proto::Retry::Never);
             }
         }
@@ -217,7 +217,7 @@ fn leased(dice: &mut Dice<'_>, cache: &Cache, file: EntryId, index: ChunkIndex, 
     cache.put_lease_and_location(file, &lease, now);
     assert_eq!(cache.lease(file, index, now).is_some(), !life.is_zero());
     let host = String::from_utf8_lossy(dice.bytes(8)).into_owned();
-    let mut chain = lease::chain_by_distance(&host, lease.replicas.clone());
+    let mut chain = leases::chain_by_distance(&host, lease.replicas.clone());
     chain.sort_unstable();
     let mut replicas = lease.replicas.clone();
     replicas.sort_unstable();

@@ -19,72 +19,24 @@
 // People program against this crate, so all of it is documented.
 #![warn(missing_docs, clippy::missing_errors_doc)]
 
-// Layers: a module imports only from its own layer and from earlier ones in this list, and never in a cycle.
+// The layers, from the bottom up. The heading of each says which others it may use.
+mod values;
 
-// Values: no I/O.
-mod at;
-mod attributes;
-mod changes;
-mod entry;
-mod options;
+mod state;
 
-// The state of a connection.
-mod cache;
-mod claimed;
-mod core;
-mod groups;
-mod opened;
-mod session;
-mod spare;
-pub mod tokens;
+mod chunk;
+mod namespace;
 
-// Requests that all masters understand.
-mod lease;
-mod older;
-mod passes;
-
-// Names, attributes, and the calls for operators: requests to the masters only.
-mod access;
-mod check;
-mod cluster;
-mod files;
-mod masters;
-mod orphans;
-mod search;
-mod servers;
-mod together;
-mod trash;
-
-// One chunk: requests to chunkservers.
-mod fetch;
-mod mutate;
-
-// One open file.
-mod append;
-mod draft;
 mod file;
-mod hold;
-mod length;
-mod read;
-pub mod record;
-mod replica;
-mod truncate;
-mod write;
 
-// Calls that take several steps.
-mod claim;
+mod admin;
 mod connect;
-mod extended;
-mod login;
-mod plan;
+pub mod record;
 mod transfer;
-mod unpadded;
 
-// The calls of older releases.
-mod legacy;
-
-// The SDK.
 pub mod fs;
+
+mod legacy;
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
@@ -94,26 +46,27 @@ mod fake;
 #[cfg(test)]
 mod tests;
 
-pub use at::At;
-pub use attributes::{Attributes, Kind};
-pub use changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
-pub use cluster::{ClusterDetails, Disk, MisplacedChunk, Slowness, Uneven};
-pub use entry::{Chunk, Entry, EntryKind, Server};
-pub use extended::{Replace, Usage};
-pub use files::Names;
+pub use admin::chunkservers::{AffectedFile, Drain, ListedServer, StopCheck};
+pub use admin::cluster_status::{ClusterDetails, Disk, MisplacedChunk, Slowness, Uneven};
+pub use admin::compare_replicas::{Comparison, ReplicaBytes, ReplicaSums};
+pub use admin::masters_and_backup::Backup;
+pub use admin::orphans::Orphan;
+pub use connect::tokens;
+pub use file::read::Reader;
+pub use file::unpadded_append::Appending;
+pub use file::write::Writer;
 pub use legacy::{Claim, Client, File, Held};
-pub use masters::Backup;
-pub use options::{Durability, Options};
-pub use orphans::Orphan;
-pub use plan::{PutOptions, UploadOptions};
-pub use read::Reader;
-pub use replica::{Comparison, ReplicaBytes, ReplicaSums};
-pub use search::{Found, Search};
-pub use servers::{AffectedFile, Drain, ListedServer, StopCheck};
-pub use transfer::{TransferError, is_unfinished};
-pub use trash::Trashed;
-pub use unpadded::Appending;
-pub use write::Writer;
+pub use namespace::extended_attributes::{Replace, Usage};
+pub use namespace::files_service::Names;
+pub use namespace::search::{Found, Search};
+pub use namespace::trash::Trashed;
+pub use transfer::replace_plan::{PutOptions, UploadOptions};
+pub use transfer::whole_files::{TransferError, is_unfinished};
+pub use values::address::At;
+pub use values::attributes::{Attributes, Kind};
+pub use values::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
+pub use values::client_options::{Durability, Options};
+pub use values::entry::{Chunk, Entry, EntryKind, Server};
 
 pub use gfs_proto::id::EntryId;
 pub use gfs_proto::pb::{

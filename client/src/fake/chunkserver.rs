@@ -8,7 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, DataId, RequestId, ServerId};
 use gfs_proto::net::{Connection, Net};
 use gfs_proto::{Error, pb};
 
-use super::{CHUNK_BYTES, Cluster, Fake, Verdict, cluster_id, drafts};
+use super::{CHUNK_BYTES, Cluster, Fake, Verdict, cluster_id, small_files};
 
 pub(super) async fn serve(fake: Fake, id: u64) {
     let mut listener = fake.net.listen(&format!("s{id}:1")).await.unwrap();
@@ -106,7 +106,7 @@ fn answer(cluster: &mut Cluster, id: u64, question: &Frame, payload: Bytes) -> A
         Kind::Read => read(cluster, question),
         Kind::Write | Kind::Append => mutate(cluster, id, question, payload),
         Kind::Outcome => outcome(cluster, question),
-        Kind::Draft => drafts::store(cluster, id, question, &payload),
+        Kind::Draft => small_files::store(cluster, id, question, &payload),
         other => Err(Error::bad_argument(format!("{other:?}"))),
     }
 }

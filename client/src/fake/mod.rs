@@ -3,12 +3,12 @@
 //!
 //! A chunk is stored once, not per replica, since these tests only check the client.
 
+mod backup;
 mod chunkserver;
-mod drafts;
-mod files;
+mod files_service;
 mod master;
-mod masters;
 mod net;
+mod small_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use gfs_proto::{Environment, Error, pb};
 use parking_lot::Mutex;
 
 use crate::Client;
-use crate::connect::connect;
-use crate::options::Options;
+use crate::connect::open_and_close::connect;
+use crate::values::client_options::Options;
 
 pub(crate) use net::FakeNet;
 

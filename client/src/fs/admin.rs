@@ -12,14 +12,14 @@ use gfs_proto::pb::{
 };
 
 use super::{File, Invitation, Result, Token, run_change, run_read};
-use crate::access::{AccessChange, AccessStatus, User};
-use crate::cluster::{ClusterDetails, MisplacedChunk};
-use crate::core::Core;
-use crate::entry::{Chunk, Server};
-use crate::masters::Backup;
-use crate::orphans::Orphan;
-use crate::replica::{Comparison, ReplicaBytes};
-use crate::servers::{ListedServer, StopCheck};
+use crate::admin::access::{AccessChange, AccessStatus, User};
+use crate::admin::chunkservers::{ListedServer, StopCheck};
+use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
+use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
+use crate::admin::masters_and_backup::Backup;
+use crate::admin::orphans::Orphan;
+use crate::state::core::Core;
+use crate::values::entry::{Chunk, Server};
 
 /// The calls for operators of a cluster. [`Gfs::admin`](super::Gfs::admin) returns them.
 ///

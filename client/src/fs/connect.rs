@@ -6,9 +6,9 @@ use std::time::Duration;
 use gfs_proto::Environment;
 
 use super::{Error, Gfs, Result, Token, impl_into_future, run_read};
-use crate::login::connect_and_log_in;
-use crate::options::{Durability, Options};
-use crate::tokens::TokenSource;
+use crate::connect::login::connect_and_log_in;
+use crate::connect::tokens::TokenSource;
+use crate::values::client_options::{Durability, Options};
 
 /// The addresses of one or more masters, `host:port` each. Made from a text with commas between them, or from a
 /// list of texts. One address is enough: the client then learns the others.

@@ -23,24 +23,18 @@
 //!
 //! Each call names the [kinds](ErrorKind) of its errors. All calls can also fail with `Unavailable` if the cluster does not
 //! answer, `InvalidInput` for a bad path, `PermissionDenied` in a closed cluster, and `Unsupported` if the servers are too old for them.
+//!
+//! <!-- May use: `values`, `state`, `namespace`, `chunk`, `file`, `record`, `transfer`, `admin`, `connect`. -->
 
 mod admin;
-mod change;
-mod claim;
 mod connect;
 mod content;
-mod create;
 mod error;
 mod file;
-mod list;
 mod log;
-mod look;
-mod names;
-mod new_file;
-mod reader;
+mod namespace;
+mod transfer;
 mod version;
-mod write;
-mod writer;
 
 #[cfg(test)]
 mod tests;
@@ -52,39 +46,39 @@ use gfs_proto::id::ClusterId;
 use gfs_proto::outcome::Watch;
 use gfs_proto::size::ChunkBytes;
 
-use crate::core::Core;
 use crate::legacy::Client;
+use crate::state::core::Core;
 
 pub use admin::Admin;
-pub use change::Change;
-pub use claim::Claim;
 pub use connect::{Connect, Masters};
 pub use content::Content;
-pub use create::{Create, CreateDir, OpenOrCreate};
 pub use error::{Error, ErrorKind, Result};
-pub use file::File;
-pub use list::{Find, List, Trash};
+pub use file::open_file::File;
+pub use file::reader::{Reader, RecordReader};
+pub use file::writer::Writer;
 pub use log::{Bookmark, Log, OpenLog, Records};
-pub use look::{Download, SetExtended};
-pub use names::{Copy, Remove, Rename, Restore};
-pub use new_file::{BeginFile, NewFile};
-pub use reader::{Reader, RecordReader};
+pub use namespace::change_attributes::Change;
+pub use namespace::create::{Create, CreateDir, OpenOrCreate};
+pub use namespace::list::{Find, List, Trash};
+pub use namespace::remove::{Copy, Remove, Rename, Restore};
+pub use transfer::claimed_directory::Claim;
+pub use transfer::download::{Download, SetExtended};
+pub use transfer::new_file::{BeginFile, NewFile};
+pub use transfer::upload::{Upload, Write};
 pub use version::Version;
-pub use write::{Upload, Write};
-pub use writer::Writer;
 
-pub use crate::access::{
+pub use crate::admin::access::{
     AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
 };
-pub use crate::at::At;
-pub use crate::attributes::{Attributes, Kind};
-pub use crate::changes::{Changes, New};
-pub use crate::extended::Usage;
-pub use crate::options::Durability;
+pub use crate::file::unpadded_append::Appending;
+pub use crate::namespace::extended_attributes::Usage;
+pub use crate::namespace::search::{Found, Search};
+pub use crate::namespace::trash::Trashed;
 pub use crate::record::{Record, RecordId};
-pub use crate::search::{Found, Search};
-pub use crate::trash::Trashed;
-pub use crate::unpadded::Appending;
+pub use crate::values::address::At;
+pub use crate::values::attributes::{Attributes, Kind};
+pub use crate::values::changes::{Changes, New};
+pub use crate::values::client_options::Durability;
 pub use gfs_proto::Error as Cause;
 pub use gfs_proto::access::{Invitation, Token};
 pub use gfs_proto::id::EntryId;

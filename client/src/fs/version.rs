@@ -7,8 +7,8 @@ use gfs_proto::Error as Cause;
 use gfs_proto::id::EntryId;
 
 use super::{Error, Result};
-use crate::attributes::Attributes;
-use crate::changes::Condition;
+use crate::values::attributes::Attributes;
+use crate::values::changes::Condition;
 
 /// An entry and the state in which a program has seen it. Calls with `if_unchanged` fail with
 /// [`Changed`](super::ErrorKind::Changed) if another entry is there, or if the content or an attribute has changed.

@@ -11,22 +11,22 @@ use gfs_proto::{Environment, Error, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::file::{Claim, File};
-use crate::at::{At, parse_path};
-use crate::attributes::Attributes;
-use crate::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
-use crate::connect::connect;
-use crate::core::Core;
-use crate::entry::{Chunk, Entry};
-use crate::extended::{Replace, Usage};
-use crate::file::OpenFile;
-use crate::files::Names;
-use crate::login::connect_and_log_in;
-use crate::options::Options;
-use crate::plan::{PutOptions, UploadOptions};
-use crate::search::{Found, Search};
-use crate::tokens::TokenSource;
-use crate::transfer::TransferError;
-use crate::trash::Trashed;
+use crate::connect::login::connect_and_log_in;
+use crate::connect::open_and_close::connect;
+use crate::connect::tokens::TokenSource;
+use crate::file::open_file::OpenFile;
+use crate::namespace::extended_attributes::{Replace, Usage};
+use crate::namespace::files_service::Names;
+use crate::namespace::search::{Found, Search};
+use crate::namespace::trash::Trashed;
+use crate::state::core::Core;
+use crate::transfer::replace_plan::{PutOptions, UploadOptions};
+use crate::transfer::whole_files::TransferError;
+use crate::values::address::{At, parse_path};
+use crate::values::attributes::Attributes;
+use crate::values::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
+use crate::values::client_options::Options;
+use crate::values::entry::{Chunk, Entry};
 
 /// A connection to a cluster, with the calls of older releases. Clones share it. New programs use
 /// [`Gfs`](crate::fs::Gfs); [`Client::fs`] returns one with the same session.

@@ -7,17 +7,17 @@ use bytes::Bytes;
 use gfs_proto::Result;
 use gfs_proto::id::{ChunkIndex, EntryId, ServerId};
 
-use crate::attributes::Attributes;
-use crate::changes::Changes;
-use crate::claim::DirectoryClaim;
-use crate::entry::{Chunk, Server};
-use crate::file::OpenFile;
-use crate::hold::HoldGuard;
-use crate::read::Reader;
+use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
+use crate::file::hold_open::HoldGuard;
+use crate::file::open_file::OpenFile;
+use crate::file::read::Reader;
+use crate::file::unpadded_append::Appending;
+use crate::file::write::Writer;
 use crate::record::{RecordId, RecordReader};
-use crate::replica::{Comparison, ReplicaBytes};
-use crate::unpadded::Appending;
-use crate::write::Writer;
+use crate::transfer::claimed_directory::DirectoryClaim;
+use crate::values::attributes::Attributes;
+use crate::values::changes::Changes;
+use crate::values::entry::{Chunk, Server};
 
 /// An open file, with the calls of older releases. Clones refer to the same file; calls may run concurrently. New
 /// programs use [`fs::File`](crate::fs::File).

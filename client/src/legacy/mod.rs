@@ -1,11 +1,13 @@
 //! The API of releases 0.1 and 0.2, with the errors and defaults it had then. It only wraps the same code as `fs`.
+//!
+//! May use: `values`, `state`, `namespace`, `file`, `record`, `transfer`, `admin`, `connect`, `fs`.
 
 #![allow(deprecated, reason = "the older calls use each other")]
 #![expect(clippy::missing_errors_doc, reason = "the calls of `fs` that replace these name the errors")]
 
+mod admin;
 mod client;
 mod file;
-mod operators;
 
 pub use client::Client;
 pub use file::{Claim, File, Held};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::options::Durability;
+use crate::values::client_options::Durability;
 use crate::{Attributes, Changes, UploadOptions};
 
 /// The names of the calls to master 1: `create` for the logged call `m1 create 1:1`.

@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt;
 
 use super::{UNIT, pattern, put, start};
 use crate::fake::{CHUNK_BYTES, Fake, FakeChunk, Verdict};
-use crate::options::Options;
+use crate::values::client_options::Options;
 
 #[tokio::test(start_paused = true)]
 async fn corrupt_answer_leads_to_a_read_from_another_replica() {

@@ -8,7 +8,7 @@ use gfs_proto::{Error, Retry};
 
 use super::{UNIT, pattern, put, start};
 use crate::fake::{CHUNK_BYTES, Fake, Verdict};
-use crate::options::{Durability, Options};
+use crate::values::client_options::{Durability, Options};
 
 #[tokio::test(start_paused = true)]
 async fn stream_writes_in_order_with_bounded_memory() {

@@ -21,7 +21,7 @@ use std::str::FromStr;
 use gfs_proto::id::{ClusterId, EntryId};
 use serde::{Deserialize, Serialize};
 
-use super::seen::{Range, SeenRecords};
+use super::deduplication::{Range, SeenRecords};
 use crate::fs::{Error, Result};
 use crate::record::RecordId;
 

@@ -1,9 +1,11 @@
 //! Logs: files of records that many clients append and read, each record once.
+//!
+//! May use: `content`, `error`.
 
 mod bookmark;
-mod part;
-mod records;
-mod seen;
+mod deduplication;
+mod poll_file;
+mod reader;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,12 +16,12 @@ use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 
 use super::{ErrorKind, Gfs, Result, attribute_options, impl_into_future, run_change};
-use crate::changes::Changes;
-use crate::file::OpenFile;
+use crate::file::open_file::OpenFile;
 use crate::record::RecordId;
+use crate::values::changes::Changes;
 
 pub use bookmark::Bookmark;
-pub use records::Records;
+pub use reader::Records;
 
 /// How long a log uses its open file before looking up the name again, in case the file was rotated.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);

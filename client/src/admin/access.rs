@@ -1,0 +1,388 @@
+//! Users, invitations, and the closing of a cluster: the values, and the requests to the masters.
+
+use std::time::Duration;
+
+use gfs_proto::access::{Invitation, Token};
+use gfs_proto::id::ServerId;
+use gfs_proto::leader::Master;
+use gfs_proto::pb::change_access_request::Change;
+use gfs_proto::{Error, Result, pb};
+
+use crate::state::core::{Core, unimplemented_to_not_upgraded};
+
+/// Whom a cluster lets in.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum AccessMode {
+    /// Everybody. The cluster has no keys.
+    #[default]
+    Open,
+    /// Everybody, but the cluster has keys and users, and can be closed.
+    Prepared,
+    /// Only servers with certificates and clients with tokens.
+    Closed,
+}
+
+impl AccessMode {
+    /// `open`, `prepared` or `closed`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Prepared => "prepared",
+            Self::Closed => "closed",
+        }
+    }
+
+    /// Converts the masters' value. An unknown mode, added by a later release, counts as closed.
+    fn from_wire(mode: i32) -> Self {
+        match pb::AccessMode::try_from(mode) {
+            Ok(pb::AccessMode::Open) => Self::Open,
+            Ok(pb::AccessMode::Prepared) => Self::Prepared,
+            Ok(pb::AccessMode::Closed) | Err(_) => Self::Closed,
+        }
+    }
+}
+
+/// What the holder of a token may do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum UserKind {
+    /// An ordinary user: may do what the owners and modes of the files allow.
+    #[default]
+    User,
+    /// An administrator: may do everything.
+    Admin,
+    /// A machine whose mount serves many users: may do what any of these users may do.
+    Host,
+    /// An S3 gateway: may read the secrets of S3 access keys, and act for the users of these keys.
+    Gateway,
+    /// A monitoring program: may read the state of the cluster and metrics, but no files.
+    Monitor,
+}
+
+impl UserKind {
+    /// `user`, `admin`, `host`, `gateway` or `monitor`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Admin => "admin",
+            Self::Host => "host",
+            Self::Gateway => "gateway",
+            Self::Monitor => "monitor",
+        }
+    }
+}
+
+/// A person, program or machine with a token.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct User {
+    /// The name, which is unique in the cluster.
+    pub name: String,
+    /// What the user may do.
+    pub kind: UserKind,
+    /// The user id that the user's new files get as their owner.
+    pub uid: u32,
+    /// The group id that the user's new files get.
+    pub gid: u32,
+    /// The user's supplementary groups.
+    pub groups: Vec<u32>,
+    /// For the kind `Host`: whether it may also act for root and the other user ids below 1000.
+    pub root: bool,
+}
+
+impl User {
+    /// A user with these ids and no supplementary groups.
+    pub fn new(name: impl Into<String>, kind: UserKind, uid: u32, gid: u32) -> Self {
+        Self { name: name.into(), kind, uid, gid, ..Self::default() }
+    }
+
+    fn from_wire(record: pb::UserRecord) -> Self {
+        let kind = match record.kind() {
+            pb::UserKind::User => UserKind::User,
+            pb::UserKind::Admin => UserKind::Admin,
+            pb::UserKind::Host => UserKind::Host,
+            pb::UserKind::Gateway => UserKind::Gateway,
+            pb::UserKind::Monitor => UserKind::Monitor,
+        };
+        let pb::UserRecord { name, uid, gid, groups, root, .. } = record;
+        Self { name, kind, uid, gid, groups, root }
+    }
+
+    fn to_wire(&self) -> pb::UserRecord {
+        let Self { name, kind, uid, gid, groups, root } = self.clone();
+        let kind = match kind {
+            UserKind::User => pb::UserKind::User,
+            UserKind::Admin => pb::UserKind::Admin,
+            UserKind::Host => pb::UserKind::Host,
+            UserKind::Gateway => pb::UserKind::Gateway,
+            UserKind::Monitor => pb::UserKind::Monitor,
+        };
+        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0 }
+    }
+}
+
+/// The user as whom the cluster sees a client, and the cluster's access settings.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Identity {
+    /// Whom the cluster lets in.
+    pub mode: AccessMode,
+    /// `None` for a client without a token.
+    pub user: Option<User>,
+    /// The cluster's CA certificates in DER, the newest last. An open cluster has none.
+    pub authorities: Vec<Vec<u8>>,
+    /// Whether `/metrics` needs no token.
+    pub open_metrics: bool,
+    /// The hashes of the tokens of all users of the kind `Monitor`.
+    monitors: Vec<gfs_proto::access::Fingerprint>,
+}
+
+impl Identity {
+    /// Whether a token belongs to a user of the kind `Monitor`. Always false unless this client is a gateway or
+    /// administrator.
+    pub fn is_monitor(&self, token: &Token) -> bool {
+        self.monitors.contains(&token.hash())
+    }
+}
+
+/// Whom a cluster lets in, and who would be locked out by closing it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct AccessStatus {
+    /// Whom the cluster lets in.
+    pub mode: AccessMode,
+    /// Whether `/metrics` needs no token.
+    pub open_metrics: bool,
+    /// Whether clients exchange data with chunkservers without TLS.
+    pub plain_data: bool,
+    /// Whether the certificate authority is being replaced: the old and the new one are both trusted.
+    pub is_renewing: bool,
+    /// The masters, shadows and chunkservers.
+    pub servers: Vec<ServerAccess>,
+    /// Machines from which clients came without a token, the latest first.
+    pub strangers: Vec<Stranger>,
+    /// While the certificate authority is replaced: users who have not saved the new one with their token, or who
+    /// run a program that has not.
+    pub outdated_users: Vec<String>,
+}
+
+/// A server in the [`AccessStatus`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct ServerAccess {
+    /// For example `m1` or `s7`.
+    pub name: String,
+    /// Its `host:port`.
+    pub address: String,
+    /// Why the server would be locked out if the cluster were closed, or stopped trusting its old authority.
+    pub problem: Option<String>,
+    /// Whether other users of the server's machine can read its data directory.
+    pub readable_by_others: bool,
+}
+
+/// A machine from which clients came without a token.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Stranger {
+    /// Its address.
+    pub address: String,
+    /// The name of its last call.
+    pub last_call: String,
+    /// How many calls it has made.
+    pub calls: u64,
+    /// The time since its last call.
+    pub age: Duration,
+}
+
+/// A change of how a cluster is protected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum AccessChange {
+    /// Refuses everybody without credentials.
+    Close {
+        /// Whether `/metrics` still needs no token.
+        open_metrics: bool,
+        /// Close even if that locks out servers or clients that the [`AccessStatus`] names.
+        anyway: bool,
+    },
+    /// Like `Close`: locks out the clients that the [`AccessStatus`] names, but no server.
+    CloseDespiteClients {
+        /// Whether `/metrics` still needs no token.
+        open_metrics: bool,
+    },
+    /// Serves everybody again. Certificates and tokens stay.
+    Open,
+    /// Whether clients exchange data with chunkservers without TLS.
+    PlainData(bool),
+    /// Revokes all passes (the permits to read or write chunks). Clients that still have access fetch new ones.
+    RenewPasses,
+    /// Adds a new certificate authority beside the current one.
+    RenewAuthority,
+    /// Stops trusting the old authority, and ends all invitations. Waits until running programs know the new one.
+    FinishRenewal {
+        /// Finish even if that locks out servers or users that the [`AccessStatus`] names.
+        anyway: bool,
+    },
+    /// Like `FinishRenewal`: locks out the users that the [`AccessStatus`] names, but no server.
+    FinishRenewalDespiteClients,
+    /// Ends all invitations, and revokes the keys of chunkservers that are no members.
+    EndInvitations,
+}
+
+/// Sends a request of the service `Access`.
+macro_rules! ask {
+    ($core:ident.$call:ident($request:expr)) => {{
+        let request = &$request;
+        $core
+            .ask_leader($core.patience(), move |master: Master| {
+                let request = Clone::clone(request);
+                async move { unimplemented_to_not_upgraded(master.access().$call(request).await) }
+            })
+            .await
+    }};
+}
+
+impl Core {
+    pub(crate) async fn identify(&self, request: pb::IdentifyRequest) -> Result<pb::IdentifyReply> {
+        match ask!(self.identify(request)) {
+            // Masters that are too old for this call have no access control: report an open cluster.
+            Err(Error::NotUpgraded { .. }) => Ok(pb::IdentifyReply::default()),
+            answer => answer,
+        }
+    }
+
+    pub(crate) async fn identity(&self) -> Result<Identity> {
+        let reply = self.identify(pb::IdentifyRequest::default()).await?;
+        Ok(Identity {
+            mode: AccessMode::from_wire(reply.mode),
+            user: reply.user.map(User::from_wire),
+            authorities: reply.contact.unwrap_or_default().authorities.into_iter().map(Vec::from).collect(),
+            open_metrics: reply.open_metrics,
+            monitors: gfs_proto::access::Fingerprint::from_wire(&reply.monitors),
+        })
+    }
+
+    pub(crate) async fn certify_https(&self, public_key: &[u8], names: &[String]) -> Result<Vec<Vec<u8>>> {
+        let request =
+            pb::CertifyHttpsRequest { public_key: public_key.to_vec().into(), names: names.to_vec() };
+        Ok(ask!(self.certify_https(request))?.chain.into_iter().map(Vec::from).collect())
+    }
+
+    pub(crate) async fn access_status(&self) -> Result<AccessStatus> {
+        let reply = ask!(self.status(pb::AccessStatusRequest {}))?;
+        let servers = reply.servers.into_iter().map(|server| ServerAccess {
+            name: server.name,
+            address: server.address,
+            problem: Some(server.problem).filter(|problem| !problem.is_empty()),
+            readable_by_others: server.readable_by_others,
+        });
+        let strangers = reply.strangers.into_iter().map(|stranger| Stranger {
+            address: stranger.address,
+            last_call: stranger.last_call,
+            calls: stranger.calls,
+            age: Duration::from_millis(stranger.age_ms),
+        });
+        Ok(AccessStatus {
+            mode: AccessMode::from_wire(reply.mode),
+            open_metrics: reply.open_metrics,
+            plain_data: reply.plain_data,
+            is_renewing: reply.contact.is_some_and(|contact| contact.authorities.len() > 1),
+            servers: servers.collect(),
+            strangers: strangers.collect(),
+            outdated_users: reply.outdated_users,
+        })
+    }
+
+    pub(crate) async fn prepare_access(&self, proof: &[u8], servers: &[ServerId]) -> Result<()> {
+        let servers = servers.iter().map(|server| server.raw()).collect();
+        let reply = ask!(self.prepare(pb::PrepareAccessRequest { proof: proof.to_vec().into(), servers }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+
+    pub(crate) async fn change_access(&self, change: AccessChange) -> Result<()> {
+        let lock_out_clients = matches!(
+            change,
+            AccessChange::CloseDespiteClients { .. } | AccessChange::FinishRenewalDespiteClients
+        );
+        let (change, anyway) = match change {
+            AccessChange::Close { open_metrics, anyway } => {
+                (Change::Close(pb::CloseAccess { open_metrics }), anyway)
+            }
+            AccessChange::CloseDespiteClients { open_metrics } => {
+                (Change::Close(pb::CloseAccess { open_metrics }), false)
+            }
+            AccessChange::FinishRenewalDespiteClients => (Change::FinishRenewal(true), false),
+            AccessChange::EndInvitations => (Change::EndInvitations(true), false),
+            AccessChange::Open => (Change::Open(true), false),
+            AccessChange::PlainData(is_plain) => (Change::PlainData(is_plain), false),
+            AccessChange::RenewPasses => (Change::RenewPasses(true), false),
+            AccessChange::RenewAuthority => (Change::RenewAuthority(true), false),
+            AccessChange::FinishRenewal { anyway } => (Change::FinishRenewal(true), anyway),
+        };
+        let reply =
+            ask!(self.change(pb::ChangeAccessRequest { change: Some(change), anyway, lock_out_clients }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+
+    pub(crate) async fn add_user(&self, user: &User) -> Result<Token> {
+        self.put_user(pb::PutUserRequest { user: Some(user.to_wire()), ..Default::default() }).await
+    }
+
+    pub(crate) async fn replace_user(&self, user: &User) -> Result<Token> {
+        self.put_user(pb::PutUserRequest { user: Some(user.to_wire()), replace: true, ..Default::default() })
+            .await
+    }
+
+    /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.
+    async fn put_user(&self, request: pb::PutUserRequest) -> Result<Token> {
+        let token = Token::generate()?;
+        let token_hash = token.hash().to_bytes();
+        let reply = ask!(self.put_user(pb::PutUserRequest { token_hash, ..request }))?;
+        self.observe_rev(reply.rev);
+        Ok(token.with_contact(&reply.contact.unwrap_or_default()))
+    }
+
+    pub(crate) async fn remove_user(&self, name: &str) -> Result<()> {
+        let reply = ask!(self.remove_user(pb::RemoveUserRequest { name: name.to_owned() }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+
+    pub(crate) async fn list_users(&self) -> Result<Vec<User>> {
+        let mut users: Vec<User> = Vec::new();
+        loop {
+            let after = users.last().map(|user| user.name.clone()).unwrap_or_default();
+            let page = ask!(self.list_users(pb::ListUsersRequest { after }))?;
+            let is_last = !page.more || page.users.is_empty();
+            users.extend(page.users.into_iter().map(User::from_wire));
+            if is_last {
+                return Ok(users);
+            }
+        }
+    }
+
+    pub(crate) async fn invite_master(&self) -> Result<(Invitation, Duration)> {
+        self.invite(pb::InviteRequest { master: true, ..Default::default() }).await
+    }
+
+    pub(crate) async fn invite_chunkserver(&self) -> Result<(Invitation, Duration)> {
+        self.invite(pb::InviteRequest::default()).await
+    }
+
+    async fn invite(&self, request: pb::InviteRequest) -> Result<(Invitation, Duration)> {
+        let invitation = Invitation::generate()?;
+        let secret_hash = invitation.hash().to_bytes();
+        let reply = ask!(self.invite(pb::InviteRequest { secret_hash, ..request }))?;
+        let invitation = invitation.with_contact(&reply.contact.unwrap_or_default());
+        Ok((invitation, Duration::from_millis(reply.expires_in_ms)))
+    }
+
+    pub(crate) async fn revoke_server(&self, server: ServerId) -> Result<()> {
+        let reply = ask!(self.revoke(pb::RevokeServerRequest { server: server.raw() }))?;
+        self.observe_rev(reply.rev);
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! Checks the replicas of chunks, and accepts a partial replica after a loss (docs/develop/decisions/0020).
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::leader::Master;
+use gfs_proto::{Error, Result, pb};
+
+use crate::state::core::Core;
+
+/// Number of chunks on one page. Most files have fewer.
+const PAGE_CHUNKS: u32 = 1024;
+
+impl Core {
+    pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
+        let request = pb::CheckChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };
+        let ask = move |mut master: Master| async move { master.check_chunks(request).await };
+        let reply = self.ask_leader(self.patience(), ask).await?;
+        self.observe_rev(reply.rev);
+        Ok(reply)
+    }
+
+    pub(crate) async fn survey(
+        &self,
+        directory: EntryId,
+        after: Option<pb::SurveyCursor>,
+    ) -> Result<pb::SurveyReply> {
+        let request = pb::SurveyRequest { directory: directory.raw(), after };
+        let ask = move |master: Master| async move { master.servers().survey(request).await };
+        let reply = self.ask_upgraded_leader(ask).await?;
+        self.observe_rev(reply.rev);
+        Ok(reply)
+    }
+
+    pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
+        let request = pb::InspectChunkRequest { handle: handle.raw() };
+        let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
+        let reply = self.ask_leader(self.patience(), ask).await?;
+        self.observe_rev(reply.rev);
+        reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))
+    }
+
+    pub(crate) async fn set_min_replicas(&self, replicas: u32) -> Result<()> {
+        let change = |mut master: Master, request| {
+            let message = pb::SetMinReplicasRequest { request: Some(request), replicas };
+            async move { master.set_min_replicas(message).await }
+        };
+        self.change_and_observe(self.patience(), change).await
+    }
+
+    pub(crate) async fn accept_replica(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        server: ServerId,
+        given_up: &[ServerId],
+    ) -> Result<ChunkVersion> {
+        let given_up: Vec<u64> = given_up.iter().map(|server| server.raw()).collect();
+        let change = |mut master: Master, request| {
+            let message = pb::AcceptReplicaRequest {
+                request: Some(request),
+                handle: handle.raw(),
+                version: version.raw(),
+                server: server.raw(),
+                given_up: given_up.clone(),
+            };
+            async move { master.accept_replica(message).await }
+        };
+        let reply = self.sessions.change_once(self.patience(), change).await?;
+        self.observe_rev(reply.rev);
+        Ok(ChunkVersion::from_raw(reply.version))
+    }
+}

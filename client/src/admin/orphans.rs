@@ -1,0 +1,40 @@
+//! Chunks that the masters don't know, because their state was restored from an older copy
+//! (docs/develop/decisions/0026).
+
+use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::leader::Master;
+use gfs_proto::{Result, pb};
+
+use crate::state::core::Core;
+
+/// A chunk that chunkservers hold but the masters don't know.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Orphan {
+    /// The chunk's handle.
+    pub handle: ChunkHandle,
+    /// The chunkservers that hold a replica.
+    pub servers: Vec<ServerId>,
+}
+
+impl Core {
+    pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
+        let request = pb::ListOrphansRequest { after: after.raw() };
+        let ask = move |mut master: Master| async move { master.list_orphans(request).await };
+        let reply = self.ask_leader(self.patience(), ask).await?;
+        self.observe_rev(reply.rev);
+        let orphan = |orphan: pb::Orphan| Orphan {
+            handle: ChunkHandle::from_raw(orphan.handle),
+            servers: orphan.servers.into_iter().map(ServerId::from_raw).collect(),
+        };
+        Ok(reply.orphans.into_iter().map(orphan).collect())
+    }
+
+    pub(crate) async fn release_orphans(&self) -> Result<()> {
+        let change = |mut master: Master, request| {
+            let message = pb::ReleaseOrphansRequest { request: Some(request) };
+            async move { master.release_orphans(message).await }
+        };
+        self.change_and_observe(self.patience(), change).await
+    }
+}

@@ -1,0 +1,455 @@
+//! Finds chunks and their leases, and decides what to do when a mutation fails (GFS §3.1).
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
+use gfs_proto::leader::Master;
+use gfs_proto::link::Peer;
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result, Retry, pb};
+
+use crate::state::core::Core;
+use crate::state::file_state::FileState;
+use crate::state::location_cache::{Lease, Location};
+use crate::state::session::acquire_within;
+use crate::values::entry::{Chunk, ChunkPasses, Entry, Server};
+
+/// Number of chunks located with one request: the following ones will probably be needed too (GFS §2.4).
+const LOCATE_COUNT: u32 = 16;
+/// How many times one call may start again because another client has truncated the file.
+pub(crate) const CUTS_MAX: u32 = 16;
+
+/// The master's answer about the chunks of a file.
+#[derive(Debug)]
+pub(crate) struct LocatedChunks {
+    pub(crate) chunks: Vec<Chunk>,
+    pub(crate) chunk_count: u32,
+    pub(crate) passes: ChunkPasses,
+}
+
+impl Core {
+    /// Asks the master for chunks from `first` on, and caches the answer.
+    pub(crate) async fn locate_chunks(
+        &self,
+        file: &FileState,
+        first: ChunkIndex,
+        patience: Duration,
+    ) -> Result<LocatedChunks> {
+        let freshness = self.freshness(self.options.max_staleness);
+        let request = pb::LocateRequest {
+            file: file.id.raw(),
+            first: first.raw(),
+            count: LOCATE_COUNT,
+            freshness: Some(freshness),
+        };
+        let ask = |mut master: Master| async move { master.locate(request).await };
+        let mut reply = self.ask_master_with_freshness(freshness, patience, ask).await?;
+        self.observe_rev(reply.rev);
+        file.update_chunk_count(reply.chunk_count, reply.rev);
+        self.cache.avoid_slow(&reply.slow, self.now());
+        let passes = ChunkPasses::take_from(&mut reply.chunks);
+        let chunks: Vec<Chunk> = reply.chunks.into_iter().map(Chunk::from).collect();
+        for chunk in &chunks {
+            let location = Location::new(chunk, &passes);
+            self.cache.cache_location_if_confirmed(file.id, chunk.index, location, self.now());
+        }
+        Ok(LocatedChunks { chunks, chunk_count: reply.chunk_count, passes })
+    }
+
+    /// The lease of a chunk: from the cache, else from the master. If the file ends before this chunk, adds
+    /// the missing chunks, even if another client has removed them by truncating the file.
+    pub(crate) async fn lease_or_regrow_file(
+        &self,
+        file: &FileState,
+        index: ChunkIndex,
+        patience: Duration,
+    ) -> Result<Arc<Lease>> {
+        let began = self.now();
+        let left = || patience.saturating_sub(self.now().since(began));
+        for _ in 0..CUTS_MAX {
+            match self.lease_or_add_new_chunk(file, index, left()).await {
+                // The file is shorter than expected: count its chunks, then add the missing ones.
+                Err(Error::NotFound { .. } | Error::BadArgument { .. }) => {}
+                found => return found,
+            }
+            self.refresh_chunk_count(file, left()).await?;
+        }
+        self.lease_or_add_new_chunk(file, index, left()).await
+    }
+
+    /// The lease of a chunk: from the cache, else from the master. Adds the chunk if the file never had it. Fails with
+    /// [`Error::NotFound`] if the file is deleted, or another client's truncation has removed the chunk.
+    pub(crate) async fn lease_or_add_new_chunk(
+        &self,
+        file: &FileState,
+        index: ChunkIndex,
+        patience: Duration,
+    ) -> Result<Arc<Lease>> {
+        if let Some(lease) = self.cache.lease(file.id, index, self.now()) {
+            return Ok(lease);
+        }
+        let turn = file.lease_locks.lock_for(index).lock_owned();
+        let (_one_at_a_time, patience) = acquire_within(&*self.environment.clock, turn, patience).await?;
+        if let Some(lease) = self.cache.lease(file.id, index, self.now()) {
+            return Ok(lease);
+        }
+        match self.add_chunks(file, index, patience).await? {
+            Some(lease) => Ok(lease),
+            None => self.find_lease(file, index, None, None, patience).await,
+        }
+    }
+
+    /// Adds the missing chunks of a file up to this index. Returns `None` if the chunk exists already.
+    async fn add_chunks(
+        &self,
+        file: &FileState,
+        index: ChunkIndex,
+        patience: Duration,
+    ) -> Result<Option<Arc<Lease>>> {
+        let seen = || file.chunk_count();
+        if index.raw() < seen() {
+            return Ok(None);
+        }
+        let (_one_at_a_time, patience) =
+            acquire_within(&*self.environment.clock, file.add_chunk_lock.lock(), patience).await?;
+        if index.raw() > seen() {
+            // Other clients may have added the missing chunks, so count them first. Adding a chunk is
+            // expensive: it also grants a lease, and copies a chunk that is shared with a snapshot.
+            self.refresh_chunk_count(file, patience).await?;
+        }
+        while index.raw() >= seen() {
+            // If another client was faster, the master returns that client's chunk, maybe a later one (trap T10).
+            if let Some(lease) = self.add_chunk(file, seen(), patience).await?
+                && lease.index == index
+            {
+                return Ok(Some(lease));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The number of chunks of a file. Also caches the locations from `first` on, if this user may read the file.
+    pub(crate) async fn count_and_locate_chunks(&self, file: &FileState, first: ChunkIndex) -> Result<u32> {
+        match self.locate_chunks(file, first, self.patience()).await {
+            Err(Error::Denied { .. }) => {
+                self.refresh_chunk_count(file, self.patience()).await?;
+                Ok(file.chunk_count())
+            }
+            located => Ok(located?.chunk_count),
+        }
+    }
+
+    /// Asks how many chunks the file has now.
+    pub(crate) async fn refresh_chunk_count(&self, file: &FileState, patience: Duration) -> Result<()> {
+        let id = file.id.raw();
+        let ask = |mut master: Master| async move {
+            master.stat(pb::StatRequest { id, ..Default::default() }).await
+        };
+        let reply = self.ask_leader(patience, ask).await?;
+        self.observe_rev(reply.rev);
+        file.update_chunk_count(Entry::parse(reply.entry)?.chunk_count, reply.rev);
+        Ok(())
+    }
+
+    /// Drops a failed lease and asks the master for a new one, naming the server that failed.
+    pub(crate) async fn replace_failed_lease(
+        &self,
+        file: &FileState,
+        failed: &Lease,
+        server: Option<ServerId>,
+        patience: Duration,
+    ) -> Result<Arc<Lease>> {
+        self.cache.drop_lease(file.id, failed);
+        let turn = file.lease_locks.lock_for(failed.index).lock_owned();
+        let (_one_at_a_time, patience) = acquire_within(&*self.environment.clock, turn, patience).await?;
+        if let Some(lease) = self.cache.lease(file.id, failed.index, self.now()) {
+            return Ok(lease);
+        }
+        self.find_lease(file, failed.index, Some(failed), server, patience).await
+    }
+
+    /// Asks the master for the lease of a chunk. The master may have to make a new grant. `failed` is the
+    /// last lease, if a mutation has failed under it.
+    async fn find_lease(
+        &self,
+        file: &FileState,
+        index: ChunkIndex,
+        failed: Option<&Lease>,
+        failed_server: Option<ServerId>,
+        patience: Duration,
+    ) -> Result<Arc<Lease>> {
+        let mut request =
+            pb::FindLeaseRequest { file: file.id.raw(), index: index.raw(), ..Default::default() };
+        if let Some(failed) = failed {
+            request.handle = failed.handle.raw();
+            request.failed_version = failed.version.raw();
+            request.failed_server = failed_server.map_or(0, ServerId::raw);
+        }
+        let ask = |mut master: Master| {
+            let asked_at = self.now();
+            async move { master.find_lease(request).await.map(|response| response.map(|reply| (reply, asked_at))) }
+        };
+        let (reply, asked_at) = self.ask_leader(patience, ask).await?;
+        self.observe_rev(reply.rev);
+        self.cache_lease(file, index, reply.lease, asked_at)?
+            .ok_or_else(|| Error::internal("a master answered without a lease"))
+    }
+
+    /// Adds the chunk at index `count`. Returns `None` if the chunk exists already and has no lease now.
+    async fn add_chunk(
+        &self,
+        file: &FileState,
+        count: u32,
+        patience: Duration,
+    ) -> Result<Option<Arc<Lease>>> {
+        let id = file.id.raw();
+        let (reply, asked_at) = self
+            .sessions
+            .change_once(patience, |mut master, request| {
+                let message = pb::AddChunkRequest { request: Some(request), file: id, expected_count: count };
+                let asked_at = self.now();
+                async move {
+                    master.add_chunk(message).await.map(|response| response.map(|reply| (reply, asked_at)))
+                }
+            })
+            .await?;
+        self.observe_rev(reply.rev);
+        if reply.index < count {
+            return Err(Error::internal("a master added a chunk in the middle of a file"));
+        }
+        self.cache_lease(file, ChunkIndex::from_raw(reply.index), reply.lease, asked_at)
+    }
+
+    fn cache_lease(
+        &self,
+        file: &FileState,
+        index: ChunkIndex,
+        lease: Option<pb::Lease>,
+        asked_at: Moment,
+    ) -> Result<Option<Arc<Lease>>> {
+        file.raise_chunk_count_to_include(index);
+        let Some(lease) = lease else { return Ok(None) };
+        let Some(lease) = Lease::parse(index, lease, asked_at)?.map(Arc::new) else { return Ok(None) };
+        self.cache.put_lease_and_location(file.id, &lease, self.now());
+        Ok(Some(lease))
+    }
+
+    /// The order in which data is pushed through the members of a lease. Unresponsive servers come last: the
+    /// server before them in the chain then reports whether it can reach them.
+    pub(crate) fn push_order(&self, lease: &Lease) -> Vec<Peer> {
+        let servers = shuffle_by_seed(&lease.replicas, self.seed ^ lease.handle.raw());
+        let host = self.options.host.as_deref().unwrap_or_default();
+        let mut chain = chain_by_distance(host, servers);
+        self.cache.move_avoided_last(&mut chain, self.now());
+        chain.iter().map(Server::to_peer).collect()
+    }
+
+    /// Converts the error of a push. If the first server of the chain did not answer, the new error names it: a
+    /// plain `Unavailable` would make the caller report the primary to the master as failed.
+    pub(crate) fn blame_first_in_chain(&self, lease: &Lease, chain: &[Peer], error: Error) -> Error {
+        match (error, chain.first()) {
+            (Error::Unavailable { .. }, Some(first)) if first.server != lease.primary.server => {
+                self.cache.avoid(first.server, self.now());
+                Error::MemberFailed { handle: lease.handle, server: first.server }
+            }
+            (error, _) => error,
+        }
+    }
+
+    /// The order in which the replicas of a chunk are read. Replicas on the same host come first,
+    /// unresponsive servers last. The order of the others is random, but fixed for each chunk, so that one
+    /// server's read-ahead serves a whole stream.
+    pub(crate) fn read_order(&self, handle: ChunkHandle, replicas: &[Server]) -> Vec<Server> {
+        let mut servers = shuffle_by_seed(replicas, self.seed ^ handle.raw());
+        if let Some(host) = &self.options.host {
+            servers.sort_by_key(|server| server.host() != host);
+        }
+        self.cache.move_avoided_last(&mut servers, self.now());
+        servers
+    }
+}
+
+impl Server {
+    pub(crate) fn to_peer(&self) -> Peer {
+        Peer { server: self.id, address: self.address.clone() }
+    }
+    pub(crate) fn host(&self) -> &str {
+        self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
+    }
+}
+
+impl Lease {
+    /// Parses the answer to a request that was sent at `asked_at`; `None` if there is no lease.
+    pub(crate) fn parse(index: ChunkIndex, lease: pb::Lease, asked_at: Moment) -> Result<Option<Self>> {
+        if lease.primary == 0 {
+            return Ok(None);
+        }
+        let replicas: Vec<Server> = lease.replicas.into_iter().map(Server::from).collect();
+        let primary = replicas
+            .iter()
+            .find(|replica| replica.id.raw() == lease.primary)
+            .map(Server::to_peer)
+            .ok_or_else(|| Error::internal("a lease's primary is not among its replicas"))?;
+        let handle = ChunkHandle::from_raw(lease.handle);
+        let version = ChunkVersion::from_raw(lease.version);
+        let ends = asked_at.plus(Duration::from_millis(lease.remaining_ms));
+        let (decisions, passes) = (lease.decisions, lease.passes.into());
+        Ok(Some(Self { index, handle, version, primary, replicas, ends, decisions, passes }))
+    }
+}
+
+impl Location {
+    pub(crate) fn new(chunk: &Chunk, passes: &ChunkPasses) -> Self {
+        let lacks_some = chunk.replicas.len() < chunk.members as usize;
+        let Chunk { handle, version, .. } = *chunk;
+        Self { handle, version, replicas: chunk.replicas.clone(), lacks_some, passes: passes.of(handle) }
+    }
+}
+
+fn shuffle_by_seed(servers: &[Server], seed: u64) -> Vec<Server> {
+    let mut servers = servers.to_vec();
+    servers.sort_by_key(|server| scramble_bits(scramble_bits(seed) ^ server.id.raw()));
+    servers
+}
+
+/// Scatters the bits of a number (splitmix64).
+fn scramble_bits(number: u64) -> u64 {
+    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
+}
+
+/// Orders servers into a chain: each server forwards to the closest one that does not have the data yet (GFS
+/// §3.2). Among equally close servers the given order is kept.
+pub(crate) fn chain_by_distance(from_host: &str, mut servers: Vec<Server>) -> Vec<Server> {
+    let mut chain: Vec<Server> = Vec::with_capacity(servers.len());
+    loop {
+        let (host, rack) = match chain.last() {
+            Some(last) => (last.host(), last.rack.as_str()),
+            None => (from_host, ""),
+        };
+        let closest = servers.iter().enumerate().min_by_key(|(_, server)| distance(host, rack, server));
+        let Some((at, _)) = closest else { return chain };
+        chain.push(servers.remove(at));
+    }
+}
+
+/// Distance to a server, estimated from addresses (GFS §3.2). The same host is closest, then the same rack,
+/// then the address with the fewest differing bits.
+fn distance(host: &str, rack: &str, to: &Server) -> u32 {
+    if host == to.host() {
+        return 0;
+    }
+    if !rack.is_empty() && rack == to.rack {
+        return 1;
+    }
+    match (host.parse::<Ipv4Addr>(), to.host().parse::<Ipv4Addr>()) {
+        (Ok(here), Ok(there)) => 34 - (here.to_bits() ^ there.to_bits()).leading_zeros(),
+        _ => 35,
+    }
+}
+
+/// What to do after a mutation has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RetryStep {
+    /// Give up: a repeat would fail, too.
+    Fail,
+    /// Push the data again, then repeat the mutation.
+    PushAgain,
+    /// Repeat the mutation under the same lease after a pause.
+    Wait,
+    /// Ask the master for a new lease, name the server that failed, then repeat the mutation.
+    NewLease(Option<ServerId>),
+    /// The chunk is sealed: go to the next one.
+    NextChunk,
+}
+
+/// Decides what to do after an error of a mutation sent to `primary`.
+#[expect(clippy::wildcard_enum_match_arm, reason = "Error::retry decides; these are the exceptions")]
+pub(crate) fn retry_step_after(error: &Error, primary: ServerId) -> RetryStep {
+    match error {
+        Error::MemberFailed { server, .. } => RetryStep::NewLease(Some(*server)),
+        // No answer: the primary itself is the suspect.
+        Error::Unavailable { .. } => RetryStep::NewLease(Some(primary)),
+        // The disk will stay full: the master has to choose other members.
+        Error::DiskFull { server } => RetryStep::NewLease(Some(*server)),
+        Error::Busy { .. } => RetryStep::Wait,
+        // The address now belongs to a server of another cluster: ask the master again.
+        Error::WrongCluster { .. } => RetryStep::NewLease(None),
+        other => match other.retry() {
+            Retry::Never => RetryStep::Fail,
+            Retry::PushAgain => RetryStep::PushAgain,
+            Retry::NextChunk => RetryStep::NextChunk,
+            Retry::Refresh | Retry::OtherReplica | Retry::OtherMaster | Retry::Later => {
+                RetryStep::NewLease(None)
+            }
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gfs_proto::id::DataId;
+
+    fn server(id: u64, address: &str, rack: &str) -> Server {
+        Server { id: ServerId::from_raw(id), address: address.into(), rack: rack.into() }
+    }
+    fn ids(servers: &[Server]) -> Vec<u64> {
+        servers.iter().map(|server| server.id.raw()).collect()
+    }
+
+    #[test]
+    fn chain_goes_to_the_closest_server_next() {
+        let servers = vec![
+            server(1, "10.1.0.1:1", "a"),
+            server(2, "10.0.0.9:1", "b"),
+            server(3, "10.1.0.2:1", "a"),
+            server(4, "10.0.0.5:1", "c"),
+        ];
+        assert_eq!(ids(&chain_by_distance("10.0.0.5", servers.clone())), [4, 2, 1, 3]);
+        assert_eq!(ids(&chain_by_distance("10.1.0.2", servers.clone())), [3, 1, 2, 4]);
+        assert_eq!(ids(&chain_by_distance("", servers))[0], 1, "without a host the given order decides");
+        assert!(chain_by_distance("x", Vec::new()).is_empty());
+    }
+
+    #[test]
+    fn replica_order_is_random_but_fixed_for_a_chunk() {
+        let servers = [server(1, "a:1", ""), server(2, "b:1", ""), server(3, "c:1", "")];
+        let orders: std::collections::BTreeSet<Vec<u64>> =
+            (0..200).map(|seed| ids(&shuffle_by_seed(&servers, seed))).collect();
+        assert_eq!(orders.len(), 6);
+        let mut turned = servers.clone();
+        turned.rotate_left(1);
+        assert_eq!(shuffle_by_seed(&servers, 5), shuffle_by_seed(&turned, 5));
+    }
+
+    #[test]
+    fn mutation_errors_decide_the_next_step() {
+        let (primary, member) = (ServerId::from_raw(1), ServerId::from_raw(2));
+        let handle = ChunkHandle::from_raw(5);
+        let version = ChunkVersion::from_raw(6);
+        for (error, step) in [
+            (Error::unavailable("x"), RetryStep::NewLease(Some(primary))),
+            (Error::MemberFailed { handle, server: member }, RetryStep::NewLease(Some(member))),
+            (Error::DiskFull { server: member }, RetryStep::NewLease(Some(member))),
+            (Error::NotPrimary { handle, version }, RetryStep::NewLease(None)),
+            (Error::PassRefused { handle }, RetryStep::NewLease(None)),
+            (
+                Error::VersionMismatch { handle, asked: version, here: version.next() },
+                RetryStep::NewLease(None),
+            ),
+            (Error::NotValidated { handle, damaged: false }, RetryStep::NewLease(None)),
+            (Error::DataUnknown { data: DataId::from_bytes([0; 16]) }, RetryStep::PushAgain),
+            (Error::Busy { what: "buffer".into() }, RetryStep::Wait),
+            (Error::Sealed { handle }, RetryStep::NextChunk),
+            (Error::WrongCluster { ours: "a".into(), theirs: "b".into() }, RetryStep::NewLease(None)),
+            (Error::bad_argument("x"), RetryStep::Fail),
+        ] {
+            assert_eq!(retry_step_after(&error, primary), step, "{error}");
+        }
+    }
+}

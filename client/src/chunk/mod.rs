@@ -1,0 +1,8 @@
+//! One chunk at a time: where it is, who has its lease, and the requests to its chunkservers, with their retries.
+//!
+//! May use: `values`, `state`.
+
+pub(crate) mod leases;
+pub(crate) mod mutations;
+pub(crate) mod passes;
+pub(crate) mod read_failover;

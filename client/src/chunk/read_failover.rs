@@ -1,0 +1,345 @@
+//! Reads one piece of a chunk: tries the nearest replica first, verifies every byte, and tries the next replica after
+//! any error (GFS §2.4).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion};
+use gfs_proto::leader::Master;
+use gfs_proto::link::{Range, ReadOptions};
+use gfs_proto::{Error, Result, Retry, pb};
+
+use crate::state::core::Core;
+use crate::state::file_state::{FileEnd, FileState};
+use crate::state::location_cache::Location;
+use crate::values::entry::Server;
+
+/// How long a read waits for one replica before it tries the next one. If a replica was too slow, this time
+/// is doubled for the next round through all replicas.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// If all replicas refuse a read for longer than this, the reader requests a new grant. Shorter refusals are
+/// usually caused by a late heartbeat.
+const PRIMARY_AFTER: Duration = Duration::from_millis(500);
+/// How long a reader waits for a new grant before it tries the replicas again.
+const PRIMARY_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A range of bytes within one chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Piece {
+    pub(crate) index: ChunkIndex,
+    pub(crate) within: u32,
+    pub(crate) length: u32,
+}
+
+/// Number of bytes at the start of a chunk that are known to be acknowledged.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct AcknowledgedBytes {
+    pub(crate) bytes: u32,
+    /// The chunk with these bytes. A truncation or a copy on write may have replaced it in the file since.
+    pub(crate) handle: ChunkHandle,
+}
+
+impl AcknowledgedBytes {
+    /// The acknowledged bytes of chunk `index`, derived from the file's known end; 0 unless the end is in that chunk.
+    pub(crate) fn from_end(core: &Core, end: FileEnd, index: ChunkIndex) -> Self {
+        let bytes = end.length.saturating_sub(core.chunk_bytes.start_of(index).raw());
+        if end.index == index {
+            Self { bytes: u32::try_from(bytes).unwrap_or(0), handle: end.handle }
+        } else {
+            Self::default()
+        }
+    }
+    fn in_chunk(self, handle: ChunkHandle) -> u32 {
+        if self.handle == handle { self.bytes } else { 0 }
+    }
+}
+
+/// A replica's answer for a piece.
+pub(crate) struct PieceReply {
+    /// All committed bytes of the piece.
+    pub(crate) bytes: Bytes,
+    pub(crate) committed_length: u32,
+    /// Whether the chunk takes no more appends.
+    pub(crate) sealed: bool,
+    /// The handle of the chunk that was read.
+    pub(crate) handle: ChunkHandle,
+}
+
+/// What the replicas of a chunk have answered in one round, in which each is asked once.
+struct ReplicaRound {
+    last_error: Error,
+    /// Whether all replicas refused with a permanent error.
+    all_refused: bool,
+    all_damaged: bool,
+    /// Whether a replica timed out. A longer timeout helps with a slow server, but not with a dead one.
+    any_slow: bool,
+}
+
+impl ReplicaRound {
+    /// `has_replicas` says whether there is a replica to ask.
+    fn new(location: &Location, has_replicas: bool) -> Self {
+        Self {
+            last_error: Error::NoReplica { handle: location.handle },
+            all_refused: has_replicas,
+            // A member that is down may have an undamaged replica.
+            all_damaged: has_replicas && !location.lacks_some,
+            any_slow: false,
+        }
+    }
+    fn add_failure(&mut self, error: Error, was_slow: bool) {
+        // If the address now belongs to a server of another cluster, its refusal says nothing about the chunk.
+        self.all_refused &= error.retry() == Retry::Never && !matches!(error, Error::WrongCluster { .. });
+        self.all_damaged &= error.is_damage();
+        self.any_slow |= was_slow;
+        self.last_error = error;
+    }
+}
+
+/// What a read has learned from its failed rounds.
+struct ReadRetries {
+    is_first_round: bool,
+    /// How long to wait for one replica.
+    timeout: Duration,
+    /// Set if all replicas were damaged in the last round. The read goes on, because a replica may be repaired.
+    damage: Option<Error>,
+}
+
+/// The next step of a read after all replicas have failed. The error is the last one of that round.
+#[derive(PartialEq, Debug)]
+enum AfterRound {
+    RepeatAtOnce,
+    RepeatAfterPause(Error),
+    Fail(Error),
+}
+
+impl ReadRetries {
+    fn new() -> Self {
+        Self { is_first_round: true, timeout: ANSWER_TIMEOUT, damage: None }
+    }
+    fn decide_after(&mut self, round: ReplicaRound, time_left: Duration) -> AfterRound {
+        if round.all_damaged {
+            self.damage = Some(round.last_error.clone());
+        } else if !time_left.is_zero() {
+            // Forget the damage error of an earlier round, but not if this round merely ran out of time.
+            self.damage = None;
+        }
+        if round.any_slow {
+            self.timeout = self.timeout.saturating_mul(2);
+        }
+        match std::mem::take(&mut self.is_first_round) {
+            // Often only the cached location was outdated.
+            true => AfterRound::RepeatAtOnce,
+            false if round.all_refused => AfterRound::Fail(round.last_error),
+            false => AfterRound::RepeatAfterPause(round.last_error),
+        }
+    }
+    /// The error to report: instead of a timeout, the damage error if all replicas were damaged.
+    fn final_error(&mut self, error: Error) -> Error {
+        self.damage.take().filter(|_| matches!(error, Error::DeadlineExceeded { .. })).unwrap_or(error)
+    }
+}
+
+/// Tries one replica after another until one answers, and locates the chunk again after each round. A replica
+/// that has fewer bytes than are known to be acknowledged is outdated and not used.
+pub(crate) async fn read_piece(
+    core: &Core,
+    file: &FileState,
+    piece: Piece,
+    known: AcknowledgedBytes,
+) -> Result<PieceReply> {
+    let mut backoff = core.backoff();
+    let began = core.now();
+    let mut retries = ReadRetries::new();
+    loop {
+        let located = chunk_location(core, file, piece.index, backoff.remaining()).await;
+        let location = located.map_err(|error| retries.final_error(error))?;
+        let is_new = location.version == ChunkVersion::NONE;
+        let known = known.in_chunk(location.handle);
+        if is_new && known == 0 {
+            // The chunk never had a confirmed grant, so no data in it was ever acknowledged.
+            let handle = location.handle;
+            return Ok(PieceReply { bytes: Bytes::new(), committed_length: 0, sealed: false, handle });
+        }
+        // The chunk has acknowledged bytes, so a location without a confirmed grant is outdated: skip it.
+        let replicas = if is_new { &[][..] } else { &location.replicas };
+        let mut round = ReplicaRound::new(&location, !replicas.is_empty());
+        for replica in core.read_order(location.handle, replicas) {
+            let patience = retries.timeout.min(backoff.remaining());
+            let asked_at = core.now();
+            let error = match read_from_replica(core, &replica, &location, piece, known, patience).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            tracing::debug!(handle = %location.handle, server = %replica.id, %error, "can't read from replica");
+            if matches!(error, Error::Unavailable { .. }) {
+                core.cache.avoid(replica.id, core.now());
+            }
+            let took = core.now().since(asked_at);
+            // A read outlasts its timeout only while the server sends keepalives. Don't count that time.
+            backoff.extend_deadline(took.saturating_sub(patience));
+            round.add_failure(error, took >= patience);
+        }
+        core.cache.drop_location(file.id, piece.index, &location);
+        match retries.decide_after(round, backoff.remaining()) {
+            AfterRound::RepeatAtOnce => {}
+            AfterRound::RepeatAfterPause(last) => {
+                if matches!(last, Error::NotValidated { .. }) && core.now().since(began) >= PRIMARY_AFTER {
+                    request_new_grant(core, file, piece.index, &location, backoff.remaining()).await;
+                }
+                backoff.pause(&last).await.map_err(|error| retries.final_error(error))?;
+            }
+            AfterRound::Fail(error) => return Err(error),
+        }
+        retries.timeout = retries.timeout.min(core.patience().max(ANSWER_TIMEOUT));
+    }
+}
+
+/// Asks the master for a new grant, to unblock reads. A replica that doesn't know how much of its data is
+/// committed must ask the primary before it serves reads. If the primary is down or has restarted, only a new
+/// grant helps.
+async fn request_new_grant(
+    core: &Core,
+    file: &FileState,
+    index: ChunkIndex,
+    location: &Location,
+    patience: Duration,
+) {
+    let request = pb::FindLeaseRequest {
+        file: file.id.raw(),
+        index: index.raw(),
+        handle: location.handle.raw(),
+        failed_version: location.version.raw(),
+        failed_server: 0,
+        reads: true,
+    };
+    let ask = |mut master: Master| async move { master.find_lease(request).await };
+    if let Err(error) = core.ask_leader(patience.min(PRIMARY_PATIENCE), ask).await {
+        tracing::debug!(file = %file.id, %index, %error, "no primary available to confirm committed data");
+    }
+}
+
+/// The location of a chunk: from the cache, else from the master.
+async fn chunk_location(
+    core: &Core,
+    file: &FileState,
+    index: ChunkIndex,
+    patience: Duration,
+) -> Result<Arc<Location>> {
+    if let Some(location) = core.cache.location(file.id, index, core.now()) {
+        return Ok(location);
+    }
+    let located = core.locate_chunks(file, index, patience).await?;
+    located
+        .chunks
+        .iter()
+        .find(|chunk| chunk.index == index)
+        .map(|chunk| Arc::new(Location::new(chunk, &located.passes)))
+        .ok_or_else(|| Error::NotFound { what: format!("chunk {index} of file {}", file.id) })
+}
+
+/// Reads from one replica. If the checksums don't match, reads again and lets the server verify its data.
+async fn read_from_replica(
+    core: &Core,
+    replica: &Server,
+    location: &Location,
+    piece: Piece,
+    known: u32,
+    patience: Duration,
+) -> Result<PieceReply> {
+    let peer = replica.to_peer();
+    let range = Range {
+        handle: location.handle,
+        version: location.version,
+        offset: piece.within,
+        length: piece.length,
+    };
+    let max_age = core.options.max_staleness;
+    let links = core.links.showing(&location.passes);
+    let mut reply = links.read(&peer, &range, ReadOptions { verify: false, max_age }, patience).await;
+    if matches!(reply, Err(Error::Corrupt { .. })) {
+        // Damage in transit, damage on the disk, or a concurrent write can cause the mismatch. The server's
+        // own check shows which one it was (trap T49).
+        reply = links.read(&peer, &range, ReadOptions { verify: true, max_age }, patience).await;
+    }
+    let reply = reply?;
+    let there = reply.committed_length.saturating_sub(piece.within).min(piece.length);
+    if reply.committed_length < known || reply.bytes.len() < there as usize {
+        return Err(Error::unavailable(format!(
+            "{} on {} returned {} bytes at {}, its committed length is {}",
+            location.handle,
+            replica.id,
+            reply.bytes.len(),
+            piece.within,
+            reply.committed_length,
+        )));
+    }
+    Ok(PieceReply {
+        bytes: reply.bytes,
+        committed_length: reply.committed_length,
+        sealed: reply.sealed,
+        handle: location.handle,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HANDLE: ChunkHandle = ChunkHandle::from_raw(1);
+    const DAMAGE: Error = Error::Corrupt { handle: HANDLE, block: 0 };
+
+    fn round(errors: &[Error], lacks_some: bool) -> ReplicaRound {
+        let location = Location {
+            handle: HANDLE,
+            version: ChunkVersion::from_raw(1),
+            replicas: Vec::new(),
+            lacks_some,
+            passes: Default::default(),
+        };
+        let mut round = ReplicaRound::new(&location, !errors.is_empty());
+        for error in errors {
+            round.add_failure(error.clone(), false);
+        }
+        round
+    }
+
+    #[test]
+    fn read_fails_only_if_all_replicas_refuse_again() {
+        let refusal = Error::bad_argument("no");
+        let elsewhere = Error::WrongCluster { ours: "a".into(), theirs: "b".into() };
+        let mut retries = ReadRetries::new();
+        let mut decide = |errors: &[Error]| retries.decide_after(round(errors, false), Duration::MAX);
+        assert_eq!(decide(std::slice::from_ref(&refusal)), AfterRound::RepeatAtOnce);
+        assert_eq!(decide(&[]), AfterRound::RepeatAfterPause(Error::NoReplica { handle: HANDLE }));
+        assert_eq!(decide(&[elsewhere, refusal.clone()]), AfterRound::RepeatAfterPause(refusal.clone()));
+        assert_eq!(decide(std::slice::from_ref(&refusal)), AfterRound::Fail(refusal));
+    }
+
+    #[test]
+    fn damage_is_reported_only_if_all_replicas_have_it() {
+        let late = Error::DeadlineExceeded { waited_ms: 1, last: String::new() };
+        let silent = || round(&[Error::unavailable("x")], false);
+        let after = |last: ReplicaRound, time_left| {
+            let mut retries = ReadRetries::new();
+            retries.decide_after(round(&[DAMAGE], false), Duration::MAX);
+            retries.decide_after(last, time_left);
+            retries.final_error(late.clone())
+        };
+        assert_eq!(after(round(&[DAMAGE, DAMAGE], false), Duration::MAX), DAMAGE);
+        assert_eq!(after(round(&[DAMAGE], true), Duration::MAX), late, "a member is down");
+        assert_eq!(after(silent(), Duration::MAX), late);
+        assert_eq!(after(silent(), Duration::ZERO), DAMAGE, "the last round had no time");
+    }
+
+    #[test]
+    fn only_a_slow_replica_doubles_the_timeout() {
+        let mut retries = ReadRetries::new();
+        for (was_slow, timeout) in [(false, ANSWER_TIMEOUT), (true, 2 * ANSWER_TIMEOUT)] {
+            let mut round = round(&[DAMAGE], false);
+            round.add_failure(Error::unavailable("x"), was_slow);
+            retries.decide_after(round, Duration::MAX);
+            assert_eq!(retries.timeout, timeout);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Makes a connection to a cluster and ends it: finds a token, logs in, and starts the background tasks.
+//!
+//! May use: `values`, `state`, `file`.
+
+pub(crate) mod login;
+pub(crate) mod open_and_close;
+pub mod tokens;

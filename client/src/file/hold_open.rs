@@ -1,0 +1,111 @@
+//! Files that a program holds open: they can be read and written even after their last name is deleted.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use gfs_proto::id::EntryId;
+use gfs_proto::leader::Files;
+use gfs_proto::{Error, Result, pb};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::file::open_file::OpenFile;
+use crate::state::core::Core;
+use crate::state::session::acquire_within;
+
+/// Maximum attempts to hold a file. An attempt is repeated if the client's session changed during it.
+const ATTEMPTS: u32 = 3;
+
+/// Keeps a file at the masters until it is dropped, or until the client's session ends.
+#[derive(Debug)]
+pub(crate) struct HoldGuard {
+    id: EntryId,
+    /// `None` after the file was released explicitly.
+    core: Option<Arc<Core>>,
+}
+
+impl HoldGuard {
+    /// Drops the guard. If that ends the last hold of the file, waits until the masters know this.
+    pub(crate) async fn release(self: Arc<Self>) -> Result<()> {
+        let Some(mut guard) = Arc::into_inner(self) else { return Ok(()) };
+        match guard.core.take() {
+            Some(core) if core.holds.decrement(guard.id) => request_release(&core, guard.id).await,
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+impl Drop for HoldGuard {
+    fn drop(&mut self) {
+        let id = self.id;
+        let Some(core) = self.core.take().filter(|core| core.holds.decrement(id)) else { return };
+        // Without a tokio runtime the program is ending. The masters release the file when the session expires.
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(async move {
+                if let Err(error) = request_release(&core, id).await {
+                    tracing::debug!(%id, %error, "can't release a file: it is kept until the session ends");
+                }
+            });
+        }
+    }
+}
+
+impl OpenFile {
+    /// Keeps this file readable and writable until the result is dropped, even if its last name is deleted.
+    pub(crate) async fn hold(&self) -> Result<Arc<HoldGuard>> {
+        let core = &self.core;
+        let id = self.id();
+        let turn = core.holds.turns.lock_for(id).lock_owned();
+        let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.patience()).await?;
+        if !core.holds.contains(id) {
+            request_hold(core, id).await?;
+        }
+        core.holds.increment(id);
+        Ok(Arc::new(HoldGuard { id, core: Some(core.clone()) }))
+    }
+}
+
+/// Asks the masters to keep a file as long as this client's session exists.
+async fn request_hold(core: &Core, id: EntryId) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        let session = AtomicU64::new(0);
+        let call = |mut files: Files, request: Option<pb::RequestId>| {
+            session.store(request.map_or(0, |request| request.client), Ordering::Relaxed);
+            async move { files.hold(pb::HoldRequest { request, file: id.raw() }).await }
+        };
+        core.attributes_from_reply(core.change_via_files_service(core.patience(), call).await?)?;
+        if core.sessions.is_current(session.into_inner()) {
+            return Ok(());
+        }
+    }
+    Err(Error::unavailable("can't hold the file open: the client's session ended during each attempt"))
+}
+
+async fn request_release(core: &Arc<Core>, id: EntryId) -> Result<()> {
+    let turn = core.holds.turns.lock_for(id).lock_owned();
+    let (_one_at_a_time, _) = acquire_within(&*core.environment.clock, turn, core.patience()).await?;
+    if core.holds.contains(id) {
+        // Meanwhile another call has asked to hold the file: don't release it.
+        return Ok(());
+    }
+    let call = |mut files: Files, request| async move {
+        files.release(pb::HoldRequest { request, file: id.raw() }).await
+    };
+    let reply = core.change_via_files_service(core.patience(), call).await?;
+    core.observe_rev(reply.rev);
+    Ok(())
+}
+
+/// Holds all files again in each new session, because holds end with their session.
+pub(crate) async fn renew_holds(core: Weak<Core>, mut sessions: watch::Receiver<std::time::Duration>) {
+    while sessions.changed().await.is_ok() {
+        let Some(core) = core.upgrade() else { return };
+        for id in core.holds.ids() {
+            if core.holds.contains(id)
+                && let Err(error) = request_hold(&core, id).await
+            {
+                tracing::warn!(%id, %error, "can't hold an open file: if it is deleted, its content is lost");
+            }
+        }
+    }
+}

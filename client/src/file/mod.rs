@@ -1,0 +1,12 @@
+//! The calls on one open file. They cut its bytes into pieces for single chunks.
+//!
+//! May use: `values`, `state`, `namespace`, `chunk`.
+
+pub(crate) mod hold_open;
+pub(crate) mod length;
+pub(crate) mod open_file;
+pub(crate) mod read;
+pub(crate) mod record_append;
+pub(crate) mod truncate;
+pub(crate) mod unpadded_append;
+pub(crate) mod write;

@@ -1,0 +1,166 @@
+//! Record append: the record is written whole, exactly once, at an offset that the system chooses (GFS §3.3).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gfs_proto::frame::Payload;
+use gfs_proto::id::{ChunkIndex, RequestId};
+use gfs_proto::outcome::mark_in_doubt;
+use gfs_proto::pb::MutationKind;
+use gfs_proto::{Error, Result};
+
+use crate::chunk::leases::CUTS_MAX;
+use crate::chunk::mutations::{PendingMutation, UnsyncedMutations};
+use crate::file::open_file::OpenFile;
+use crate::state::location_cache::Lease;
+use crate::state::session::acquire_within;
+use crate::values::client_options::Durability;
+
+/// Whether a record was written before its chunk was sealed.
+pub(crate) enum AppendOutcome {
+    /// The record was written, at this offset.
+    WrittenAt(u32),
+    /// The record was not written, and never will be.
+    NotWritten,
+}
+
+impl OpenFile {
+    /// Appends one record whole and exactly once, at an offset that the system chooses (GFS §3.3). Returns
+    /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
+    /// same time. Don't mix appends with writes at offsets in one file.
+    pub(crate) async fn append(&self, record: Bytes) -> Result<u64> {
+        let limit = self.core.chunk_bytes.record_bytes_max();
+        if record.len() > limit as usize {
+            let size = record.len() as u64;
+            return Err(Error::TooLarge { what: "record".into(), size, limit: limit.into() });
+        }
+        if record.is_empty() {
+            return Err(Error::bad_argument("the record is empty"));
+        }
+        let length = u64::from(u32::try_from(record.len()).unwrap_or(u32::MAX));
+        let payload = Payload::new(0, record);
+        let durability = self.core.options.durability;
+        let request = self.core.sessions.begin_data_request().await?;
+        let mut index = self.chunk_to_try_first().await?;
+        let mut cuts = 0;
+        loop {
+            let mut queue = UnsyncedMutations::new(index);
+            let unit = PendingMutation::new(
+                request.clone(),
+                MutationKind::Append,
+                payload.clone(),
+                durability.into(),
+            );
+            let sealed = match queue.commit(&self.core, &self.state, unit).await {
+                Ok(reply) => {
+                    self.state.add_write(index, queue.grant().handle, reply.committed_length);
+                    return Ok(self.record_append_and_get_offset(&queue, reply.offset, length));
+                }
+                Err(error @ Error::Sealed { .. }) => error,
+                Err(Error::NotFound { .. }) if index.raw() >= self.state.chunk_count() && cuts < CUTS_MAX => {
+                    // Another client has truncated the file. If an earlier attempt had written the record, it
+                    // was cut off too: append it at the new end.
+                    cuts += 1;
+                    index = self.chunk_to_try_first().await?;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            // Guard next_without_asking: an earlier attempt may have written the record into this chunk, so
+            // ask its primary before trying the next chunk.
+            let outcome = self.ask_append_outcome(index, request.id(), &sealed).await;
+            match outcome.inspect_err(|_| mark_in_doubt())? {
+                AppendOutcome::WrittenAt(offset) => {
+                    return Ok(self.record_append_and_get_offset(&queue, offset, length));
+                }
+                AppendOutcome::NotWritten => index = self.find_or_add_chunk_after(index).await?,
+            }
+        }
+    }
+
+    /// Notes the new end of the file after an append, and returns the offset of the record.
+    pub(crate) fn record_append_and_get_offset(
+        &self,
+        queue: &UnsyncedMutations,
+        within: u32,
+        length: u64,
+    ) -> u64 {
+        let offset = self.core.chunk_bytes.start_of(queue.index).raw() + u64::from(within);
+        self.state.update_end(queue.file_end_at(offset + length));
+        if self.core.options.durability == Durability::Replicated {
+            self.state.unsynced.lock().add_write(queue.index, queue.grant());
+        }
+        offset
+    }
+
+    /// The chunk to try first: the last known chunk if this client has its lease, else the master's last chunk.
+    async fn chunk_to_try_first(&self) -> Result<ChunkIndex> {
+        let seen = self.state.chunk_count();
+        let last = ChunkIndex::from_raw(seen.saturating_sub(1));
+        if self.core.cache.lease(self.state.id, last, self.core.now()).is_some() {
+            // If the file has a newer chunk, this one is sealed, and its primary refuses the append.
+            return Ok(last);
+        }
+        let count = self.core.count_and_locate_chunks(&self.state, last).await?;
+        Ok(ChunkIndex::from_raw(count.saturating_sub(1)))
+    }
+
+    /// The chunk in which an append is tried after a sealed one: the last of the file, or a new one.
+    ///
+    /// When many appenders reach the end of a chunk, one of them asks the master and adds the next chunk if
+    /// there is none. The others wait and then find it locally.
+    async fn find_or_add_chunk_after(&self, sealed: ChunkIndex) -> Result<ChunkIndex> {
+        let next = sealed.next();
+        let first = self.state.next_chunk_lock.try_lock();
+        if first.is_err() {
+            let turn = self.state.next_chunk_lock.lock();
+            drop(acquire_within(&*self.core.environment.clock, turn, self.core.patience()).await?);
+        }
+        // The appender that held the lock has usually added the next chunk. If it failed, ask the master below.
+        let seen = self.state.chunk_count();
+        if seen > next.raw() {
+            // This chunk may be sealed too: then its primary refuses the append.
+            return Ok(ChunkIndex::from_raw(seen - 1));
+        }
+        let count = self.core.count_and_locate_chunks(&self.state, next).await?;
+        let last = ChunkIndex::from_raw(count.saturating_sub(1)).max(next);
+        self.core.lease_or_regrow_file(&self.state, last, self.core.patience()).await?;
+        Ok(last)
+    }
+
+    /// Asks the primary of a sealed chunk whether an earlier attempt has written a record there.
+    pub(crate) async fn ask_append_outcome(
+        &self,
+        index: ChunkIndex,
+        request: RequestId,
+        sealed: &Error,
+    ) -> Result<AppendOutcome> {
+        let mut backoff = self.core.backoff();
+        let mut failed: Option<Arc<Lease>> = None;
+        loop {
+            // Stop if the session may have expired: chunkservers then forget its request ids, and could wrongly
+            // answer "not written".
+            self.core.sessions.check_open(request.client)?;
+            let patience = backoff.remaining();
+            let lease = match &failed {
+                None => self.core.lease_or_add_new_chunk(&self.state, index, patience).await,
+                Some(lease) => self.core.replace_failed_lease(&self.state, lease, None, patience).await,
+            };
+            // Until the primary answers, the outcome of earlier attempts is unknown.
+            let lease = lease.map_err(|error| backoff.deadline_error(&error))?;
+            let links = self.core.links.showing(&lease.passes);
+            let asked = links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience);
+            match asked.await {
+                Ok(outcome) => match outcome.offset {
+                    Some(offset) => return Ok(AppendOutcome::WrittenAt(offset)),
+                    None if outcome.sealed => return Ok(AppendOutcome::NotWritten),
+                    None => backoff.pause(sealed).await?,
+                },
+                Err(error) => {
+                    backoff.pause(&error).await?;
+                    failed = Some(lease);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,554 @@
+//! Writes: data is pushed along the chain of replicas, then the primary orders the writes (GFS §3.1, §3.2).
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use gfs_proto::frame::Payload;
+use gfs_proto::id::{ChunkIndex, DataId};
+use gfs_proto::outcome::{Watch, inherit_watch, mark_in_doubt};
+use gfs_proto::pb::MutationKind;
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result, pb};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::JoinSet;
+use tokio_util::sync::PollSemaphore;
+
+use crate::chunk::mutations::{ATTEMPT_TIMEOUT, PendingMutation, UnsyncedMutations, push_ahead};
+use crate::file::open_file::OpenFile;
+use crate::file::read::UNIT_BYTES;
+use crate::state::core::Core;
+use crate::state::file_state::FileState;
+use crate::values::client_options::Durability;
+
+/// A stream syncs at this many unsynced bytes. Until then its [`UnsyncedMutations`] keeps them in memory.
+const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
+
+impl OpenFile {
+    /// Writes at `offset`. The file grows as needed; gaps read as zeros.
+    pub(crate) async fn write_at(&self, offset: u64, data: Bytes) -> Result<()> {
+        let Some(end) = offset.checked_add(data.len() as u64).filter(|_| !data.is_empty()) else {
+            return if data.is_empty() {
+                Ok(())
+            } else {
+                Err(Error::bad_argument("the offset is too large"))
+            };
+        };
+        let (index, within) = self.locate_offset(offset)?;
+        let room = self.core.chunk_bytes.raw() - within;
+        if data.len() > room.min(UNIT_BYTES) as usize {
+            self.locate_offset(end - 1)?;
+            let mut writer = self.writer(offset);
+            writer.write(&data).await?;
+            return writer.finish_without_length_report().await.map(drop);
+        }
+        let durability = self.core.options.durability;
+        let request = self.core.sessions.begin_data_request().await?;
+        let unit =
+            PendingMutation::new(request, MutationKind::Write, Payload::new(within, data), durability.into());
+        let mut queue = UnsyncedMutations::new(index);
+        let reply = queue.commit(&self.core, &self.state, unit).await?;
+        self.state.add_write(queue.index, queue.grant().handle, reply.committed_length);
+        self.state.update_end(queue.file_end_at(end));
+        if durability == Durability::Replicated {
+            self.state.unsynced.lock().add_write(queue.index, queue.grant());
+        }
+        Ok(())
+    }
+
+    /// Syncs the data that was written through this file with [`crate::Durability::Replicated`], and reports
+    /// the file's length to the masters.
+    pub(crate) async fn flush(&self) -> Result<()> {
+        sync_written_chunks(self).await?;
+        self.try_report_length().await;
+        Ok(())
+    }
+
+    /// A stream that writes from `offset` on.
+    pub(crate) fn writer(&self, offset: u64) -> Writer {
+        Writer::new(self, offset)
+    }
+}
+
+/// Writes a file in order, with several units in flight and bounded memory.
+///
+/// Units of 1 MiB are pushed to the replicas ahead of time, but written one after the other. So concurrent
+/// readers always see a prefix of the stream. With [`Durability::Synced`] data is synced in large steps and
+/// at [`Writer::flush`]; until then it may be lost.
+///
+/// If a writer is dropped without [`Writer::finish`], any part of its data may have been written.
+#[derive(Debug)]
+pub struct Writer {
+    file: OpenFile,
+    /// Offset of the first byte.
+    begin: u64,
+    /// Offset of the next byte.
+    position: u64,
+    /// Bytes of an incomplete unit.
+    buffer: BytesMut,
+    stream: Arc<SharedStream>,
+    /// Receives the queue of mutations once the previous unit is written. Only its holder may write.
+    turn: oneshot::Receiver<UnsyncedMutations>,
+    window: PollSemaphore,
+    /// Tasks that write units. They are aborted when the writer is dropped.
+    tasks: JoinSet<()>,
+    /// Number of tasks so far.
+    started: u64,
+}
+
+/// State shared by the units of one stream.
+#[derive(Debug)]
+struct SharedStream {
+    core: Arc<Core>,
+    file: Arc<FileState>,
+    /// The first error of the stream. No later unit is written.
+    failed: Mutex<Option<Error>>,
+    /// Locked briefly, never across `.await`.
+    progress: Mutex<LastProgress>,
+    /// Units that may not be stored yet: task number to (file offset, data). Shares the data with the
+    /// [`UnsyncedMutations`].
+    unstored: Mutex<BTreeMap<u64, (u64, Bytes)>>,
+}
+
+/// When a stream last made progress.
+#[derive(Clone, Copy, Debug, Default)]
+struct LastProgress {
+    /// When the last unit was acknowledged.
+    acknowledged_at: Option<Moment>,
+    /// How long the caller had already waited without progress before the first unit.
+    waited: Duration,
+}
+
+/// A unit for a task to write.
+struct WriteJob {
+    index: ChunkIndex,
+    within: u32,
+    /// The data to write. With `None`, the job only syncs the earlier units.
+    data: Option<Bytes>,
+    /// Whether to sync everything up to this unit.
+    syncs: bool,
+    /// Limits the units in flight: held until this unit is acknowledged.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Writer {
+    pub(crate) fn new(file: &OpenFile, offset: u64) -> Self {
+        let stream = SharedStream {
+            core: file.core.clone(),
+            file: file.state.clone(),
+            failed: Mutex::default(),
+            progress: Mutex::default(),
+            unstored: Mutex::default(),
+        };
+        Self {
+            begin: offset,
+            position: offset,
+            buffer: BytesMut::new(),
+            stream: Arc::new(stream),
+            turn: receiver_holding(UnsyncedMutations::new(ChunkIndex::from_raw(0))),
+            window: PollSemaphore::new(Arc::new(Semaphore::new(file.core.options.window))),
+            tasks: JoinSet::new(),
+            started: 0,
+            file: file.clone(),
+        }
+    }
+
+    /// Subtracts from the first unit's timeout the time that the caller has already waited without progress.
+    pub(crate) fn with_time_waited(self, waited: Duration) -> Self {
+        self.stream.progress.lock().waited = waited;
+        self
+    }
+
+    /// From now on, keeps only one unit in flight. This is slower, but needs less memory.
+    pub fn narrow(&mut self) {
+        // Replace the semaphore. Units that are already in flight keep their permits from the old one.
+        self.window = PollSemaphore::new(Arc::new(Semaphore::new(1)));
+    }
+
+    /// The file offset of the next byte.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Writes more bytes; waits while too many are in flight.
+    ///
+    /// # Errors
+    /// The first error of any unit. The stream can't continue after that.
+    ///
+    /// # Cancel safety
+    /// Some of the bytes may have been accepted: [`Writer::position`] shows how many.
+    pub async fn write(&mut self, mut data: &[u8]) -> Result<()> {
+        while !data.is_empty() {
+            let room = self.submit_if_full_and_get_room().await?;
+            let (now, later) = data.split_at(data.len().min(room));
+            self.buffer.put_slice(now);
+            self.advance(now.len()).await?;
+            data = later;
+        }
+        Ok(())
+    }
+
+    /// Writes bytes from a [`Bytes`] buffer. If it is a whole unit of 1 MiB, it is not copied.
+    ///
+    /// # Errors
+    /// As [`Writer::write`].
+    ///
+    /// # Cancel safety
+    /// As [`Writer::write`].
+    pub async fn write_bytes(&mut self, data: Bytes) -> Result<()> {
+        let room = self.submit_if_full_and_get_room().await?;
+        if !self.buffer.is_empty() || data.len() != room {
+            return self.write(&data).await;
+        }
+        self.buffer = data.into();
+        self.advance(room).await
+    }
+
+    /// Continues at a later offset. The skipped gap reads as zeros.
+    pub(crate) async fn seek(&mut self, position: u64) -> Result<()> {
+        let ((from, _), (to, _)) =
+            (self.file.locate_offset(self.position)?, self.file.locate_offset(position)?);
+        if from != to {
+            // Flush before changing to another chunk, because an `UnsyncedMutations` covers only one chunk.
+            self.flush_data().await?;
+            self.begin = position;
+        } else if !self.buffer.is_empty() {
+            self.submit_buffer(false).await?;
+        }
+        self.position = position;
+        Ok(())
+    }
+
+    /// Reads from `source` once, and writes the bytes. Returns 0 at the end of the source.
+    pub(crate) async fn write_one_read_from(
+        &mut self,
+        source: &mut (impl AsyncRead + Unpin),
+    ) -> Result<Result<usize>, std::io::Error> {
+        let room = match self.submit_if_full_and_get_room().await {
+            Ok(room) => room,
+            Err(error) => return Ok(Err(error)),
+        };
+        let count = source.read_buf(&mut (&mut self.buffer).limit(room)).await?;
+        Ok(self.advance(count).await.map(|()| count))
+    }
+
+    /// Submits the buffer if it is full, and returns the number of bytes that still fit into it; never 0.
+    async fn submit_if_full_and_get_room(&mut self) -> Result<usize> {
+        // The buffer may already be full, because an earlier call was cancelled.
+        self.submit_if_full().await?;
+        let (_, within) = self.file.locate_offset(self.position)?;
+        let chunk_bytes = self.stream.core.chunk_bytes.raw();
+        let border = (within / UNIT_BYTES + 1).saturating_mul(UNIT_BYTES).min(chunk_bytes);
+        let room = (border - within) as usize;
+        if self.buffer.is_empty() {
+            self.buffer.reserve(room);
+        }
+        Ok(room)
+    }
+
+    async fn advance(&mut self, count: usize) -> Result<()> {
+        self.position += count as u64;
+        self.submit_if_full().await
+    }
+
+    async fn submit_if_full(&mut self) -> Result<()> {
+        let within = self.position % u64::from(self.stream.core.chunk_bytes.raw());
+        if self.buffer.is_empty() || !within.is_multiple_of(UNIT_BYTES.into()) {
+            return Ok(());
+        }
+        // Sync at the end of a chunk, because an `UnsyncedMutations` covers only one chunk.
+        self.submit_buffer(within == 0).await
+    }
+
+    /// Starts a task that writes the buffered bytes.
+    async fn submit_buffer(&mut self, syncs: bool) -> Result<()> {
+        self.check_not_failed()?;
+        let permit = poll_fn(|cx| self.window.poll_acquire(cx)).await;
+        let data = std::mem::take(&mut self.buffer).freeze();
+        let (index, within) = self.file.locate_offset(self.position - data.len() as u64)?;
+        debug_assert!(
+            !data.is_empty() && data.len() <= (UNIT_BYTES - within % UNIT_BYTES) as usize,
+            "a unit ends at its border"
+        );
+        self.spawn_job(WriteJob { index, within, data: Some(data), syncs, _permit: permit });
+        Ok(())
+    }
+
+    fn check_not_failed(&self) -> Result<()> {
+        self.stream.failed.lock().clone().map_or(Ok(()), Err)
+    }
+
+    fn spawn_job(&mut self, job: WriteJob) {
+        let (next, after) = oneshot::channel();
+        let turn = std::mem::replace(&mut self.turn, after);
+        while self.tasks.try_join_next().is_some() {}
+        self.started += 1;
+        if let Some(data) = &job.data {
+            let offset = self.stream.core.chunk_bytes.start_of(job.index).raw() + u64::from(job.within);
+            self.stream.unstored.lock().insert(self.started, (offset, data.clone()));
+        }
+        self.tasks.spawn(inherit_watch(self.stream.clone().run_job(self.started, job, turn, next)));
+    }
+
+    /// Waits until everything written so far is acknowledged with the client's durability, then reports the
+    /// file's length to the masters.
+    ///
+    /// # Errors
+    /// As [`Writer::write`].
+    pub async fn flush(&mut self) -> Result<()> {
+        self.flush_data().await?;
+        self.file.try_report_length().await;
+        Ok(())
+    }
+    /// Like [`Writer::flush`], but does not report the length to the masters: [`File::report_length`](crate::File::report_length) does.
+    ///
+    /// # Errors
+    /// As [`Writer::write`].
+    pub async fn flush_data(&mut self) -> Result<()> {
+        self.begin_flush().await?;
+        self.wait_for_flush().await
+    }
+    pub(crate) async fn begin_flush(&mut self) -> Result<()> {
+        self.check_not_failed()?;
+        if self.buffer.is_empty() {
+            let index = ChunkIndex::from_raw(0);
+            self.spawn_job(WriteJob { index, within: 0, data: None, syncs: true, _permit: None });
+        } else {
+            self.submit_buffer(true).await?;
+        }
+        Ok(())
+    }
+    pub(crate) async fn wait_for_flush(&mut self) -> Result<()> {
+        match (&mut self.turn).await {
+            Ok(queue) => {
+                debug_assert!(queue.is_synced(), "a flush leaves no unsynced mutation");
+                // If nothing was written, the position does not tell the length of the file.
+                if self.position > self.begin {
+                    self.file.state.update_end(queue.file_end_at(self.position));
+                }
+                self.turn = receiver_holding(queue);
+                Ok(())
+            }
+            Err(_) => {
+                let mut failed = self.stream.failed.lock();
+                Err(failed
+                    .get_or_insert_with(|| Error::internal("a task ended before it had written its data"))
+                    .clone())
+            }
+        }
+    }
+
+    /// After a failure: the data that the writer accepted but has perhaps not stored, with its offsets. It is safe
+    /// to write all of it again.
+    pub fn into_unstored(self) -> Vec<(u64, Bytes)> {
+        let mut unstored: Vec<(u64, Bytes)> =
+            std::mem::take(&mut *self.stream.unstored.lock()).into_values().collect();
+        if !self.buffer.is_empty() {
+            unstored.push((self.position - self.buffer.len() as u64, self.buffer.freeze()));
+        }
+        unstored
+    }
+
+    /// Flushes, and returns the position after the last byte.
+    ///
+    /// # Errors
+    /// As [`Writer::write`].
+    pub async fn finish(mut self) -> Result<u64> {
+        self.flush().await?;
+        Ok(self.position)
+    }
+
+    /// Like [`Writer::finish`], but does not report the length to the masters. The caller reports it, or the
+    /// masters learn it when the file gets its name.
+    pub(crate) async fn finish_without_length_report(mut self) -> Result<u64> {
+        self.flush_data().await?;
+        Ok(self.position)
+    }
+}
+
+/// A receiver that already holds the queue, so that the next unit need not wait for its turn.
+fn receiver_holding(queue: UnsyncedMutations) -> oneshot::Receiver<UnsyncedMutations> {
+    let (sender, receiver) = oneshot::channel();
+    // Can't fail: the receiver exists.
+    drop(sender.send(queue));
+    receiver
+}
+
+impl SharedStream {
+    /// Pushes a unit's data ahead of time, waits for the queue from the previous unit, writes, and hands the queue
+    /// to the next unit. After an error the queue is dropped, so no later unit is written.
+    async fn run_job(
+        self: Arc<Self>,
+        number: u64,
+        job: WriteJob,
+        turn: oneshot::Receiver<UnsyncedMutations>,
+        next: oneshot::Sender<UnsyncedMutations>,
+    ) {
+        let payload = job.data.clone().map(|data| Payload::new(job.within, data));
+        let began = self.core.now();
+        let waited = self.progress.lock().waited;
+        // Use at most half of the timeout: if this push fails, the write needs time to wait for a lease again.
+        let patience = ATTEMPT_TIMEOUT.min(self.core.patience().saturating_sub(waited) / 2);
+        let pushed = match &payload {
+            // Use a separate `Watch`, so that the error of this early push is not reported as the call's error.
+            Some(payload) => {
+                Watch::default()
+                    .observe(push_ahead(&self.core, &self.file, job.index, payload, patience))
+                    .await
+            }
+            None => None,
+        };
+        let Ok(mut queue) = turn.await else { return };
+        let written = match payload {
+            Some(payload) => {
+                let waited = if pushed.is_some() {
+                    Duration::ZERO
+                } else {
+                    self.time_without_progress(began, patience)
+                };
+                self.write(&mut queue, waited, &job, payload, pushed).await
+            }
+            None if queue.is_synced() => Ok(()),
+            None => sync_chunk(&self.core, &self.file, &mut queue).await,
+        };
+        match written {
+            Ok(()) => {
+                // The file has changed now: if a later unit fails, the error must say that the call may have had
+                // an effect.
+                mark_in_doubt();
+                *self.progress.lock() =
+                    LastProgress { acknowledged_at: Some(self.core.now()), waited: Duration::ZERO };
+                if queue.is_synced() {
+                    let mut unstored = self.unstored.lock();
+                    *unstored = unstored.split_off(&(number + 1));
+                }
+                // Fails only if the writer has been dropped.
+                drop(next.send(queue));
+            }
+            Err(error) => *self.failed.lock() = Some(error),
+        }
+    }
+
+    /// How long the stream has made no progress. Called for a unit whose push began at `began` and failed.
+    fn time_without_progress(&self, began: Moment, patience: Duration) -> Duration {
+        let progress = *self.progress.lock();
+        let since = progress.acknowledged_at.map_or(began, |acknowledged_at| acknowledged_at.max(began));
+        // A push outlasts `patience` only while bytes are moving, so the extra time is not counted as stalled.
+        progress.waited + self.core.now().since(since).min(patience)
+    }
+
+    async fn write(
+        &self,
+        queue: &mut UnsyncedMutations,
+        waited: Duration,
+        job: &WriteJob,
+        payload: Payload,
+        pushed: Option<DataId>,
+    ) -> Result<()> {
+        if queue.index != job.index {
+            debug_assert!(queue.is_synced(), "the last unit of a chunk must sync it");
+            *queue = UnsyncedMutations::new(job.index);
+        }
+        let waiting = queue.unsynced_bytes() + u64::from(payload.length());
+        let durability = match self.core.options.durability {
+            Durability::Replicated => pb::Durability::Replicated,
+            Durability::Synced if job.syncs || waiting >= UNSYNCED_BYTES_MAX => pb::Durability::Synced,
+            Durability::Synced => pb::Durability::Deferred,
+        };
+        let end = job.within + payload.length();
+        let request = self.core.sessions.begin_data_request().await?;
+        let mut unit = PendingMutation::new(request, MutationKind::Write, payload, durability);
+        (unit.pushed, unit.waited) = (pushed, waited);
+        let reply = queue.commit(&self.core, &self.file, unit).await?;
+        self.file.add_write(queue.index, queue.grant().handle, reply.committed_length);
+        if queue.is_synced() {
+            let end = self.core.chunk_bytes.start_of(job.index).raw() + u64::from(end);
+            self.file.update_end(queue.file_end_at(end));
+        }
+        if durability == pb::Durability::Replicated {
+            self.file.unsynced.lock().add_write(queue.index, queue.grant());
+        }
+        Ok(())
+    }
+}
+
+async fn sync_chunk(core: &Core, file: &FileState, queue: &mut UnsyncedMutations) -> Result<()> {
+    let request = core.sessions.begin_data_request().await?;
+    let unit = PendingMutation::new(request, MutationKind::Sync, Payload::default(), pb::Durability::Synced);
+    queue.commit(core, file, unit).await.map(drop)
+}
+
+/// Syncs every chunk that has unsynced writes when this call begins.
+pub(crate) async fn sync_written_chunks(file: &OpenFile) -> Result<()> {
+    let chunks = file.state.unsynced.lock().chunks.clone();
+    for (index, written) in chunks {
+        let mut queue = UnsyncedMutations::new(index);
+        match sync_chunk(&file.core, &file.state, &mut queue).await {
+            // Another client has truncated the file and removed this chunk.
+            Err(Error::NotFound { .. }) if index.raw() >= file.state.chunk_count() => continue,
+            synced => synced?,
+        }
+        let grant = queue.grant();
+        // Guard T38: the sync succeeded, but an operator has accepted a replica that may lack earlier writes.
+        // Fail, and keep the chunk marked as unsynced, so that the next flush fails too.
+        if grant.may_have_lost_writes_since(&written.since) {
+            let last = format!(
+                "{}: all replicas lost power, and an operator accepted one that may lack written data",
+                grant.handle
+            );
+            return Err(Error::DeadlineExceeded { waited_ms: 0, last });
+        }
+        file.state.unsynced.lock().mark_synced(index, written.last, grant);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(deprecated, reason = "the older calls return the stream itself")]
+mod tests {
+    use super::*;
+    use crate::fake::{Fake, Verdict};
+    use crate::values::client_options::Options;
+
+    #[tokio::test(start_paused = true)]
+    async fn flush_after_a_failure_returns_the_same_error() {
+        let fake = Fake::start();
+        let file = fake.client(Options::default()).await.create("/a", 0).await.unwrap();
+        fake.judge(|call, _| match call.contains(" write ") {
+            true => Verdict::Refuse(Error::bad_argument("no")),
+            false => Verdict::Go,
+        });
+        let mut writer = file.writer(0);
+        writer.write(b"abc").await.unwrap();
+        for _ in 0..3 {
+            assert_eq!(writer.flush().await, Err(Error::bad_argument("no")));
+            // After an error no later unit gets its turn. The tasks must end without a panic.
+            while let Some(ended) = writer.tasks.join_next().await {
+                ended.unwrap();
+            }
+        }
+        assert_eq!(writer.into_unstored(), [(0, Bytes::from_static(b"abc"))]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_writer_returns_what_is_not_stored() {
+        let fake = Fake::start();
+        let file = fake.client(Options::default()).await.create("/a", 0).await.unwrap();
+        let mut writer = file.writer(5);
+        writer.write(b"stored").await.unwrap();
+        writer.flush().await.unwrap();
+        fake.judge(|call, _| match call.contains(" write ") {
+            true => Verdict::Refuse(Error::bad_argument("no")),
+            false => Verdict::Go,
+        });
+        writer.write(b"lost").await.unwrap();
+        assert!(writer.flush().await.is_err());
+        writer.write(b"later").await.unwrap();
+        let left = [(11, Bytes::from_static(b"lost")), (15, Bytes::from_static(b"later"))];
+        assert_eq!(writer.into_unstored(), left);
+    }
+}

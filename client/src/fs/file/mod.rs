@@ -1,0 +1,7 @@
+//! Opens files. [`File`](super::File) has the calls on an open file, and returns its streams.
+//!
+//! May use: `content`, `error`.
+
+pub(super) mod open_file;
+pub(super) mod reader;
+pub(super) mod writer;

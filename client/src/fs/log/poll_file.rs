@@ -1,0 +1,171 @@
+//! Reads one file of a log, and polls a chunkserver for new data.
+
+use std::sync::Arc;
+
+use gfs_proto::Error as Cause;
+use gfs_proto::id::{ChunkHandle, ChunkIndex};
+use parking_lot::Mutex;
+
+use super::bookmark::FileProgress;
+use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece};
+use crate::file::open_file::OpenFile;
+use crate::file::read::Reader;
+use crate::record::{HEAD_BYTES, Record, RecordId, Scanner, parse_record_id};
+use crate::state::core::Core;
+use crate::state::file_state::FileEnd;
+
+/// What comes next in a file.
+pub(super) enum NextRecord {
+    /// A record. It may have been returned before.
+    Record(Record),
+    /// No further record yet.
+    Nothing,
+    /// The last record that was read is no longer at its position: the file was truncated, or deleted.
+    Truncated,
+}
+
+/// How far a file can be read.
+enum PollOutcome {
+    Until(u64),
+    Nothing,
+    Truncated,
+}
+
+/// A file of a log that is being read.
+#[derive(Debug)]
+pub(super) struct LogFileReader {
+    file: OpenFile,
+    scanner: Scanner,
+    /// Never locked: the mutex only makes this type `Sync`, which a stream is not.
+    stream: Mutex<Option<Reader>>,
+    /// Whether the file was compared with the bookmark.
+    is_checked: bool,
+    /// The handle that the last record's chunk had when that record was last verified.
+    checked_handle: Option<ChunkHandle>,
+}
+
+/// The id of the record at a position.
+pub(super) async fn record_id_at(file: &OpenFile, position: u64) -> Result<Option<RecordId>, Cause> {
+    Ok(parse_record_id(&file.read_at(position, HEAD_BYTES as u64).await?))
+}
+
+impl LogFileReader {
+    pub(super) fn new(core: &Arc<Core>, part: &FileProgress) -> Self {
+        Self {
+            file: OpenFile::by_id(core, part.age.id),
+            scanner: Scanner::new(part.position),
+            stream: Mutex::default(),
+            is_checked: false,
+            checked_handle: None,
+        }
+    }
+    pub(super) fn file(&self) -> &OpenFile {
+        &self.file
+    }
+    /// The file position up to which the bytes have been fed to the scanner.
+    pub(super) fn scanned_until(&self) -> u64 {
+        self.scanner.wanted_position()
+    }
+
+    /// The next record after those that were returned. `part` is how far the file was read before. Nothing is lost if
+    /// the call is dropped.
+    pub(super) async fn next(&mut self, part: &FileProgress) -> Result<NextRecord, Cause> {
+        loop {
+            if let Some(record) = self.scanner.next_including_repeats() {
+                return Ok(NextRecord::Record(record));
+            }
+            let Some(stream) = self.stream.get_mut() else {
+                let ahead = if self.is_checked {
+                    self.poll_replica(part).await?
+                } else {
+                    self.compare_with_bookmark(part).await?
+                };
+                self.is_checked = true;
+                match ahead {
+                    PollOutcome::Until(end) => {
+                        let rest = self.file.reader_within(self.scanned_until()..end);
+                        *self.stream.get_mut() = Some(rest);
+                    }
+                    PollOutcome::Nothing => return Ok(NextRecord::Nothing),
+                    PollOutcome::Truncated => return Ok(NextRecord::Truncated),
+                }
+                continue;
+            };
+            match stream.next().await {
+                Ok(Some(bytes)) => self.scanner.feed(&bytes),
+                Ok(None) => *self.stream.get_mut() = None,
+                Err(Cause::NotFound { .. }) => return Ok(NextRecord::Truncated),
+                Err(error) => {
+                    *self.stream.get_mut() = None;
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Compares the file with the bookmark, and asks the masters for its length.
+    async fn compare_with_bookmark(&self, part: &FileProgress) -> Result<PollOutcome, Cause> {
+        if let Some((place, id)) = part.last
+            && record_id_at(&self.file, place).await? != Some(id)
+        {
+            return Ok(PollOutcome::Truncated);
+        }
+        let length = self.file.len().await?;
+        if length > self.scanned_until() {
+            return Ok(PollOutcome::Until(length));
+        }
+        Ok(if length < part.position { PollOutcome::Truncated } else { PollOutcome::Nothing })
+    }
+
+    /// Asks a replica of the last known chunk whether there is more. The masters are asked only if that chunk is full.
+    async fn poll_replica(&mut self, part: &FileProgress) -> Result<PollOutcome, Cause> {
+        let from = part.last.map_or(self.scanned_until(), |(place, _)| place);
+        let (mut index, _) = self.file.locate_offset(from)?;
+        let mut last = part.last;
+        loop {
+            // Read zero bytes to get a length that includes all acknowledged appends. For a read of bytes that it
+            // knows to be committed, a secondary would not ask the primary, and could return an older length.
+            let piece = Piece { index, within: 0, length: 0 };
+            let answer = match self.read_piece(piece).await {
+                Ok(answer) => answer,
+                // The chunk with the last record is gone.
+                Err(Cause::NotFound { .. }) if last.is_some() => return Ok(PollOutcome::Truncated),
+                Err(Cause::NotFound { .. }) => return Ok(PollOutcome::Nothing),
+                Err(error) => return Err(error),
+            };
+            let end = self.update_end(index, &answer);
+            // New data or a new handle may follow a truncation: check that the last record is still at its
+            // position.
+            if let Some((place, id)) = last.take()
+                && (end > self.scanned_until() || self.checked_handle != Some(answer.handle))
+            {
+                if end <= place || record_id_at(&self.file, place).await? != Some(id) {
+                    return Ok(PollOutcome::Truncated);
+                }
+                self.checked_handle = Some(answer.handle);
+            }
+            if end > self.scanned_until() {
+                return Ok(PollOutcome::Until(end));
+            }
+            if !answer.sealed && index.next().raw() >= self.file.state.chunk_count() {
+                return Ok(PollOutcome::Nothing);
+            }
+            index = index.next();
+        }
+    }
+
+    async fn read_piece(&self, piece: Piece) -> Result<PieceReply, Cause> {
+        let known = AcknowledgedBytes::from_end(&self.file.core, self.file.state.known_end(), piece.index);
+        read_piece(&self.file.core, &self.file.state, piece, known).await
+    }
+
+    /// Records the end of a chunk's data as the file's known end, and returns that offset; 0 if the chunk is empty.
+    fn update_end(&self, index: ChunkIndex, answer: &PieceReply) -> u64 {
+        if answer.committed_length == 0 {
+            return 0;
+        }
+        let length = self.file.core.chunk_bytes.start_of(index).raw() + u64::from(answer.committed_length);
+        self.file.state.update_end(FileEnd { length, index, handle: answer.handle });
+        length
+    }
+}

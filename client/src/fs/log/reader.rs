@@ -1,0 +1,386 @@
+//! Reads the records of a log, also after it was rotated, truncated or restored.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, UNIX_EPOCH};
+
+use futures::stream::{self, BoxStream, StreamExt};
+use gfs_proto::Error as Cause;
+use gfs_proto::id::EntryId;
+use gfs_proto::time::Moment;
+
+use super::LOOK_AGAIN;
+use super::bookmark::{Bookmark, CreationOrder, FileProgress};
+use super::poll_file::{LogFileReader, NextRecord, record_id_at};
+use crate::file::open_file::OpenFile;
+use crate::fs::{Error, ErrorKind, Gfs, Result, run_read};
+use crate::record::Record;
+use crate::values::address::parse_path;
+use crate::values::attributes::Attributes;
+
+/// Pauses between polls for new records. They grow while there are none.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How many files a bookmark names. If there are more, the oldest ones are left out once they are read.
+const FILES_MAX: usize = 32;
+
+/// Reads the records of a [`Log`](super::Log), each once: oldest file first, and in the order of the file.
+///
+/// ```no_run
+/// # use gfs_client::fs::{self, Records};
+/// # async fn demo(mut records: Records) -> fs::Result<()> {
+/// loop {
+///     while let Some(record) = records.next().await? {
+///         println!("{:?}", record.payload);
+///     }
+///     let stored = records.bookmark().to_string(); // Store it with the results.
+///     records.wait().await?;
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Records {
+    fs: Gfs,
+    path: String,
+    bookmark: Bookmark,
+    /// The file that is read now; its id is that of one of the bookmark's files.
+    reading: Option<(EntryId, LogFileReader)>,
+    /// Files that may have unread records, oldest first.
+    waiting: VecDeque<EntryId>,
+    /// A record that was read but not returned yet.
+    ready: Option<Record>,
+    /// When the directory was last listed.
+    listed: Option<Moment>,
+    /// The position up to which each file was scanned when it had no more records.
+    scanned: BTreeMap<EntryId, u64>,
+    /// Files that are deleted, or were moved away and can't change any more.
+    gone: BTreeSet<EntryId>,
+}
+
+/// The files of a log as they are now.
+struct LogFiles {
+    parts: Vec<FileProgress>,
+    /// The files that may have unread records.
+    waiting: VecDeque<EntryId>,
+    gone: BTreeSet<EntryId>,
+}
+
+impl Records {
+    pub(super) fn new(fs: &Gfs, path: &str, bookmark: Bookmark) -> Self {
+        Self {
+            fs: fs.clone(),
+            path: path.to_owned(),
+            bookmark,
+            reading: None,
+            waiting: VecDeque::new(),
+            ready: None,
+            listed: None,
+            scanned: BTreeMap::new(),
+            gone: BTreeSet::new(),
+        }
+    }
+
+    /// The next record; `None` if there is none now. A later call returns records that were appended since. Nothing is
+    /// lost if the call is dropped.
+    ///
+    /// # Errors
+    /// [`Changed`](ErrorKind::Changed) if the log was replaced by an older copy, and the bookmark can't tell which of its
+    /// records are new; [`InvalidInput`](ErrorKind::InvalidInput) if the bookmark is of another cluster;
+    /// [`Unavailable`](ErrorKind::Unavailable), [`Damaged`](ErrorKind::Damaged). After an error, the next call continues
+    /// at the same record.
+    pub async fn next(&mut self) -> Result<Option<Record>> {
+        if self.ready.is_none() {
+            self.ready = self.find_new_record().await?;
+        }
+        let record = self.ready.take();
+        if let Some(record) = &record {
+            self.mark_returned(record);
+        }
+        Ok(record)
+    }
+
+    /// Waits until there is another record, without a time limit. This is cheap: about one short request to a
+    /// chunkserver a second.
+    ///
+    /// # Errors
+    /// As [`Records::next`].
+    pub async fn wait(&mut self) -> Result<()> {
+        let mut pause = PAUSE_MIN;
+        while self.ready.is_none() {
+            self.ready = self.find_new_record().await?;
+            if self.ready.is_none() {
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(PAUSE_MAX);
+            }
+        }
+        Ok(())
+    }
+
+    /// The records as a `Stream` that waits for new ones and never ends. When it is dropped, [`Records::bookmark`] is
+    /// after the last record that it has returned. Its errors are those of [`Records::next`].
+    pub fn stream(&mut self) -> BoxStream<'_, Result<Record>> {
+        let items = stream::unfold(self, |records| async {
+            let next = match records.wait().await {
+                Ok(()) => records.next().await,
+                Err(error) => Err(error),
+            };
+            Some((next.transpose()?, records))
+        });
+        items.boxed()
+    }
+
+    /// Where [`Log::read_from`](super::Log::read_from) continues after the records that were returned so far.
+    pub fn bookmark(&self) -> Bookmark {
+        self.bookmark.clone()
+    }
+
+    /// Moves the bookmark past a record that is returned now, or that is skipped as a duplicate.
+    fn mark_returned(&mut self, record: &Record) {
+        let current = self.reading.as_ref().map(|(id, _)| *id);
+        if let Some(part) = self.bookmark.files.iter_mut().find(|part| Some(part.age.id) == current) {
+            part.position = record.next;
+            part.last = Some((record.position, record.id));
+            if record.position == 0 {
+                part.first = Some(record.id);
+            }
+        }
+        self.bookmark.seen.insert(record.id);
+    }
+
+    /// Reads the next record that was not returned yet.
+    async fn find_new_record(&mut self) -> Result<Option<Record>> {
+        loop {
+            if let Some(record) = self.next_unseen_in_current_file().await? {
+                return Ok(Some(record));
+            }
+            let now = self.fs.core().now();
+            if self.waiting.is_empty() && self.listed.is_none_or(|listed| now.since(listed) >= LOOK_AGAIN) {
+                self.refresh_files().await?;
+            }
+            let Some(next) = self.waiting.pop_front() else { return Ok(None) };
+            if self.reading.as_ref().is_none_or(|(id, _)| *id != next)
+                && let Some(part) = self.bookmark.files.iter().find(|part| part.age.id == next)
+            {
+                self.reading = Some((next, LogFileReader::new(self.fs.core(), part)));
+            }
+        }
+    }
+
+    async fn next_unseen_in_current_file(&mut self) -> Result<Option<Record>> {
+        while let Some((id, file)) = &mut self.reading {
+            let id = *id;
+            let Some(part) = self.bookmark.files.iter().find(|part| part.age.id == id) else { break };
+            match run_read(&self.path, file.next(part)).await {
+                Ok(NextRecord::Record(record)) if self.bookmark.seen.contains(record.id) => {
+                    self.mark_returned(&record)
+                }
+                Ok(NextRecord::Record(record)) => return Ok(Some(record)),
+                Ok(NextRecord::Nothing) => {
+                    self.scanned.insert(id, file.scanned_until());
+                    return Ok(None);
+                }
+                Ok(NextRecord::Truncated) => self.reread_truncated_file(id).await?,
+                // The file was deleted.
+                Err(error) if error.kind() == ErrorKind::NotFound => self.mark_gone(id),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    fn mark_gone(&mut self, id: EntryId) {
+        self.gone.insert(id);
+        self.reading = None;
+    }
+
+    /// Reads a truncated file from its start again. Records that were already returned are skipped by their ids.
+    async fn reread_truncated_file(&mut self, id: EntryId) -> Result<()> {
+        let Some((_, file)) = &self.reading else { return Ok(()) };
+        let head = match run_read(&self.path, record_id_at(file.file(), 0)).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.mark_gone(id);
+                return Ok(());
+            }
+            head => head?,
+        };
+        let Some(part) = self.bookmark.files.iter_mut().find(|part| part.age.id == id) else { return Ok(()) };
+        if self.bookmark.seen.has_forgotten && head.is_some() && head == part.first {
+            return Err(self.ambiguous_records_error());
+        }
+        *part = FileProgress { age: part.age, ..FileProgress::default() };
+        self.reading = Some((id, LogFileReader::new(self.fs.core(), part)));
+        Ok(())
+    }
+
+    /// The error for a log that was rolled back, if the bookmark has forgotten the ids of some returned records.
+    fn ambiguous_records_error(&self) -> Error {
+        let what = format!(
+            "{}, which was replaced by an older copy: it is unknown which of its records are new, so begin with \
+             another bookmark; the log",
+            self.path
+        );
+        Error::from(Cause::Changed { what }).with_path(&self.path)
+    }
+
+    /// Lists the files of the log: the current one, which has the log's name, and the rotated ones.
+    async fn refresh_files(&mut self) -> Result<()> {
+        let cluster = self.fs.core().cluster;
+        if let Some(theirs) = self.bookmark.cluster.filter(|theirs| *theirs != cluster) {
+            let wrong = Cause::wrong_cluster(cluster, &theirs.to_string());
+            return Err(Error::from(wrong).with_path(&self.path));
+        }
+        let found = self.list_files().await?;
+        if let Some(position) = self.bookmark.position {
+            self.start_at_position(position, &found).await?;
+        }
+        let LogFiles { parts, waiting, gone } = self.compare_with_bookmark(&found).await?;
+        self.bookmark.cluster = Some(cluster);
+        (self.bookmark.files, self.waiting, self.gone) = (parts, waiting, gone);
+        self.listed = Some(self.fs.core().now());
+        self.forget_old_files();
+        Ok(())
+    }
+
+    /// The files whose names show that they belong to the log, oldest first.
+    async fn list_files(&self) -> Result<Vec<Attributes>> {
+        let path = parse_path(&self.path)?;
+        let Some((directory, name)) = path.split() else {
+            return Err(Cause::IsADirectory { path: self.path.clone() }.into());
+        };
+        let listed = self.fs.list(directory.as_str()).prefix(name).await;
+        let mut found = match listed {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            listed => listed?,
+        };
+        found.retain(|entry| entry.is_file() && belongs_to_log(&entry.name, name));
+        found.sort_by_key(creation_order_of);
+        Ok(found)
+    }
+
+    /// Merges the listed files with those of the bookmark, and finds the ones with unread data.
+    async fn compare_with_bookmark(&self, found: &[Attributes]) -> Result<LogFiles> {
+        let known = &self.bookmark.files;
+        let is_found = |id: EntryId| found.iter().any(|entry| entry.id == id);
+        let mut gone = self.gone.clone();
+        let mut parts = Vec::new();
+        let mut waiting = Vec::new();
+        // Keep following known files that are no longer listed: writers may still append to a file that was moved.
+        for part in known.iter().filter(|part| !is_found(part.age.id)) {
+            parts.push(*part);
+            if gone.contains(&part.age.id) {
+                continue;
+            }
+            match self.fs.attributes(part.age.id).await {
+                Ok(moved) if moved.links > 0 && self.may_have_more(&moved, part) => waiting.push(part.age),
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                Ok(_) | Err(_) => {
+                    gone.insert(part.age.id);
+                }
+            }
+        }
+        for entry in found {
+            let part = match known.iter().find(|part| part.age.id == entry.id) {
+                Some(part) => *part,
+                None if creation_order_of(entry) <= self.bookmark.done => continue,
+                None => self.progress_for_unknown_file(entry).await?,
+            };
+            // Always poll the newest file: its length at the masters lags behind.
+            if self.may_have_more(entry, &part) || found.last().is_some_and(|last| last.id == entry.id) {
+                waiting.push(part.age);
+            }
+            parts.push(part);
+        }
+        parts.sort_by_key(|part| part.age);
+        waiting.sort();
+        Ok(LogFiles { parts, waiting: waiting.into_iter().map(|age| age.id).collect(), gone })
+    }
+
+    fn may_have_more(&self, entry: &Attributes, part: &FileProgress) -> bool {
+        let scanned = self.scanned.get(&entry.id).copied().unwrap_or(0).max(part.position);
+        !entry.settled || entry.length.is_none_or(|length| length > scanned)
+    }
+
+    /// Where to start in a file that is not in the bookmark. The file may be a copy of a known one, made by a restore
+    /// or by a rotation that copies.
+    async fn progress_for_unknown_file(&self, entry: &Attributes) -> Result<FileProgress> {
+        let new = FileProgress { age: creation_order_of(entry), ..FileProgress::default() };
+        if self.bookmark.files.iter().all(|part| part.first.is_none()) {
+            return Ok(new);
+        }
+        let file = OpenFile::by_id(self.fs.core(), entry.id);
+        let Some(head) = run_read(&self.path, record_id_at(&file, 0)).await? else { return Ok(new) };
+        let Some(twin) = self.bookmark.files.iter().find(|part| part.first == Some(head)) else {
+            return Ok(new);
+        };
+        if let Some((place, id)) = twin.last
+            && run_read(&self.path, record_id_at(&file, place)).await? == Some(id)
+        {
+            return Ok(FileProgress { age: new.age, ..*twin });
+        }
+        if self.bookmark.seen.has_forgotten { Err(self.ambiguous_records_error()) } else { Ok(new) }
+    }
+
+    /// Begins at a position in the file that has the log's name.
+    async fn start_at_position(&mut self, position: u64, found: &[Attributes]) -> Result<()> {
+        let is_log = |entry: &&Attributes| self.path.ends_with(&format!("/{}", entry.name));
+        let Some(entry) = found.iter().find(is_log) else { return Ok(()) };
+        let length = run_read(&self.path, OpenFile::by_id(self.fs.core(), entry.id).len()).await?;
+        if position > length {
+            let what = format!("{}, which has {length} bytes and not {position} any more,", self.path);
+            return Err(Error::from(Cause::Changed { what }).with_path(&self.path));
+        }
+        let older = found.iter().map(creation_order_of).filter(|age| *age < creation_order_of(entry)).max();
+        self.bookmark.done = older.unwrap_or_default();
+        self.bookmark.files =
+            vec![FileProgress { age: creation_order_of(entry), position, ..FileProgress::default() }];
+        self.bookmark.position = None;
+        Ok(())
+    }
+
+    /// Moves the bookmark to the current end of the log, so that only later records are returned.
+    pub(super) async fn skip_all(&mut self) -> Result<()> {
+        self.refresh_files().await?;
+        for part in &mut self.bookmark.files {
+            part.position = run_read(&self.path, OpenFile::by_id(self.fs.core(), part.age.id).len()).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the oldest finished files from the bookmark while it has more than [`FILES_MAX`].
+    fn forget_old_files(&mut self) {
+        let files = &mut self.bookmark.files;
+        while files.len() > FILES_MAX && !self.waiting.contains(&files[0].age.id) {
+            self.bookmark.done = files.remove(0).age;
+        }
+    }
+}
+
+/// Whether a file belongs to the log with this name: it has the name, or was rotated.
+fn belongs_to_log(name: &str, log: &str) -> bool {
+    let Some(rest) = name.strip_prefix(log) else { return false };
+    let mut rest = rest.bytes();
+    match rest.next() {
+        None => true,
+        Some(b'.' | b'-' | b'_') => rest.next().is_some_and(|digit| digit.is_ascii_digit()),
+        Some(_) => false,
+    }
+}
+
+fn creation_order_of(entry: &Attributes) -> CreationOrder {
+    let created = entry.created.duration_since(UNIX_EPOCH).unwrap_or_default();
+    CreationOrder { created_ms: u64::try_from(created.as_millis()).unwrap_or(u64::MAX), id: entry.id }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotated_files_belong_to_the_log() {
+        for name in ["events", "events.1", "events-2026-12-24", "events_3.old"] {
+            assert!(belongs_to_log(name, "events"), "{name}");
+        }
+        for name in ["events-errors", "events2", "events.", "events.old", "event"] {
+            assert!(!belongs_to_log(name, "events"), "{name}");
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The calls of [`Gfs`](super::Gfs) that store or fetch a whole file.
+//!
+//! May use: `content`, `error`, `file`, `version`.
+
+pub(super) mod claimed_directory;
+pub(super) mod download;
+pub(super) mod new_file;
+pub(super) mod upload;

@@ -1,0 +1,126 @@
+//! The calls that go in groups (`state/call_batching.rs`): sending drafts, making small files, and lookups.
+
+use std::sync::Arc;
+
+use gfs_proto::leader::Master;
+use gfs_proto::outcome::mark_in_doubt;
+use gfs_proto::time::Moment;
+use gfs_proto::{Error, Result, pb};
+use prost::Message;
+
+use crate::state::call_batching::{Group, GroupAnswer, GroupFailure, Joined, Turn, answer_callers};
+use crate::state::core::{Core, UnsupportedCallMemo, unimplemented_to_not_upgraded};
+
+/// How a call went.
+#[expect(clippy::large_enum_variant, reason = "it is returned and taken apart at once, never stored")]
+pub(crate) enum Grouped {
+    Answered(Result<pb::FileReply>),
+    /// Nothing has happened: the caller sends its request alone, and keeps the turn meanwhile.
+    Alone(Turn),
+}
+
+type Parts = Vec<Option<Result<pb::FileReply>>>;
+
+impl Core {
+    /// Waits until a draft may be sent. Keep the result until the servers have answered.
+    pub(crate) async fn wait_for_turn_to_send_draft(&self) -> Option<Arc<Turn>> {
+        let release = async |group: Group<(), Arc<Turn>>| {
+            let turn = Arc::new(group.turn);
+            group.callers.into_iter().for_each(|caller| drop(caller.send(Some(turn.clone()))));
+        };
+        match self.draft_groups.join(&(), 0, release) {
+            Joined::Alone(turn) => Some(Arc::new(turn)),
+            Joined::InGroup(turn) => turn.await.ok().flatten(),
+        }
+    }
+
+    /// Makes a file together with others, if others wait. Only for a name that is probably free.
+    pub(crate) async fn publish_in_group(&self, file: &pb::PublishRequest) -> Grouped {
+        let now = self.now();
+        if file.replace || file.condition.is_some() || self.groups_support.is_missing(now) {
+            return Grouped::Alone(None);
+        }
+        let (sessions, support, patience) =
+            (self.sessions.clone(), self.groups_support.clone(), self.patience());
+        let send = async move |Group { requests: files, callers, turn }: Group<pb::PublishRequest, _>| {
+            let _turn = turn;
+            let call = |master: Master, id| {
+                let request = pb::PublishAllRequest { request: Some(id), files: files.clone() };
+                async move { unimplemented_to_not_upgraded(master.drafts().publish_all(request).await) }
+            };
+            let published = async {
+                let reply = sessions.change_once(patience, call).await;
+                let made = |reply: pb::FileReply| reply.file.is_some().then_some(Ok(reply));
+                let parts = reply.map(|reply| reply.files.into_iter().map(made).collect());
+                alone_if_refused(parts, &support, now)
+            };
+            answer_callers(callers, published).await;
+        };
+        await_answer(self.publish_groups.join(file, file.encoded_len(), send)).await.unwrap_or_else(|| {
+            mark_in_doubt();
+            let what = "the runtime that sent this call has shut down: the outcome is unknown";
+            Grouped::Answered(Err(Error::unavailable(what)))
+        })
+    }
+
+    /// Looks up an entry together with others, if others wait.
+    pub(crate) async fn look_up_in_group(&self, lookup: &pb::LookRequest) -> Grouped {
+        let now = self.now();
+        // Lookups that allow an old state are spread over all masters. Exact ones wait for chunkservers.
+        let allows_old_state = lookup.freshness.is_some_and(|freshness| freshness.max_staleness_ms > 0);
+        if allows_old_state || lookup.exact || self.groups_support.is_missing(now) {
+            return Grouped::Alone(None);
+        }
+        let (sessions, support, patience) =
+            (self.sessions.clone(), self.groups_support.clone(), self.patience());
+        let send = async move |Group { requests: lookups, callers, turn }: Group<pb::LookRequest, _>| {
+            let _turn = turn;
+            let call = |master: Master| {
+                let request = pb::LookAllRequest { lookups: lookups.clone() };
+                async move {
+                    Ok(unimplemented_to_not_upgraded(master.files().look_all(request).await)?.into_inner())
+                }
+            };
+            let part = |result: pb::LookResult| {
+                sessions.observe_rev(result.rev);
+                let refusal = (!result.error.is_empty()).then(|| Err(Error::from_wire(&result.error)));
+                result.found.map(Ok).or(refusal)
+            };
+            let looked = async {
+                let reply: Result<pb::LookAllReply> = sessions.masters().call(patience, call).await;
+                alone_if_refused(
+                    reply.map(|reply| reply.results.into_iter().map(part).collect()),
+                    &support,
+                    now,
+                )
+            };
+            answer_callers(callers, looked).await;
+        };
+        await_answer(self.look_groups.join(lookup, lookup.encoded_len(), send))
+            .await
+            .unwrap_or(Grouped::Alone(None))
+    }
+}
+
+/// Lets all members go alone if the masters are too old for groups, or have refused the request of one of them.
+fn alone_if_refused(parts: Result<Parts>, support: &UnsupportedCallMemo, now: Moment) -> Result<Parts> {
+    match parts {
+        Err(Error::NotUpgraded { .. }) => {
+            support.mark_missing(now);
+            Ok(Vec::new())
+        }
+        Err(Error::BadArgument { .. } | Error::BadPath { .. }) => Ok(Vec::new()),
+        parts => parts,
+    }
+}
+
+/// `None` if the group was sent, but its task ended without an answer.
+async fn await_answer(joined: Joined<GroupAnswer<pb::FileReply>>) -> Option<Grouped> {
+    Some(match joined {
+        Joined::Alone(turn) => Grouped::Alone(turn),
+        Joined::InGroup(answer) => match answer.await.ok()? {
+            Some(answer) => Grouped::Answered(answer.map_err(GroupFailure::into_own_error)),
+            None => Grouped::Alone(None),
+        },
+    })
+}

@@ -1,0 +1,333 @@
+//! Files, directories and links with their attributes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::stream::BoxStream;
+use gfs_proto::leader::{Files, Master};
+use gfs_proto::{Error, Result, pb};
+
+use crate::namespace::batched_calls::Grouped;
+use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::session::Answer;
+use crate::values::address::At;
+use crate::values::attributes::{Attributes, LookupReply};
+use crate::values::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
+
+/// Which names of a directory [`Client::browse_with`](crate::Client::browse_with) returns. By default all.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[must_use]
+pub struct Names {
+    after: String,
+    prefix: String,
+    page: u32,
+    extended: Vec<String>,
+}
+
+impl Names {
+    /// Selects all names.
+    pub fn new() -> Self {
+        Self::default()
+    }
+    /// Only names after this one in the sorted order. This name itself need not exist.
+    pub fn after(mut self, name: impl Into<String>) -> Self {
+        self.after = name.into();
+        self
+    }
+    /// Only names that begin with this.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.prefix = prefix.into();
+        self
+    }
+    /// How many entries to fetch at a time. Useful if the caller will not need all entries. By default the
+    /// master chooses.
+    pub fn page(mut self, entries: u32) -> Self {
+        self.page = entries;
+        self
+    }
+    /// Also fetches an extended attribute of each entry, unless its value is longer than 1 KiB. Up to four
+    /// attributes can be requested.
+    pub fn extended(mut self, name: impl Into<String>) -> Self {
+        self.extended.push(name.into());
+        self
+    }
+}
+
+impl Core {
+    /// Sends a read-only request to the service `Files`.
+    pub(crate) async fn query_files_service<T: Send, F: Answer<T>>(
+        &self,
+        freshness: pb::Freshness,
+        call: impl Fn(Files) -> F + Send + Sync,
+    ) -> Result<T> {
+        let ask = |master: Master| call(master.files()).map(unimplemented_to_not_upgraded);
+        self.mark_if_files_missing(self.ask_master_with_freshness(freshness, self.patience(), ask).await)
+    }
+    fn mark_if_files_missing<T>(&self, answer: Result<T>) -> Result<T> {
+        if matches!(answer, Err(Error::NotUpgraded { .. })) {
+            self.files_support.mark_missing(self.now());
+        }
+        answer
+    }
+
+    /// Makes one change through the service `Files`, exactly once. Each repeat of `call` gets the same request id.
+    pub(crate) async fn change_via_files_service<T: Send, F: Answer<T>>(
+        &self,
+        patience: Duration,
+        call: impl Fn(Files, Option<pb::RequestId>) -> F + Send + Sync,
+    ) -> Result<T> {
+        let change = |master: Master, id| call(master.files(), Some(id)).map(unimplemented_to_not_upgraded);
+        self.mark_if_files_missing(self.sessions.change_once(patience, change).await)
+    }
+
+    /// The attributes of an entry, with the locations of its first `chunks` chunks.
+    pub(crate) async fn look_up_address(
+        &self,
+        at: pb::Address,
+        chunks: u32,
+        max_staleness: Duration,
+    ) -> Result<LookupReply> {
+        let request = pb::LookRequest { at: Some(at), chunks, ..pb::LookRequest::default() };
+        self.send_look_request(request, max_staleness).await
+    }
+    pub(crate) async fn send_look_request(
+        &self,
+        request: pb::LookRequest,
+        max_staleness: Duration,
+    ) -> Result<LookupReply> {
+        let freshness = self.freshness(max_staleness);
+        let request = pb::LookRequest { freshness: Some(freshness), ..request };
+        let ask = |mut files: Files| {
+            let request = request.clone();
+            async move { files.look(request).await }
+        };
+        let reply = match self.look_up_in_group(&request).await {
+            Grouped::Answered(reply) => reply?,
+            Grouped::Alone(_turn) => self.query_files_service(freshness, ask).await?,
+        };
+        self.observe_rev(reply.rev);
+        LookupReply::parse(reply, freshness)
+    }
+
+    /// Reads the attributes of a changed entry from a master's reply.
+    pub(crate) fn attributes_from_reply(&self, reply: pb::FileReply) -> Result<Attributes> {
+        self.observe_rev(reply.rev);
+        Attributes::parse(reply.file)
+    }
+
+    /// The attributes of a file, directory or link.
+    ///
+    /// Masters of an older release report only some attributes: see [`Attributes`].
+    pub(crate) async fn attributes(&self, at: impl Into<At>) -> Result<Attributes> {
+        let max_staleness = self.options.max_staleness;
+        Ok(self.look_up(&at.into(), 0, max_staleness).await?.attributes)
+    }
+
+    /// The attributes of an entry with up to four of its extended attributes, in one request.
+    pub(crate) async fn attributes_with_extended(
+        &self,
+        at: impl Into<At>,
+        extended: &[&str],
+    ) -> Result<Attributes> {
+        Ok(self.look_up_with_extended(&at.into(), 0, extended).await?.attributes)
+    }
+    pub(crate) async fn look_up_with_extended(
+        &self,
+        at: &At,
+        chunks: u32,
+        extended: &[&str],
+    ) -> Result<LookupReply> {
+        let extended = extended.iter().map(ToString::to_string).collect();
+        let at = Some(at.to_request_address(true)?);
+        let request = pb::LookRequest { at, chunks, extended, ..pb::LookRequest::default() };
+        self.send_look_request(request, self.options.max_staleness).await
+    }
+
+    /// Looks up an entry, or the target of a link. Older masters lack the service `Files`, so they are asked
+    /// through the service `Master`.
+    pub(crate) async fn look_up(&self, at: &At, chunks: u32, max_staleness: Duration) -> Result<LookupReply> {
+        match self.look_up_address(at.to_request_address(true)?, chunks, max_staleness).await {
+            Err(refused @ Error::NotUpgraded { .. }) => {
+                self.look_up_on_old_masters(at, max_staleness, refused).await
+            }
+            looked => looked,
+        }
+    }
+    /// Some of the entries of a directory with their attributes, sorted by name and fetched page by page.
+    pub(crate) fn list_attributes(
+        self: &Arc<Self>,
+        directory: impl Into<At>,
+        names: Names,
+    ) -> BoxStream<'static, Result<Attributes>> {
+        self.stream_pages(Ok(directory.into()), names.after.clone(), move |core, directory, after| {
+            let names = Names { after, ..names.clone() };
+            async move { core.list_attributes_page(&directory, names).await }
+        })
+    }
+    async fn list_attributes_page(
+        &self,
+        directory: &At,
+        names: Names,
+    ) -> Result<(Vec<Attributes>, Option<String>)> {
+        let freshness = self.freshness(self.options.max_staleness);
+        let request = pb::BrowseRequest {
+            at: Some(directory.to_request_address(true)?),
+            after: names.after.clone(),
+            limit: names.page,
+            freshness: Some(freshness),
+            prefix: names.prefix.clone(),
+            extended: names.extended.clone(),
+        };
+        let ask = |mut files: Files| {
+            let request = request.clone();
+            async move { files.browse(request).await }
+        };
+        let reply = match self.query_files_service(freshness, ask).await {
+            Err(refused @ Error::NotUpgraded { .. }) => {
+                return self.list_on_old_masters(directory, &names.after, &names.prefix, refused).await;
+            }
+            reply => reply?,
+        };
+        self.observe_rev(reply.rev);
+        let files = reply.files.into_iter().map(|file| Attributes::parse_lookup(Some(file), freshness));
+        let files: Vec<Attributes> = files.collect::<Result<_>>()?;
+        // End the listing if a page does not advance: the same page would be requested for ever.
+        let next = files.last().filter(|last| reply.more && last.name > names.after);
+        let next = next.map(|last| last.name.clone());
+        Ok((files, next))
+    }
+
+    /// Makes a file, directory, symbolic link, FIFO, socket or device.
+    pub(crate) async fn make_entry(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
+        let at = at.into();
+        let request = pb::MakeRequest {
+            request: None,
+            at: Some(at.to_request_address(false)?),
+            kind: pb::FileKind::from(new.kind).into(),
+            parents: new.parents,
+            changes: Some(new.changes.0.clone()),
+            target: new.target.clone(),
+            device: new.device,
+        };
+        let call = |mut files: Files, id| {
+            let request = pb::MakeRequest { request: id, ..request.clone() };
+            async move { files.make(request).await }
+        };
+        match self.change_via_files_service(self.patience(), call).await {
+            Err(refused @ Error::NotUpgraded { .. }) => self.make_on_old_masters(&at, &new, refused).await,
+            reply => self.attributes_from_reply(reply?),
+        }
+    }
+
+    /// Gives a file another name (a hard link). The new name must be free.
+    pub(crate) async fn hard_link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
+        let at = file.into().to_request_address(false)?;
+        let target = name.into().to_request_address(false)?;
+        let request = pb::LinkRequest { request: None, at: Some(at), target: Some(target) };
+        let call = |mut files: Files, id| {
+            let request = pb::LinkRequest { request: id, ..request.clone() };
+            async move { files.link(request).await }
+        };
+        self.attributes_from_reply(self.change_via_files_service(self.patience(), call).await?)
+    }
+
+    /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
+    pub(crate) async fn remove(&self, at: impl Into<At>, options: RemoveOptions) -> Result<()> {
+        self.remove_with_patience(&at.into(), options, self.patience()).await
+    }
+    pub(crate) async fn remove_with_patience(
+        &self,
+        at: &At,
+        options: RemoveOptions,
+        patience: Duration,
+    ) -> Result<()> {
+        let request = pb::RemoveRequest {
+            request: None,
+            at: Some(at.to_request_address(false)?),
+            recursive: options.recursive,
+            condition: options.condition.map(|condition| condition.0),
+            only_directory: options.only_directory,
+            only_file: options.only_file,
+            forever: options.forever,
+        };
+        let call = |mut files: Files, id| {
+            let request = pb::RemoveRequest { request: id, ..request.clone() };
+            async move { files.remove(request).await }
+        };
+        match self.change_via_files_service(patience, call).await {
+            Err(refused @ Error::NotUpgraded { .. }) => {
+                self.remove_on_old_masters(at, options, patience, refused).await
+            }
+            reply => reply.map(|reply| self.observe_rev(reply.rev)),
+        }
+    }
+
+    /// Moves a file, directory or link, and returns its new attributes.
+    pub(crate) async fn move_to(
+        &self,
+        source: impl Into<At>,
+        target: impl Into<At>,
+        options: MoveOptions,
+    ) -> Result<Attributes> {
+        let source = source.into();
+        let target = target.into();
+        match self.move_with_patience(&source, &target, &options, self.patience()).await {
+            Err(refused @ Error::NotUpgraded { .. }) => {
+                self.rename_on_old_masters(&source, &target, &options, refused).await?;
+                self.attributes(target.itself()).await
+            }
+            moved => moved,
+        }
+    }
+    pub(crate) async fn move_with_patience(
+        &self,
+        source: &At,
+        target: &At,
+        options: &MoveOptions,
+        patience: Duration,
+    ) -> Result<Attributes> {
+        let request = pb::MoveRequest {
+            request: None,
+            source: Some(source.to_request_address(false)?),
+            target: Some(target.to_request_address(false)?),
+            replace: options.replace,
+            condition: options.condition.map(|condition| condition.0),
+            changes: Some(options.changes.0.clone()),
+            length: options.length,
+        };
+        if let Some(condition) = options.source_condition {
+            let call = |master: Master, id| {
+                let move_request = Some(pb::MoveRequest { request: Some(id), ..request.clone() });
+                let request = pb::MoveIfRequest { move_request, source_condition: Some(condition.0) };
+                async move { unimplemented_to_not_upgraded(master.files().move_if(request).await) }
+            };
+            // This bypasses `change_via_files_service`, which would mark all of `Files` as missing if only
+            // `MoveIf` is.
+            return self.attributes_from_reply(self.sessions.change_once(patience, call).await?);
+        }
+        let call = |mut files: Files, id| {
+            let request = pb::MoveRequest { request: id, ..request.clone() };
+            async move { files.r#move(request).await }
+        };
+        self.attributes_from_reply(self.change_via_files_service(patience, call).await?)
+    }
+    pub(crate) async fn change_attributes(
+        &self,
+        at: At,
+        changes: &Changes,
+        condition: Option<Condition>,
+    ) -> Result<Attributes> {
+        let request = pb::ChangeRequest {
+            request: None,
+            at: Some(at.to_request_address(true)?),
+            changes: Some(changes.0.clone()),
+            condition: condition.map(|condition| condition.0),
+        };
+        let call = |mut files: Files, id| {
+            let request = pb::ChangeRequest { request: id, ..request.clone() };
+            async move { files.change(request).await }
+        };
+        self.attributes_from_reply(self.change_via_files_service(self.patience(), call).await?)
+    }
+}

@@ -1,0 +1,10 @@
+//! Requests to the masters about names and attributes. Nothing here talks to a chunkserver.
+//!
+//! May use: `values`, `state`.
+
+pub(crate) mod batched_calls;
+pub(crate) mod extended_attributes;
+pub(crate) mod files_service;
+pub(crate) mod master_service;
+pub(crate) mod search;
+pub(crate) mod trash;

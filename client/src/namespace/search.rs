@@ -1,0 +1,144 @@
+//! Searches a directory tree by name, kind, length and modification time.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use futures::stream::BoxStream;
+use gfs_proto::leader::Files;
+use gfs_proto::{Error, Result, pb};
+
+use crate::state::core::Core;
+use crate::values::address::At;
+use crate::values::attributes::{Attributes, Kind, to_ns};
+
+/// Describes the entries that [`Gfs::find`](crate::fs::Gfs::find) looks for. By default it finds all; each call narrows the
+/// search.
+///
+/// In patterns `*` stands for any characters of a name, `?` for any one character, and `[a-z]` for one
+/// character of this range. A `\` takes the next character literally.
+///
+/// ```
+/// use gfs_client::{Kind, Search};
+///
+/// let large_logs = Search::new().name("*.log").kind(Kind::File).length_min(1 << 20);
+/// ```
+#[derive(Clone, PartialEq, Debug, Default)]
+#[must_use]
+pub struct Search(pb::FindRequest);
+
+impl Search {
+    /// Searches for everything.
+    pub fn new() -> Self {
+        Self::default()
+    }
+    /// Only names that match this pattern.
+    pub fn name(mut self, pattern: impl Into<String>) -> Self {
+        self.0.name = pattern.into();
+        self
+    }
+    /// Only entries whose path below the start of the search matches this pattern, such as `/2026-*/*.log`.
+    pub fn path(mut self, pattern: impl Into<String>) -> Self {
+        self.0.path = pattern.into();
+        self
+    }
+    /// Only entries of this kind. Call this several times to allow several kinds.
+    pub fn kind(mut self, kind: Kind) -> Self {
+        self.0.kinds.push(pb::FileKind::from(kind).into());
+        self
+    }
+    /// Only files of at least this many bytes.
+    pub fn length_min(mut self, bytes: u64) -> Self {
+        self.0.length_min = Some(bytes);
+        self
+    }
+    /// Only files of at most this many bytes.
+    pub fn length_max(mut self, bytes: u64) -> Self {
+        self.0.length_max = Some(bytes);
+        self
+    }
+    /// Only entries that were modified at this time or later.
+    pub fn modified_since(mut self, time: SystemTime) -> Self {
+        self.0.modified_min_ns = Some(to_ns(time));
+        self
+    }
+    /// Only entries that were modified at this time or earlier.
+    pub fn modified_until(mut self, time: SystemTime) -> Self {
+        self.0.modified_max_ns = Some(to_ns(time));
+        self
+    }
+    /// How many levels below the start to search. With 1, only the entries directly in the directory are
+    /// found. 0: no limit.
+    pub fn depth_max(mut self, levels: u32) -> Self {
+        self.0.depth_max = levels;
+        self
+    }
+    /// Only entries that the search visits after this path below its start, such as `/2026/a`. It need not exist.
+    pub fn after(mut self, path: impl Into<String>) -> Self {
+        self.0.after = path.into();
+        self
+    }
+    /// Also returns each directory that the search can't enter because the user may not list it, marked as
+    /// [`Found::closed`]. Without this, and on masters of an older release, the search passes over them.
+    pub fn report_closed(mut self) -> Self {
+        self.0.report_closed = true;
+        self
+    }
+}
+
+/// An entry that [`Gfs::find`](crate::fs::Gfs::find) has found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Found {
+    /// The path of the entry below the start of the search, beginning with `/`; `/` is the start itself.
+    pub path: String,
+    /// The attributes of the entry.
+    pub attributes: Attributes,
+    /// Whether this is no match, but a directory that could not be entered: see [`Search::report_closed`]. If the
+    /// directory also matches, it is returned as a match first.
+    pub closed: bool,
+}
+
+impl Found {
+    fn parse(found: pb::Found, freshness: pb::Freshness) -> Result<Self> {
+        let attributes = Attributes::parse_lookup(found.file, freshness)?;
+        Ok(Self { path: found.path, attributes, closed: found.closed })
+    }
+}
+
+impl Core {
+    /// Searches a directory tree. Returns entries sorted by path, fetched page by page. The masters search
+    /// names and attributes, not file contents.
+    pub(crate) fn find(
+        self: &Arc<Self>,
+        start: impl Into<At>,
+        search: Search,
+    ) -> BoxStream<'static, Result<Found>> {
+        self.stream_pages(Ok(start.into()), search.0.after.clone(), move |core, start, after| {
+            let search = search.0.clone();
+            async move { core.find_page(&start, search, after).await }
+        })
+    }
+
+    async fn find_page(
+        &self,
+        start: &At,
+        search: pb::FindRequest,
+        after: String,
+    ) -> Result<(Vec<Found>, Option<String>)> {
+        let freshness = self.freshness(self.options.max_staleness);
+        let at = Some(start.to_request_address(true)?);
+        let request = pb::FindRequest { at, after, freshness: Some(freshness), ..search };
+        let ask = |mut files: Files| {
+            let request = request.clone();
+            async move { files.find(request).await }
+        };
+        let reply = self.query_files_service(freshness, ask).await?;
+        self.observe_rev(reply.rev);
+        let found =
+            reply.found.into_iter().map(|found| Found::parse(found, freshness)).collect::<Result<_>>()?;
+        if reply.next == request.after && !reply.next.is_empty() {
+            return Err(Error::internal("a master's answer to a search leads to the same page again"));
+        }
+        Ok((found, Some(reply.next).filter(|next| !next.is_empty())))
+    }
+}

@@ -1,0 +1,114 @@
+//! Appends records to a file and reads them (GFS §2.7.2).
+
+use std::sync::atomic::Ordering;
+
+use bytes::{Bytes, BytesMut};
+use gfs_proto::{Error, Result};
+use tokio::io::AsyncReadExt;
+
+use super::{HEAD_BYTES, PAYLOAD_BYTES_MAX, Record, RecordId, Scanner, encode};
+use crate::file::open_file::OpenFile;
+use crate::file::read::Reader;
+
+/// Number of bytes read from the file at a time.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Reads the records of a file in order. Returns one record for each id, and skips padding and damage. Its
+/// memory is bounded by the largest record and by the read-ahead of a [`Reader`].
+#[derive(Debug)]
+pub struct RecordReader {
+    file: OpenFile,
+    scanner: Scanner,
+    stream: Option<Reader>,
+    buffer: BytesMut,
+}
+
+impl RecordReader {
+    /// The next record; `None` at the current end of the file. A later call returns records that were
+    /// appended since.
+    ///
+    /// # Errors
+    /// Errors of the master and the replicas; a later call continues at the same position.
+    ///
+    /// # Cancel safety
+    /// Nothing is lost if the call is dropped.
+    pub async fn next(&mut self) -> Result<Option<Record>> {
+        loop {
+            if let Some(record) = self.scanner.next_record() {
+                return Ok(Some(record));
+            }
+            if !self.read_next_piece().await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Position where a new reader continues after the records returned so far.
+    pub fn position(&self) -> u64 {
+        self.scanner.position()
+    }
+
+    /// Number of bytes skipped so far that were neither record nor padding.
+    pub fn damaged_bytes(&self) -> u64 {
+        self.scanner.damaged_bytes()
+    }
+
+    /// Feeds the scanner the next bytes of the file. Returns false at the end of the file.
+    async fn read_next_piece(&mut self) -> Result<bool> {
+        let wanted = self.scanner.wanted_position();
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            None => self.stream.insert(self.file.reader(wanted).await?),
+        };
+        self.buffer.reserve(PIECE_BYTES);
+        match stream.read_buf(&mut self.buffer).await {
+            // The stream ends at the length that the file had when the stream was opened. The next call opens
+            // a new stream and finds newer records.
+            Ok(0) => self.stream = None,
+            Ok(_) => {
+                self.scanner.feed(&self.buffer);
+                self.buffer.clear();
+                return Ok(true);
+            }
+            Err(error) => {
+                self.stream = None;
+                let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()).cloned();
+                return Err(inner.unwrap_or_else(|| Error::internal(error)));
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl OpenFile {
+    /// Reads the records from `position` on. Pass 0, or [`Record::next`] of the last record that was read.
+    pub(crate) fn record_reader(&self, position: u64) -> RecordReader {
+        RecordReader {
+            file: self.clone(),
+            scanner: Scanner::new(position),
+            stream: None,
+            buffer: BytesMut::new(),
+        }
+    }
+
+    /// Appends a payload as a record with a new id; returns the id and the position in the file.
+    pub(crate) async fn append_record(&self, payload: &[u8]) -> Result<(RecordId, u64)> {
+        let sequence = self.core.records.fetch_add(1, Ordering::Relaxed);
+        let id = RecordId { producer: self.core.producer, sequence };
+        Ok((id, self.append_record_as(id, payload).await?))
+    }
+
+    /// Appends a payload as a record with this id, and returns its position in the file. If the outcome is
+    /// unknown, append the record again with the same id: readers return only one copy.
+    pub(crate) async fn append_record_as(&self, id: RecordId, payload: &[u8]) -> Result<u64> {
+        let quarter = self.core.chunk_bytes.record_bytes_max() as usize;
+        let limit = quarter.saturating_sub(HEAD_BYTES).min(PAYLOAD_BYTES_MAX);
+        let record: Option<Bytes> = encode(id, payload).filter(|_| payload.len() <= limit);
+        let Some(record) = record else {
+            let size = payload.len() as u64;
+            let limit = limit as u64;
+            return Err(Error::TooLarge { what: "the payload of the record".into(), size, limit });
+        };
+        self.append(record).await
+    }
+}

@@ -1,0 +1,311 @@
+//! Self-validating records in a file of appends (GFS §2.7.2).
+//!
+//! ```text
+//! offset  0 magic u32 "GFSR"     4 payload length u32
+//!         8 producer u64        16 sequence u64
+//!        24 payload crc u32     28 head crc u32 over bytes 0..28
+//! then   payload
+//! ```
+//! Little endian; the checksums are CRC-32 (IEEE). A reader returns each record once: it skips padding
+//! (zeros), damage, and records whose id it has already returned. Each append is stored once, so a duplicate
+//! only appears if a producer appends the same record again.
+//!
+//! <!-- May use: `file`. -->
+
+mod append_and_read;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use gfs_proto::{Error, Result};
+
+pub use append_and_read::RecordReader;
+
+/// First four bytes of a record.
+const MAGIC: [u8; 4] = *b"GFSR";
+/// Length of a record's head, which comes before the payload.
+pub const HEAD_BYTES: usize = 32;
+/// Largest payload: with its head it fits into a quarter of the largest chunk, and into a data frame.
+pub const PAYLOAD_BYTES_MAX: usize = gfs_proto::size::PAYLOAD_BYTES_MAX as usize - HEAD_BYTES;
+/// Number of record ids that a reader remembers.
+const SEEN_MAX: usize = 65_536;
+
+/// Identifies a record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct RecordId {
+    /// Id of the producer, chosen at random.
+    pub producer: u64,
+    /// The producer numbers its records with this counter.
+    pub sequence: u64,
+}
+
+impl fmt::Display for RecordId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}:{}", self.producer, self.sequence)
+    }
+}
+impl FromStr for RecordId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let parsed = text.split_once(':').and_then(|(producer, sequence)| {
+            Some(Self { producer: u64::from_str_radix(producer, 16).ok()?, sequence: sequence.parse().ok()? })
+        });
+        parsed.ok_or_else(|| Error::bad_argument(format!("{text:?} is no id of a record")))
+    }
+}
+
+/// One record as read from a file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Record {
+    /// Byte position of the record's head in the file.
+    pub position: u64,
+    /// File position after the record. A reader can resume there.
+    pub next: u64,
+    /// The record's id.
+    pub id: RecordId,
+    /// The producer's data.
+    pub payload: Bytes,
+}
+
+/// The bytes to append for a record; `None` if the payload is over [`PAYLOAD_BYTES_MAX`].
+pub fn encode(id: RecordId, payload: &[u8]) -> Option<Bytes> {
+    let length = u32::try_from(payload.len()).ok().filter(|_| payload.len() <= PAYLOAD_BYTES_MAX)?;
+    let mut bytes = BytesMut::with_capacity(HEAD_BYTES + payload.len());
+    bytes.put_slice(&MAGIC);
+    bytes.put_u32_le(length);
+    bytes.put_u64_le(id.producer);
+    bytes.put_u64_le(id.sequence);
+    bytes.put_u32_le(crc32fast::hash(payload));
+    bytes.put_u32_le(crc32fast::hash(&bytes));
+    bytes.put_slice(payload);
+    Some(bytes.freeze())
+}
+
+/// A head whose checksum matched.
+struct RecordHead {
+    length: usize,
+    id: RecordId,
+    payload_crc: u32,
+}
+
+/// The id in the head of a record at the start of these bytes.
+pub(crate) fn parse_record_id(bytes: &[u8]) -> Option<RecordId> {
+    parse_head(bytes).map(|head| head.id)
+}
+
+fn parse_head(bytes: &[u8]) -> Option<RecordHead> {
+    let head: &[u8; HEAD_BYTES] = bytes.first_chunk()?;
+    let (proven, crc) = head.split_at(HEAD_BYTES - 4);
+    if head[..4] != MAGIC || crc32fast::hash(proven).to_le_bytes() != *crc {
+        return None;
+    }
+    let u32_at = |at: usize| head[at..].first_chunk().map(|raw| u32::from_le_bytes(*raw));
+    let u64_at = |at: usize| head[at..].first_chunk().map(|raw| u64::from_le_bytes(*raw));
+    let length = u32_at(4)? as usize;
+    let id = RecordId { producer: u64_at(8)?, sequence: u64_at(16)? };
+    (length <= PAYLOAD_BYTES_MAX).then_some(RecordHead { length, id, payload_crc: u32_at(24)? })
+}
+
+/// Finds the records in a file. The caller feeds the file's bytes in order; the scanner does no I/O.
+#[derive(Debug)]
+pub struct Scanner {
+    /// File position of the first byte of `buffer`.
+    position: u64,
+    buffer: BytesMut,
+    skipped_bytes: u64,
+    seen: BTreeSet<RecordId>,
+    /// The same ids as in `seen`, oldest first.
+    seen_order: VecDeque<RecordId>,
+}
+
+impl Scanner {
+    /// A scanner that starts at `position`: 0, or [`Record::next`] of the last record that was read.
+    pub fn new(position: u64) -> Self {
+        Self {
+            position,
+            buffer: BytesMut::new(),
+            skipped_bytes: 0,
+            seen: BTreeSet::new(),
+            seen_order: VecDeque::new(),
+        }
+    }
+
+    /// File position of the bytes that must be fed next.
+    pub fn wanted_position(&self) -> u64 {
+        self.position + self.buffer.len() as u64
+    }
+
+    /// Everything before this position has been returned or skipped: a new scanner can resume here.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Number of bytes skipped so far that were neither record nor padding.
+    pub fn damaged_bytes(&self) -> u64 {
+        self.skipped_bytes
+    }
+
+    /// Adds the bytes at [`Scanner::wanted_position`].
+    pub fn feed(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// The next complete record in the bytes fed so far; `None` if more bytes are needed. An incomplete
+    /// record at the end of the file is not returned.
+    pub fn next_record(&mut self) -> Option<Record> {
+        loop {
+            let record = self.next_including_repeats()?;
+            if self.remember_id(record.id) {
+                return Some(record);
+            }
+        }
+    }
+
+    /// Like [`Scanner::next_record`], but also returns records with an id that was returned before.
+    pub(crate) fn next_including_repeats(&mut self) -> Option<Record> {
+        loop {
+            if self.buffer.len() < HEAD_BYTES {
+                return None;
+            }
+            let Some(head) = parse_head(&self.buffer) else {
+                self.skip_to_next_magic();
+                continue;
+            };
+            let size = HEAD_BYTES + head.length;
+            if self.buffer.len() < size {
+                return None;
+            }
+            let position = self.position;
+            self.position += size as u64;
+            let mut record = self.buffer.split_to(size).freeze();
+            let payload = record.split_off(HEAD_BYTES);
+            if crc32fast::hash(&payload) != head.payload_crc {
+                // The head is valid, so trust its length: don't search the payload for records.
+                self.skipped_bytes += size as u64;
+                continue;
+            }
+            return Some(Record { position, next: self.position, id: head.id, payload });
+        }
+    }
+
+    /// Drops at least one byte, and all bytes that can't be the start of a record.
+    fn skip_to_next_magic(&mut self) {
+        let rest = &self.buffer[1..];
+        let found = rest.windows(MAGIC.len()).position(|window| window == MAGIC);
+        // The buffer may end inside a magic number.
+        let keep = MAGIC.len() - 1;
+        let count = 1 + found.unwrap_or(rest.len().saturating_sub(keep));
+        let dropped = self.buffer.split_to(count);
+        self.skipped_bytes += dropped.iter().filter(|byte| **byte != 0).count() as u64;
+        self.position += count as u64;
+    }
+
+    /// Remembers an id; returns whether it is new.
+    fn remember_id(&mut self, id: RecordId) -> bool {
+        if !self.seen.insert(id) {
+            return false;
+        }
+        self.seen_order.push_back(id);
+        if self.seen_order.len() > SEEN_MAX
+            && let Some(oldest) = self.seen_order.pop_front()
+        {
+            self.seen.remove(&oldest);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn id(sequence: u64) -> RecordId {
+        RecordId { producer: 7, sequence }
+    }
+    fn scan(bytes: &[u8], piece: usize) -> Vec<(u64, Bytes)> {
+        let mut scanner = Scanner::new(0);
+        let mut records = Vec::new();
+        for piece in bytes.chunks(piece) {
+            scanner.feed(piece);
+            records.extend(std::iter::from_fn(|| scanner.next_record()).map(|r| (r.id.sequence, r.payload)));
+        }
+        records
+    }
+
+    #[test]
+    fn record_encoding_is_stable() {
+        let bytes = encode(RecordId { producer: 1, sequence: 2 }, b"ab").unwrap();
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        expect_test::expect!["4746535202000000010000000000000002000000000000006d48839efa91c4f86162"]
+            .assert_eq(&hex);
+    }
+
+    #[test]
+    fn record_id_is_stored_as_text() {
+        let id = RecordId { producer: 0xab, sequence: 7 };
+        assert_eq!((id.to_string().as_str(), id.to_string().parse()), ("00000000000000ab:7", Ok(id)));
+        assert!("ab".parse::<RecordId>().is_err() && "x:1".parse::<RecordId>().is_err());
+    }
+
+    #[test]
+    fn duplicate_record_is_returned_once() {
+        let record = encode(id(1), b"x").unwrap();
+        assert_eq!(scan(&[&record[..], &record].concat(), 7).len(), 1);
+    }
+
+    #[test]
+    fn records_inside_damaged_payloads_are_skipped() {
+        let inner = encode(id(2), b"inner").unwrap();
+        let mut bytes = encode(id(1), &[&inner[..], b"tail"].concat()).unwrap().to_vec();
+        let last = bytes.len() - 1;
+        bytes[last] ^= 1;
+        bytes.extend(encode(id(3), b"after").unwrap());
+        assert_eq!(scan(&bytes, 1), [(3, Bytes::from_static(b"after"))]);
+    }
+
+    #[test]
+    fn scanner_resumes_after_any_record() {
+        let bytes = [encode(id(1), b"one").unwrap(), encode(id(2), b"two").unwrap()].concat();
+        let mut scanner = Scanner::new(0);
+        scanner.feed(&bytes);
+        let first = scanner.next_record().unwrap();
+        let mut resumed = Scanner::new(first.next);
+        assert_eq!(resumed.wanted_position(), first.next);
+        resumed.feed(&bytes[usize::try_from(first.next).unwrap()..]);
+        assert_eq!(resumed.next_record().unwrap().id, id(2));
+        assert_eq!(resumed.damaged_bytes(), 0);
+    }
+
+    proptest! {
+        #[test]
+        fn records_are_found_among_padding_and_damage(
+            payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..20),
+            gaps in prop::collection::vec(0usize..100, 20), junk in any::<u8>(), piece in 1usize..500,
+        ) {
+            let mut bytes = Vec::new();
+            for (sequence, payload) in payloads.iter().enumerate() {
+                // Junk must not look like a record: avoid the first byte of the magic number.
+                bytes.extend(std::iter::repeat_n(if junk == MAGIC[0] { 0 } else { junk }, gaps[sequence]));
+                bytes.extend(encode(id(sequence as u64), payload).unwrap());
+            }
+            let found = scan(&bytes, piece);
+            prop_assert_eq!(found.len(), payloads.len());
+            for ((sequence, payload), expected) in found.iter().zip(&payloads) {
+                prop_assert_eq!(&payload[..], &expected[..], "record {}", sequence);
+            }
+        }
+
+        #[test]
+        fn garbage_is_skipped_with_bounded_memory(bytes in prop::collection::vec(any::<u8>(), 0..4000)) {
+            let mut scanner = Scanner::new(0);
+            scanner.feed(&bytes);
+            prop_assert_eq!(scanner.next_record(), None);
+            prop_assert!(scanner.buffer.len() < HEAD_BYTES);
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! The metadata cache: locations and leases of chunks (GFS §2.7.1). Holds no file data.
+//!
+//! Entries may be outdated: chunkservers check versions, and an error drops the entry (trap T12).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::access::pass::Passes;
+use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
+use gfs_proto::link::Peer;
+use gfs_proto::time::Moment;
+use parking_lot::Mutex;
+
+use crate::values::entry::Server;
+
+/// How long a location is kept.
+const LOCATION_LIFE: Duration = Duration::from_secs(60);
+/// How long a `ListedChunk` is cached. This is long, because renewing the chunk's passes needs the file id in it.
+const LISTED_LIFE: Duration = Duration::from_secs(24 * 3600);
+/// After a server has not answered, it is tried last for this long.
+const AVOIDED_FOR: Duration = Duration::from_secs(10);
+/// Maximum number of cached locations, and of cached leases.
+const ENTRIES_MAX: usize = 16 * 1024;
+/// A master's answer names slow servers, to be tried last. At most this many are taken from one answer.
+const SLOW_MAX: usize = 64;
+/// Maximum number of servers that are marked to be tried last.
+const AVOIDED_MAX: usize = 1024;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Location {
+    pub(crate) handle: ChunkHandle,
+    /// The confirmed version; [`ChunkVersion::NONE`] if no grant was ever confirmed.
+    pub(crate) version: ChunkVersion,
+    pub(crate) replicas: Vec<Server>,
+    /// Whether `replicas` lacks a confirmed member. That server is down, but may have good data.
+    pub(crate) lacks_some: bool,
+    pub(crate) passes: Passes,
+}
+
+/// The lease of a chunk: names the primary, which orders the mutations.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Lease {
+    pub(crate) index: ChunkIndex,
+    pub(crate) handle: ChunkHandle,
+    pub(crate) version: ChunkVersion,
+    pub(crate) primary: Peer,
+    pub(crate) replicas: Vec<Server>,
+    /// When the lease ends, on this client's clock. Counted from before the request, so it errs early.
+    pub(crate) ends: Moment,
+    /// How many times an operator has accepted a replica as the chunk's content.
+    pub(crate) decisions: u64,
+    pub(crate) passes: Passes,
+}
+
+/// The file and passes of a [`crate::Chunk`] given to the caller. That public type has no fields for them.
+#[derive(Clone, Debug)]
+pub(crate) struct ListedChunk {
+    /// The chunk's file, if it is known.
+    pub(crate) file: Option<EntryId>,
+    pub(crate) passes: Passes,
+}
+
+type ChunkKey = (EntryId, ChunkIndex);
+
+/// Entries that expire; if there are too many, the oldest are dropped.
+#[derive(Debug)]
+struct ExpiringMap<K, V> {
+    entries: BTreeMap<K, (Moment, V)>,
+    /// Keys in order of insertion; may include removed entries.
+    order: VecDeque<K>,
+    limit: usize,
+}
+
+impl<K: Ord + Copy, V: Clone> ExpiringMap<K, V> {
+    fn new(limit: usize) -> Self {
+        Self { entries: BTreeMap::new(), order: VecDeque::new(), limit }
+    }
+    fn insert(&mut self, key: K, value: V, ends: Moment) {
+        if self.entries.insert(key, (ends, value)).is_none() {
+            self.order.push_back(key);
+        }
+        while self.entries.len() > self.limit || self.order.len() > 2 * self.limit {
+            let Some(oldest) = self.order.pop_front() else { break };
+            self.entries.remove(&oldest);
+        }
+    }
+    fn find(&self, key: K, now: Moment) -> Option<V> {
+        self.entries.get(&key).filter(|(ends, _)| now < *ends).map(|(_, value)| value.clone())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Cache {
+    /// Locked briefly, never across `.await`.
+    inner: Mutex<Entries>,
+}
+
+#[derive(Debug)]
+struct Entries {
+    locations: ExpiringMap<ChunkKey, Arc<Location>>,
+    leases: ExpiringMap<ChunkKey, Arc<Lease>>,
+    listed: ExpiringMap<ChunkHandle, ListedChunk>,
+    avoided: ExpiringMap<ServerId, ()>,
+}
+
+impl Cache {
+    pub(crate) fn new() -> Self {
+        Self {
+            inner: Mutex::new(Entries {
+                locations: ExpiringMap::new(ENTRIES_MAX),
+                leases: ExpiringMap::new(ENTRIES_MAX),
+                listed: ExpiringMap::new(ENTRIES_MAX),
+                avoided: ExpiringMap::new(AVOIDED_MAX),
+            }),
+        }
+    }
+
+    pub(crate) fn location(&self, file: EntryId, index: ChunkIndex, now: Moment) -> Option<Arc<Location>> {
+        self.inner.lock().locations.find((file, index), now)
+    }
+    pub(crate) fn cache_location_if_confirmed(
+        &self,
+        file: EntryId,
+        index: ChunkIndex,
+        location: Location,
+        now: Moment,
+    ) {
+        // A chunk without a confirmed grant will get one soon, so its location is not cached.
+        if location.version != ChunkVersion::NONE && !location.replicas.is_empty() {
+            let ends = now.plus(LOCATION_LIFE);
+            self.inner.lock().locations.insert((file, index), Arc::new(location), ends);
+        }
+    }
+    /// Drops a wrong location, unless the cache has a newer one in its place.
+    pub(crate) fn drop_location(&self, file: EntryId, index: ChunkIndex, wrong: &Location) {
+        let mut inner = self.inner.lock();
+        if inner.locations.entries.get(&(file, index)).is_some_and(|(_, held)| **held == *wrong) {
+            inner.locations.entries.remove(&(file, index));
+        }
+    }
+
+    pub(crate) fn lease(&self, file: EntryId, index: ChunkIndex, now: Moment) -> Option<Arc<Lease>> {
+        self.inner.lock().leases.find((file, index), now)
+    }
+    /// Caches a lease until it ends. Also caches the location of the replicas, which the lease contains.
+    pub(crate) fn put_lease_and_location(&self, file: EntryId, lease: &Arc<Lease>, now: Moment) {
+        let Lease { index, handle, version, .. } = **lease;
+        let (replicas, passes) = (lease.replicas.clone(), lease.passes.clone());
+        let location = Location { handle, version, replicas, lacks_some: false, passes };
+        self.cache_location_if_confirmed(file, index, location, now);
+        self.inner.lock().leases.insert((file, index), lease.clone(), lease.ends);
+    }
+    /// Drops a wrong lease unless there is a newer one.
+    pub(crate) fn drop_lease(&self, file: EntryId, wrong: &Lease) {
+        let mut inner = self.inner.lock();
+        let key = (file, wrong.index);
+        // Compare the handles too: a copy on write puts a new chunk at this index, whose versions start again.
+        let is_wrong = |held: &Lease| {
+            let is_same = held.version == wrong.version && held.passes == wrong.passes;
+            held.handle == wrong.handle && (held.version < wrong.version || is_same)
+        };
+        if inner.leases.entries.get(&key).is_some_and(|(_, held)| is_wrong(held)) {
+            inner.leases.entries.remove(&key);
+        }
+    }
+
+    pub(crate) fn listed_chunk(&self, handle: ChunkHandle, now: Moment) -> Option<ListedChunk> {
+        self.inner.lock().listed.find(handle, now)
+    }
+    pub(crate) fn put_listed_chunk(&self, handle: ChunkHandle, chunk: ListedChunk, now: Moment) {
+        self.inner.lock().listed.insert(handle, chunk, now.plus(LISTED_LIFE));
+    }
+
+    /// Forgets everything about a file; called when it is opened (GFS §2.7.1).
+    pub(crate) fn purge(&self, file: EntryId) {
+        let all = (file, ChunkIndex::from_raw(0))..=(file, ChunkIndex::from_raw(u32::MAX));
+        let mut inner = self.inner.lock();
+        let keys: Vec<ChunkKey> = inner.locations.entries.range(all.clone()).map(|(key, _)| *key).collect();
+        for key in keys {
+            inner.locations.entries.remove(&key);
+        }
+        let keys: Vec<ChunkKey> = inner.leases.entries.range(all).map(|(key, _)| *key).collect();
+        for key in keys {
+            inner.leases.entries.remove(&key);
+        }
+    }
+
+    /// Marks a server that did not answer, so that it is tried last for a while.
+    pub(crate) fn avoid(&self, server: ServerId, now: Moment) {
+        self.inner.lock().avoided.insert(server, (), now.plus(AVOIDED_FOR));
+    }
+    /// Marks servers that are far slower than their peers: they are tried last for [`LOCATION_LIFE`].
+    pub(crate) fn avoid_slow(&self, servers: &[u64], now: Moment) {
+        let mut inner = self.inner.lock();
+        for server in servers.iter().take(SLOW_MAX) {
+            inner.avoided.insert(ServerId::from_raw(*server), (), now.plus(LOCATION_LIFE));
+        }
+    }
+    /// Whether a server is slow or did not answer recently.
+    pub(crate) fn is_avoided(&self, server: ServerId, now: Moment) -> bool {
+        self.inner.lock().avoided.find(server, now).is_some()
+    }
+    /// Moves servers that are slow or did not answer recently to the end.
+    pub(crate) fn move_avoided_last(&self, servers: &mut [Server], now: Moment) {
+        let inner = self.inner.lock();
+        servers.sort_by_key(|server| inner.avoided.find(server.id, now).is_some());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: EntryId = EntryId::from_raw(7);
+
+    fn at(seconds: u64) -> Moment {
+        Moment::from_start(Duration::from_secs(seconds))
+    }
+    fn index(index: u32) -> ChunkIndex {
+        ChunkIndex::from_raw(index)
+    }
+    fn server(id: u64) -> Server {
+        Server { id: ServerId::from_raw(id), address: format!("h{id}:1"), rack: String::new() }
+    }
+    fn location(version: u64) -> Location {
+        Location {
+            handle: ChunkHandle::from_raw(1),
+            version: ChunkVersion::from_raw(version),
+            replicas: vec![server(1)],
+            lacks_some: false,
+            passes: Passes::default(),
+        }
+    }
+    fn lease(version: u64) -> Arc<Lease> {
+        Arc::new(Lease {
+            index: index(0),
+            handle: ChunkHandle::from_raw(1),
+            version: ChunkVersion::from_raw(version),
+            primary: Peer { server: ServerId::from_raw(1), address: "h1:1".into() },
+            replicas: vec![server(1)],
+            ends: at(60),
+            decisions: 0,
+            passes: Passes::default(),
+        })
+    }
+
+    #[test]
+    fn location_is_dropped_on_expiry_or_when_file_opens() {
+        let cache = Cache::new();
+        cache.cache_location_if_confirmed(FILE, index(3), location(1), at(0));
+        assert!(cache.location(FILE, index(3), at(59)).is_some());
+        assert!(cache.location(FILE, index(3), at(60)).is_none());
+        cache.cache_location_if_confirmed(EntryId::from_raw(8), index(0), location(1), at(0));
+        cache.purge(FILE);
+        assert!(cache.location(FILE, index(3), at(1)).is_none());
+        assert!(cache.location(EntryId::from_raw(8), index(0), at(1)).is_some());
+    }
+
+    #[test]
+    fn dropping_an_old_entry_keeps_newer_ones() {
+        let cache = Cache::new();
+        cache.put_lease_and_location(FILE, &lease(2), at(0));
+        assert_eq!(cache.location(FILE, index(0), at(0)).unwrap().version.raw(), 2);
+        cache.drop_lease(FILE, &lease(1));
+        cache.drop_location(FILE, index(0), &location(1));
+        assert!(
+            cache.lease(FILE, index(0), at(1)).is_some() && cache.location(FILE, index(0), at(1)).is_some()
+        );
+        cache.drop_lease(FILE, &lease(2));
+        cache.drop_location(FILE, index(0), &location(2));
+        assert!(
+            cache.lease(FILE, index(0), at(1)).is_none() && cache.location(FILE, index(0), at(1)).is_none()
+        );
+    }
+
+    #[test]
+    fn oldest_entries_are_dropped_first() {
+        let mut aging = ExpiringMap::new(2);
+        for key in 0..1000 {
+            aging.insert(key % 5, key, at(1));
+            assert!(aging.entries.len() <= 2 && aging.order.len() <= 4);
+        }
+        assert_eq!(aging.find(4, at(0)), Some(999));
+        assert_eq!(aging.find(4, at(1)), None);
+    }
+
+    #[test]
+    fn chunks_without_a_confirmed_grant_are_not_cached() {
+        let cache = Cache::new();
+        cache.cache_location_if_confirmed(FILE, index(0), location(0), at(0));
+        assert!(cache.location(FILE, index(0), at(0)).is_none());
+    }
+
+    #[test]
+    fn silent_server_is_tried_last_for_a_while() {
+        let cache = Cache::new();
+        cache.avoid(ServerId::from_raw(1), at(0));
+        let mut servers = [server(1), server(2)];
+        cache.move_avoided_last(&mut servers, at(1));
+        assert_eq!(servers, [server(2), server(1)]);
+        servers.reverse();
+        cache.move_avoided_last(&mut servers, at(10));
+        assert_eq!(servers, [server(1), server(2)]);
+    }
+}

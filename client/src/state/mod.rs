@@ -1,0 +1,11 @@
+//! What a client keeps in memory between calls. `Core` holds it, and the layers above add their calls to `Core`.
+//!
+//! May use: `values`.
+
+pub(crate) mod call_batching;
+pub(crate) mod claims;
+pub(crate) mod core;
+pub(crate) mod file_state;
+pub(crate) mod location_cache;
+pub(crate) mod session;
+pub(crate) mod spare_drafts;

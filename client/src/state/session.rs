@@ -1,0 +1,422 @@
+//! The client's session at the masters. Its request ids let the client repeat a change safely (trap T30).
+
+mod request_ids;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use gfs_proto::id::{ClientId, ClusterId, RequestId};
+use gfs_proto::leader::{Master, MasterChannel, log_index_of_refusal};
+use gfs_proto::outcome::mark_in_doubt;
+use gfs_proto::retry::Backoff;
+use gfs_proto::size::ChunkBytes;
+use gfs_proto::time::Clock;
+use gfs_proto::{Environment, Error, Result, pb};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio_util::sync::CancellationToken;
+
+use request_ids::RequestIds;
+
+/// How many times a session is renewed during its lifetime.
+const RENEWALS_PER_LIFE: u32 = 4;
+/// Bounds of the pause between two renewals.
+const RENEWAL_MIN: Duration = Duration::from_secs(1);
+const RENEWAL_MAX: Duration = Duration::from_secs(60);
+/// Time limit for closing a session; one that stays open expires by itself.
+const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
+/// Time limit of one renewal.
+const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum number of changes that one client requests from the masters at the same time. It is far below the
+/// number of replies that the masters keep for a session.
+const CHANGES_MAX: usize = 256;
+/// How many times one operation may open a new session because the old one has expired.
+const REOPEN_MAX: u32 = 3;
+/// The future of a call to a master.
+pub(crate) trait Answer<T>: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send {}
+
+impl<T, F: Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send> Answer<T> for F {}
+
+/// Provides request ids and keeps their session alive.
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    environment: Environment,
+    masters: MasterChannel,
+    patience: Duration,
+    /// Locked briefly, never across `.await`.
+    window: Mutex<RequestIds>,
+    /// Held while opening a session, across the call to the master.
+    opening: tokio::sync::Mutex<()>,
+    /// Limits the number of concurrent changes at the masters.
+    changes: Semaphore,
+    /// The highest log index seen in any reply. No lookup may return an older state (trap T51).
+    min_rev: AtomicU64,
+    /// Lifetime of the last session; zero before the first.
+    life: watch::Sender<Duration>,
+}
+
+/// A request id in use; released on drop.
+#[derive(Debug)]
+struct RequestGuard {
+    sessions: Arc<Sessions>,
+    request: RequestId,
+}
+
+impl RequestGuard {
+    /// The request id for one attempt. It includes the lowest request number whose reply the masters must
+    /// still keep.
+    fn id_for_attempt(&self) -> pb::RequestId {
+        let first_unacked = self.sessions.window.lock().first_unacked_for(self.request);
+        pb::RequestId { first_unacked, ..self.request.into() }
+    }
+}
+impl Drop for RequestGuard {
+    fn drop(&mut self) {
+        self.sessions.window.lock().end_change(self.request);
+    }
+}
+
+/// The request id of a data mutation. Keep this value as long as the client may repeat the mutation or ask for its
+/// outcome. After the drop, chunkservers may forget the id (decision 0018).
+#[derive(Debug)]
+pub(crate) struct DataRequestIdGuard {
+    sessions: Arc<Sessions>,
+    id: RequestId,
+}
+
+impl DataRequestIdGuard {
+    pub(crate) fn id(&self) -> RequestId {
+        self.id
+    }
+    /// The lowest request number that the client may still repeat. Chunkservers may forget all lower ones.
+    pub(crate) fn first_unacked(&self) -> u64 {
+        self.sessions.window.lock().first_unacked_data(self.id)
+    }
+}
+impl Drop for DataRequestIdGuard {
+    fn drop(&mut self) {
+        self.sessions.window.lock().end_data_request(self.id);
+    }
+}
+
+impl Sessions {
+    /// Creates the state without a session: the first request that needs an id opens one.
+    pub(crate) fn new(environment: &Environment, masters: &MasterChannel, patience: Duration) -> Self {
+        Self {
+            environment: environment.clone(),
+            masters: masters.clone(),
+            patience,
+            window: Mutex::default(),
+            opening: tokio::sync::Mutex::default(),
+            changes: Semaphore::new(CHANGES_MAX),
+            min_rev: AtomicU64::new(0),
+            life: watch::Sender::new(Duration::ZERO),
+        }
+    }
+
+    /// Asks the masters for the cluster's id and chunk size. Fails if they belong to different clusters.
+    pub(crate) async fn discover_cluster(&self) -> Result<(ClusterId, ChunkBytes)> {
+        let reply = self.masters.identify_cluster(self.patience).await?;
+        let cluster = if reply.chunk_bytes == 0 {
+            // The master did not report its cluster: it has just started or is of an older release. The
+            // answer to opening a session also names the cluster.
+            self.open_new_session(self.patience).await?
+        } else {
+            self.bind_to_cluster(&reply.cluster, reply.chunk_bytes)?
+        };
+        // Remember the other masters, in case the configured ones are lost.
+        self.masters.remember_leader_and_members(&reply);
+        Ok(cluster)
+    }
+
+    /// Binds this client to the first cluster that answers, and refuses any other: there, this client's session id
+    /// would belong to another client.
+    fn bind_to_cluster(&self, cluster: &str, chunk_bytes: u32) -> Result<(ClusterId, ChunkBytes)> {
+        let cluster = ClusterId::from_hex(cluster)
+            .ok_or_else(|| Error::internal("a master reported an invalid cluster id"))?;
+        self.masters.bind_to_cluster(cluster)?;
+        Ok((cluster, ChunkBytes::parse(chunk_bytes.into()).map_err(Error::internal)?))
+    }
+
+    pub(crate) fn masters(&self) -> &MasterChannel {
+        &self.masters
+    }
+    /// Lookups must be answered from a state with at least this log index.
+    pub(crate) fn min_rev(&self) -> u64 {
+        self.min_rev.load(Ordering::Relaxed)
+    }
+    pub(crate) fn observe_rev(&self, rev: u64) {
+        self.min_rev.fetch_max(rev, Ordering::Relaxed);
+    }
+    /// Unwraps a master's answer and notes its log index. Errors like "not found" carry a log index, too.
+    pub(crate) fn unwrap_and_note_error_rev<T>(
+        &self,
+        answer: Result<tonic::Response<T>, tonic::Status>,
+    ) -> Result<T> {
+        answer.map(tonic::Response::into_inner).map_err(|status| {
+            self.observe_rev(log_index_of_refusal(&status));
+            Error::from(status)
+        })
+    }
+
+    /// Returns a receiver that is notified whenever a session is opened.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Duration> {
+        self.life.subscribe()
+    }
+    /// Whether new requests get ids of this session.
+    pub(crate) fn is_current(&self, client: u64) -> bool {
+        self.window.lock().client == Some(ClientId::from_raw(client))
+    }
+
+    /// A new request id for a data mutation.
+    ///
+    /// These ids are numbered separately, because the masters never see data mutations. Opens a new session
+    /// unless the last one is certainly open.
+    pub(crate) async fn begin_data_request(self: &Arc<Self>) -> Result<Arc<DataRequestIdGuard>> {
+        let mut deadline = Backoff::new(&self.environment, self.patience);
+        let begin = || self.window.lock().begin_data_request(self.environment.clock.moment());
+        let id = self.begin_or_open_session(&mut deadline, begin).await?;
+        Ok(Arc::new(DataRequestIdGuard { sessions: self.clone(), id }))
+    }
+
+    /// Calls `begin`. As long as it returns `None`, opens a new session and repeats the call.
+    async fn begin_or_open_session<T>(
+        &self,
+        deadline: &mut Backoff,
+        begin: impl Fn() -> Option<T>,
+    ) -> Result<T> {
+        let mut opened = 0;
+        loop {
+            if let Some(begun) = begin() {
+                return Ok(begun);
+            }
+            let turn = self.opening.lock();
+            let _one_at_a_time = acquire_within(&*self.environment.clock, turn, deadline.remaining()).await?;
+            // Another call may have opened a session while this call waited.
+            if let Some(begun) = begin() {
+                return Ok(begun);
+            }
+            if opened > 0 {
+                // Each session costs the masters memory: open few, and with pauses.
+                let over = Error::unavailable("a new session ended at once");
+                if opened > REOPEN_MAX {
+                    return Err(deadline.deadline_error(&over));
+                }
+                deadline.pause(&over).await?;
+            }
+            Box::pin(self.open_new_session(deadline.remaining())).await?;
+            opened += 1;
+        }
+    }
+
+    /// Checks that a session is certainly open. Call this before each attempt of a data mutation: chunkservers
+    /// forget a session's request ids some time after its end, and would execute a repeat again (decision 0012).
+    pub(crate) fn check_open(&self, client: ClientId) -> Result<()> {
+        let is_open = self.window.lock().is_surely_open(client, self.environment.clock.moment());
+        if is_open { Ok(()) } else { Err(Error::SessionExpired { client }) }
+    }
+
+    /// A new request id for a change at the masters; opens a new session if the last one has expired.
+    async fn begin_request(self: &Arc<Self>, deadline: &mut Backoff) -> Result<RequestGuard> {
+        let request = self.begin_or_open_session(deadline, || self.window.lock().begin_change()).await?;
+        Ok(RequestGuard { sessions: self.clone(), request })
+    }
+
+    /// Waits until fewer than [`CHANGES_MAX`] changes are in progress at the masters.
+    async fn wait_for_change_permit(&self, patience: Duration) -> Result<SemaphorePermit<'_>> {
+        let (place, _) = acquire_within(&*self.environment.clock, self.changes.acquire(), patience).await?;
+        place.map_err(Error::internal)
+    }
+
+    async fn open_new_session(&self, patience: Duration) -> Result<(ClusterId, ChunkBytes)> {
+        let asked_at = self.environment.clock.moment();
+        // All repeats have the same nonce, so that the masters open only one session.
+        let nonce = bytes::Bytes::copy_from_slice(&self.environment.random.bits128());
+        let (reply, cluster) = self
+            .masters
+            .call(patience, |mut master: Master| {
+                let request = pb::OpenSessionRequest { nonce: nonce.clone() };
+                async move {
+                    let reply = master.open_session(request).await?.into_inner();
+                    let cluster = self.bind_to_cluster(&reply.cluster, reply.chunk_bytes)?;
+                    Ok((reply, cluster))
+                }
+            })
+            .await?;
+        let client = ClientId::from_raw(reply.client);
+        let life = Duration::from_millis(reply.expires_in_ms);
+        self.window.lock().open(client, asked_at.plus(life));
+        self.life.send_replace(life);
+        tracing::debug!(client = reply.client, "session opened");
+        Ok(cluster)
+    }
+
+    /// Closes the session if none of its requests is in progress, so that the masters need not keep the
+    /// session until it expires. The next request that needs an id opens a new session.
+    pub(crate) async fn close(&self) {
+        let Some(client) = self.window.lock().close() else { return };
+        let closed = self
+            .masters
+            .call(CLOSE_PATIENCE, |mut master: Master| async move {
+                Ok(master.close_session(pb::CloseSessionRequest { client: client.raw() }).await?)
+            })
+            .await;
+        match closed {
+            Ok(_) => tracing::debug!(%client, "session closed"),
+            Err(error) => tracing::debug!(%client, %error, "can't close the session: it will expire"),
+        }
+    }
+
+    /// Makes one change at the master, exactly once, within `patience`. `call` gets the same request id at
+    /// every repeat.
+    ///
+    /// If the session has expired and no attempt can have succeeded, opens a new session and repeats the
+    /// change. Otherwise returns the error, because a repeat under a new id could make the change twice.
+    pub(crate) async fn change_once<T: Send, F: Answer<T>>(
+        self: &Arc<Self>,
+        patience: Duration,
+        call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
+    ) -> Result<T> {
+        let mut deadline = Backoff::new(&self.environment, patience);
+        let mut reopened = 0;
+        let _place = self.wait_for_change_permit(patience).await?;
+        loop {
+            let guard = self.begin_request(&mut deadline).await?;
+            let unanswered = AtomicU32::new(0);
+            let outcome = self
+                .masters
+                .call(deadline.remaining(), |master: Master| {
+                    let answer = call(master, guard.id_for_attempt());
+                    let unanswered = &unanswered;
+                    // Boxed, so that the callers' futures stay small.
+                    Box::pin(async move {
+                        unanswered.fetch_add(1, Ordering::Relaxed);
+                        let answer = self.unwrap_and_note_error_rev(answer.await);
+                        if answer.as_ref().err().is_none_or(proves_no_effect) {
+                            unanswered.fetch_sub(1, Ordering::Relaxed);
+                        }
+                        answer
+                    })
+                })
+                .await;
+            if outcome.is_err() && unanswered.load(Ordering::Relaxed) > 0 {
+                mark_in_doubt();
+            }
+            match outcome {
+                Err(Error::SessionExpired { client })
+                    if unanswered.load(Ordering::Relaxed) == 0 && reopened < REOPEN_MAX =>
+                {
+                    self.window.lock().expire(client);
+                    reopened += 1;
+                }
+                // The outcome is unknown. The master may have made the change before it failed, or before it
+                // sent an answer that this client can't read.
+                Err(error @ Error::Internal { .. }) => {
+                    return Err(deadline.deadline_error(&error));
+                }
+                other => return other,
+            }
+        }
+    }
+
+    /// Renews the session regularly, if there is one, until `stop` is cancelled.
+    pub(crate) async fn keep_alive(&self, stop: CancellationToken) {
+        let mut life = self.life.subscribe();
+        loop {
+            let pause = match *life.borrow_and_update() {
+                Duration::ZERO => RENEWAL_MAX,
+                life => (life / RENEWALS_PER_LIFE).clamp(RENEWAL_MIN, RENEWAL_MAX),
+            };
+            tokio::select! {
+                () = stop.cancelled() => return,
+                // A new session was opened. Its lifetime may be shorter: compute the pause again.
+                Ok(()) = life.changed() => continue,
+                () = tokio::time::sleep(pause) => {}
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.renew_once() => {}
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                learnt = self.masters.refresh_members() => if let Err(error) = learnt {
+                    tracing::debug!(%error, "can't refresh the list of masters");
+                }
+            }
+        }
+    }
+
+    async fn renew_once(&self) {
+        let request = {
+            let window = self.window.lock();
+            let Some(client) = window.client else { return };
+            pb::RenewSessionRequest { client: client.raw(), first_unacked: window.first_unacked() }
+        };
+        let asked_at = self.environment.clock.moment();
+        let renewed = self
+            .masters
+            .call(RENEWAL_PATIENCE, |mut master: Master| async move {
+                Ok(master.renew_session(request).await?.into_inner())
+            })
+            .await;
+        match renewed {
+            Ok(reply) => {
+                let until = asked_at.plus(Duration::from_millis(reply.expires_in_ms));
+                self.window.lock().extend_session(ClientId::from_raw(request.client), until);
+            }
+            Err(Error::SessionExpired { client }) => {
+                tracing::debug!(%client, "session expired");
+                self.window.lock().expire(client);
+            }
+            // The next renewal tries again. The session survives several failed renewals.
+            Err(error) => tracing::debug!(%error, "session not renewed"),
+        }
+    }
+}
+
+/// Waits at most `patience` for a lock or a permit, and returns it with the time left. Waiting uses up the
+/// caller's timeout, so calls queued behind an unanswered one don't time out one after the other. An error means
+/// that the caller has sent nothing.
+pub(crate) async fn acquire_within<T>(
+    clock: &dyn Clock,
+    turn: impl Future<Output = T> + Send,
+    patience: Duration,
+) -> Result<(T, Duration)> {
+    let began = clock.moment();
+    let turn = tokio::time::timeout(patience, turn).await;
+    let waited = clock.moment().since(began);
+    let turn = turn.map_err(|_| Error::DeadlineExceeded {
+        waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX),
+        last: "an earlier call, which must end first, is still waiting for an answer".to_owned(),
+    })?;
+    Ok((turn, patience.saturating_sub(waited)))
+}
+
+/// Whether this error proves that the attempt did nothing, and never will. `GrantPending` proves nothing: the
+/// master also returns it if a deletion is already in the log, but has to wait for the end of a lease.
+fn proves_no_effect(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::Unavailable { .. }
+            | Error::DeadlineExceeded { .. }
+            | Error::Internal { .. }
+            | Error::Busy { .. }
+            | Error::SnapshotRuns { .. }
+            | Error::GrantPending { .. }
+            | Error::Newer { .. }
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_proves_that_nothing_happened() {
+        assert!(proves_no_effect(&Error::NotLeader { leader: None }));
+        assert!(proves_no_effect(&Error::NotFound { what: "/a".into() }));
+        assert!(!proves_no_effect(&Error::unavailable("the connection broke")));
+        assert!(!proves_no_effect(&Error::GrantPending { handle: gfs_proto::id::ChunkHandle::from_raw(1) }));
+    }
+}

@@ -1,0 +1,101 @@
+//! A stock of drafts (a handle and servers each) that a master has chosen in advance. A client that stores many small
+//! files in a directory requests several at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::pb;
+use gfs_proto::time::Moment;
+use parking_lot::Mutex;
+
+use crate::state::file_state::KeyedLocks;
+
+/// How long a spare draft may be used after a master has chosen its servers. Short, because they may fail
+/// meanwhile.
+const LIFE: Duration = Duration::from_secs(1);
+/// Maximum number of drafts to ask for at once.
+const ASKED_MAX: u32 = 64;
+/// Maximum number of directories for which drafts are kept.
+const PLACES_MAX: usize = 64;
+
+/// What decides a draft's number of servers. Files can share spare drafts only if this value is equal.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Placement {
+    /// The number of replicas that the file wants.
+    Replicas(u32),
+    /// The settings of the file's directory.
+    Directory { base: u64, path: String },
+}
+
+/// The unused drafts for new files.
+#[derive(Debug, Default)]
+pub(crate) struct SpareDrafts {
+    kept: Mutex<BTreeMap<Placement, KeptDrafts>>,
+    /// Held while asking a master, so that concurrent calls share its answer.
+    pub(crate) asking: KeyedLocks<Placement>,
+}
+
+#[derive(Debug)]
+struct KeptDrafts {
+    /// The last one is used first.
+    drafts: Vec<pb::Draft>,
+    /// When a master sent them.
+    named: Moment,
+    /// How many drafts were asked for.
+    asked: u32,
+}
+
+impl SpareDrafts {
+    /// Takes a spare draft. If there is none, `Err` holds the number of drafts to request from a master. That
+    /// number grows while files follow each other quickly.
+    pub(crate) fn take(&self, place: &Placement, now: Moment) -> Result<pb::Draft, u32> {
+        let mut all = self.kept.lock();
+        let kept = all.get_mut(place).filter(|kept| now.since(kept.named) < LIFE).ok_or(1_u32)?;
+        kept.drafts.pop().ok_or((4 * kept.asked).min(ASKED_MAX))
+    }
+
+    /// Keeps the drafts that are left of a master's answer to a request for `asked` drafts.
+    pub(crate) fn keep(&self, place: Placement, mut drafts: Vec<pb::Draft>, asked: u32, now: Moment) {
+        drafts.truncate(ASKED_MAX as usize);
+        drafts.reverse();
+        let mut all = self.kept.lock();
+        all.retain(|_, kept| now.since(kept.named) < LIFE);
+        if all.len() >= PLACES_MAX {
+            all.clear();
+        }
+        all.insert(place, KeptDrafts { drafts, named: now, asked });
+    }
+
+    /// Drops all drafts, because a server that a master chose for one of them has failed.
+    pub(crate) fn drop_all(&self) {
+        self.kept.lock().clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Moment {
+        Moment::from_start(Duration::from_millis(millis))
+    }
+
+    #[test]
+    fn drafts_are_kept_for_their_directory_and_one_second() {
+        let spare = SpareDrafts::default();
+        let place = |base| Placement::Directory { base, path: "/a".to_owned() };
+        let drafts = |count| (0..count).map(|handle| pb::Draft { handle, ..pb::Draft::default() }).collect();
+        assert_eq!(spare.take(&place(1), at(0)), Err(1));
+        spare.keep(place(1), drafts(0), 1, at(0));
+        assert_eq!(spare.take(&place(1), at(1)), Err(4));
+        spare.keep(place(1), drafts(3), 4, at(2));
+        assert_eq!(spare.take(&place(2), at(3)), Err(1), "another directory");
+        spare.keep(place(2), drafts(1000), ASKED_MAX, at(5));
+        assert_eq!(spare.take(&place(1), at(6)).unwrap().handle, 0);
+        assert!((0..ASKED_MAX).all(|_| spare.take(&place(2), at(6)).is_ok()));
+        assert_eq!(spare.take(&place(2), at(6)), Err(ASKED_MAX), "the number of drafts is limited");
+        assert_eq!(spare.take(&place(1), at(1002)), Err(1), "too old");
+        (0..1000).for_each(|base| spare.keep(place(base), drafts(1), 2, at(1010)));
+        assert!(spare.kept.lock().len() <= PLACES_MAX);
+    }
+}

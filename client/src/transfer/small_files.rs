@@ -1,0 +1,316 @@
+//! Small files: chunkservers store the content, then one call makes the file (docs/develop/protocol.md, Small files).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::join_all;
+use gfs_proto::frame::Payload;
+use gfs_proto::id::{ChunkHandle, EntryId};
+use gfs_proto::leader::Master;
+use gfs_proto::link::{Links, Peer};
+use gfs_proto::size::DRAFT_BYTES_MAX;
+use gfs_proto::{Error, Result, pb};
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use crate::file::open_file::OpenFile;
+use crate::namespace::batched_calls::Grouped;
+use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::state::session::acquire_within;
+use crate::state::spare_drafts::Placement;
+use crate::values::address::At;
+use crate::values::attributes::Attributes;
+use crate::values::changes::MoveOptions;
+use crate::values::entry::Server;
+
+/// How long to wait for a master to choose servers for a draft, before storing the file in several steps.
+const BEGIN_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a server may be silent while it stores a draft.
+const STORE_PATIENCE: Duration = Duration::from_secs(5);
+/// Up to this size, the client sends a draft to each server itself instead of along a chain. That is faster, but
+/// uses more of the client's bandwidth.
+const SPREAD_BYTES_MAX: usize = 64 * 1024;
+/// Initial size of the buffer for reading a source: most small files fit.
+const READ_BYTES: usize = 16 * 1024;
+
+/// The first bytes of a source.
+pub(crate) struct SourceStart {
+    pub(crate) bytes: Bytes,
+    /// Whether the source has no more bytes.
+    pub(crate) is_all: bool,
+}
+
+/// Reads a source to its end, or until it is too long for a draft.
+pub(crate) async fn read_up_to_draft_limit(
+    source: &mut (impl AsyncRead + Unpin),
+) -> std::io::Result<SourceStart> {
+    let enough = DRAFT_BYTES_MAX as usize + 1;
+    let mut bytes = BytesMut::with_capacity(READ_BYTES);
+    while bytes.len() < enough {
+        if bytes.len() == bytes.capacity() {
+            bytes.reserve(bytes.len());
+        }
+        let rest = enough - bytes.len();
+        if source.read_buf(&mut (&mut bytes).limit(rest)).await? == 0 {
+            return Ok(SourceStart { bytes: bytes.freeze(), is_all: true });
+        }
+    }
+    Ok(SourceStart { bytes: bytes.freeze(), is_all: false })
+}
+
+/// Content that chunkservers have stored, but that no file has yet.
+#[derive(Default)]
+struct StoredDraft {
+    handle: ChunkHandle,
+    servers: Vec<u64>,
+    length: u64,
+    receipt: Bytes,
+}
+
+impl Core {
+    /// Makes a file with this content in one step. `None` if that is not possible now: nothing was changed, and the
+    /// caller can store the file in several steps. An error may leave the outcome unknown.
+    pub(crate) async fn try_store_in_one_step(
+        &self,
+        target: &At,
+        options: &MoveOptions,
+        content: &Bytes,
+    ) -> Result<Option<Attributes>> {
+        // A file with a reserved id (claimed directory) can only be made this way, so try even if the masters
+        // seemed too old.
+        let is_older = options.reserved.is_none() && self.drafts_support.is_missing(self.now());
+        if is_older || content.len() > self.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize {
+            return Ok(None);
+        }
+        let stored = match content.is_empty() {
+            true => Ok(StoredDraft::default()),
+            false => {
+                let at = target.to_request_address(false)?;
+                self.store_draft(at, options.changes.0.replication.unwrap_or(0), content).await
+            }
+        };
+        let published = match stored {
+            Ok(draft) => self.publish(target, options, draft).await,
+            Err(error) => Err(PublishError::UseSeveralSteps(error)),
+        };
+        match published {
+            Ok(stored) => Ok(Some(stored)),
+            Err(PublishError::Refused(error)) => Err(error),
+            Err(PublishError::UseSeveralSteps(error)) => {
+                tracing::debug!(%target, %error, "storing the file in several steps instead of one");
+                self.mark_if_drafts_missing(&error);
+                Ok(None)
+            }
+        }
+    }
+
+    fn mark_if_drafts_missing(&self, error: &Error) {
+        if matches!(error, Error::NotUpgraded { .. }) {
+            self.drafts_support.mark_missing(self.now());
+        }
+    }
+
+    /// Stores the content for a file at `at` on chunkservers, as a draft.
+    async fn store_draft(&self, at: pb::Address, replication: u32, content: &Bytes) -> Result<StoredDraft> {
+        let draft = self.take_or_request_draft(&at, replication).await?;
+        match self.fill_draft(draft, content).await {
+            Err(Error::PassRefused { .. }) => {
+                // The spare drafts' passes are just as old, so they would be refused too.
+                self.spare_drafts.drop_all();
+                self.fill_draft(self.take_or_request_draft(&at, replication).await?, content).await
+            }
+            stored => stored,
+        }
+    }
+
+    async fn fill_draft(&self, draft: pb::Draft, content: &Bytes) -> Result<StoredDraft> {
+        let links = self.links.showing(&draft.passes.into());
+        let handle = ChunkHandle::from_raw(draft.handle);
+        let servers: Vec<Server> = draft.servers.into_iter().map(Server::from).collect();
+        let ids = servers.iter().map(|server| server.id.raw()).collect();
+        let servers: Vec<Peer> = self.read_order(handle, &servers).iter().map(Server::to_peer).collect();
+        let [first, others @ ..] = servers.as_slice() else {
+            return Err(Error::internal("a master named no server for a draft"));
+        };
+        // Guard draft_repeated: a draft is sent only once. After a failure, the next attempt uses a new handle.
+        let payload = Payload::new(0, content.clone());
+        let is_avoided = |server: &Peer| self.cache.is_avoided(server.server, self.now());
+        let stored = if content.len() <= SPREAD_BYTES_MAX && !servers.iter().any(is_avoided) {
+            let _turn = self.wait_for_turn_to_send_draft().await;
+            let sent = servers.iter().map(|server| self.send_draft(&links, server, &[], handle, &payload));
+            join_all(sent).await.into_iter().collect()
+        } else {
+            // Send along a chain: the first server may reach servers that this client can't.
+            self.send_draft(&links, first, others, handle, &payload).await
+        };
+        if let Err(Error::MemberFailed { server, .. }) = stored {
+            // This server is unreachable from another server, or its disk has failed.
+            self.cache.avoid(server, self.now());
+            self.spare_drafts.drop_all();
+        }
+        // Guard draft_published_early: the draft is published only after all servers have it on their disks.
+        let (length, receipt) = (content.len() as u64, draft.receipt);
+        stored.map(|()| StoredDraft { handle, servers: ids, length, receipt })
+    }
+    /// Sends a draft to a server, which passes it on to the others.
+    async fn send_draft(
+        &self,
+        links: &Links,
+        server: &Peer,
+        others: &[Peer],
+        handle: ChunkHandle,
+        payload: &Payload,
+    ) -> Result<()> {
+        let patience = STORE_PATIENCE.min(self.patience() / 2);
+        let stored = links.store_draft(server, others, handle, payload, patience).await;
+        if matches!(stored, Err(Error::Unavailable { .. })) {
+            self.cache.avoid(server.server, self.now());
+            self.spare_drafts.drop_all();
+        }
+        stored
+    }
+
+    /// An unused draft for a file at this address: a spare one, or else a new one from a master.
+    async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
+        // The servers of a spare draft must suit the file's replication: the given one, or else that of its
+        // directory.
+        let place = if replication > 0 {
+            Placement::Replicas(replication)
+        } else {
+            let directory = at.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+            Placement::Directory { base: at.base, path: directory.to_owned() }
+        };
+        if let Ok(draft) = self.spare_drafts.take(&place, self.now()) {
+            return Ok(draft);
+        }
+        let asking = self.spare_drafts.asking.lock_for(place.clone());
+        let patience = BEGIN_PATIENCE.min(self.patience() / 2);
+        let (_one_at_a_time, patience) =
+            acquire_within(&*self.environment.clock, asking.lock(), patience).await?;
+        // Another call may have asked meanwhile.
+        let count = match self.spare_drafts.take(&place, self.now()) {
+            Ok(draft) => return Ok(draft),
+            Err(count) => count,
+        };
+        let request = pb::BeginRequest { at: Some(at.clone()), replication, count };
+        let ask = |master: Master| {
+            let mut drafts = master.drafts();
+            let request = request.clone();
+            async move { unimplemented_to_not_upgraded(drafts.begin(request).await) }
+        };
+        let mut drafts = self.ask_leader(patience, ask).await?.drafts.into_iter();
+        let draft = drafts.next().ok_or_else(|| Error::internal("a master's answer lacks the draft"))?;
+        self.spare_drafts.keep(place, drafts.collect(), count, self.now());
+        Ok(draft)
+    }
+
+    async fn publish(
+        &self,
+        target: &At,
+        options: &MoveOptions,
+        draft: StoredDraft,
+    ) -> Result<Attributes, PublishError> {
+        let request = pb::PublishRequest {
+            request: None,
+            target: Some(target.to_request_address(false).map_err(PublishError::Refused)?),
+            replace: options.replace,
+            condition: options.condition.map(|condition| condition.0),
+            changes: Some(options.changes.0.clone()),
+            length: draft.length,
+            handle: draft.handle.raw(),
+            servers: draft.servers,
+            entry: options.reserved.map_or(0, EntryId::raw),
+            receipt: draft.receipt,
+        };
+        let call = |master: Master, id| {
+            let mut drafts = master.drafts();
+            let request = pb::PublishRequest { request: Some(id), ..request.clone() };
+            async move { unimplemented_to_not_upgraded(drafts.publish(request).await) }
+        };
+        let reply = match self.publish_in_group(&request).await {
+            Grouped::Answered(reply) => reply,
+            Grouped::Alone(_turn) => self.sessions.change_once(self.patience(), call).await,
+        };
+        let reply = reply.map_err(|error| classify_publish_error(error, target))?;
+        self.attributes_from_reply(reply).map_err(PublishError::Refused)
+    }
+}
+
+impl OpenFile {
+    /// Stores the whole content of an empty file with one entry in the masters' log; a first `write_at` needs
+    /// about four. Afterwards the data is on the disks of all replicas.
+    ///
+    /// Returns `None` if this is not possible: the file is not empty, the content is empty or longer than 1
+    /// MiB, or a server fails or is too old. Nothing was changed then, and the caller can write the file as
+    /// usual.
+    pub(crate) async fn write_whole(&self, content: Bytes) -> Result<Option<Attributes>> {
+        let core = &self.core;
+        let is_older = core.drafts_support.is_missing(core.now());
+        let is_small = content.len() <= core.chunk_bytes.raw().min(DRAFT_BYTES_MAX) as usize;
+        if is_older || !is_small || content.is_empty() || self.state.chunk_count() > 0 {
+            return Ok(None);
+        }
+        let at = pb::Address { base: self.id().raw(), path: "/".to_owned(), follow: false };
+        let replication = self.state.replication.load(Ordering::Relaxed);
+        let published = match core.store_draft(at, replication, &content).await {
+            Ok(draft) => self.publish_into(draft).await,
+            Err(error) => Err(PublishError::UseSeveralSteps(error)),
+        };
+        match published {
+            Ok(reply) => {
+                let rev = reply.rev;
+                let attributes = core.attributes_from_reply(reply)?;
+                core.cache.purge(self.id());
+                self.state.update_chunk_count(attributes.chunk_count, rev);
+                Ok(Some(attributes))
+            }
+            Err(PublishError::Refused(error)) => Err(error),
+            Err(PublishError::UseSeveralSteps(error)) => {
+                tracing::debug!(file = %self.id(), %error, "can't write the file in one step");
+                core.mark_if_drafts_missing(&error);
+                Ok(None)
+            }
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most errors stay as they are")]
+    async fn publish_into(&self, draft: StoredDraft) -> Result<pb::FileReply, PublishError> {
+        let file = self.id().raw();
+        let StoredDraft { handle, servers, length, receipt } = draft;
+        let request =
+            pb::PublishIntoRequest { request: None, file, length, handle: handle.raw(), servers, receipt };
+        let call = |master: Master, id| {
+            let mut drafts = master.drafts();
+            let request = pb::PublishIntoRequest { request: Some(id), ..request.clone() };
+            async move { unimplemented_to_not_upgraded(drafts.publish_into(request).await) }
+        };
+        self.core.sessions.change_once(self.core.patience(), call).await.map_err(|error| match error {
+            // Another client has written the file, or the draft was not published in time.
+            Error::Changed { .. } | Error::NoSuchChunk { .. } | Error::NotUpgraded { .. } => {
+                PublishError::UseSeveralSteps(error)
+            }
+            other => PublishError::Refused(other),
+        })
+    }
+}
+
+/// Why a draft was not published.
+enum PublishError {
+    /// Nothing was changed: store the file in several steps.
+    UseSeveralSteps(Error),
+    /// The file can't be made, or the outcome is unknown.
+    Refused(Error),
+}
+
+/// Classifies the refusal to publish a draft. Errors name the path as the caller wrote it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most errors stay as they are")]
+fn classify_publish_error(error: Error, target: &At) -> PublishError {
+    let path = target.to_string();
+    match error {
+        // The leader dropped the draft because storing it took too long, or the masters were downgraded.
+        Error::NoSuchChunk { .. } | Error::NotUpgraded { .. } => PublishError::UseSeveralSteps(error),
+        Error::AlreadyExists { .. } => PublishError::Refused(Error::AlreadyExists { path }),
+        Error::IsADirectory { .. } => PublishError::Refused(Error::IsADirectory { path }),
+        other => PublishError::Refused(other),
+    }
+}

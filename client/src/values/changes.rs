@@ -1,0 +1,335 @@
+//! Arguments of calls that change entries: attributes to set, conditions, and options.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use gfs_proto::id::EntryId;
+use gfs_proto::pb;
+
+use crate::values::attributes::{Attributes, Kind, to_ns};
+
+/// Attributes to set; the others stay as they are.
+///
+/// ```
+/// # use std::time::Duration;
+/// use gfs_client::Changes;
+///
+/// let changes = Changes::new().mode(0o640).replication(2).trash(Duration::from_secs(86_400));
+/// ```
+#[derive(Clone, PartialEq, Debug, Default)]
+#[must_use]
+pub struct Changes(pub(crate) pb::Changes);
+
+impl Changes {
+    /// An empty set of changes.
+    pub fn new() -> Self {
+        Self::default()
+    }
+    /// Copies mode, owner, group, modification time and access time of another entry, as `cp -p` does.
+    pub fn like(other: &Attributes) -> Self {
+        Self(pb::Changes {
+            mode: Some(other.mode),
+            owner: other.owner,
+            group: other.group,
+            modified_ns: Some(to_ns(other.modified)),
+            accessed_ns: other.accessed.map(to_ns),
+            ..pb::Changes::default()
+        })
+    }
+
+    /// Sets the permission bits with set-uid, set-gid and sticky bit.
+    pub fn mode(mut self, mode: u32) -> Self {
+        self.0.mode = Some(mode);
+        self
+    }
+    /// Sets the user id of the owner.
+    pub fn owner(mut self, owner: u32) -> Self {
+        self.0.owner = Some(owner);
+        self
+    }
+    /// Sets the group id.
+    pub fn group(mut self, group: u32) -> Self {
+        self.0.group = Some(group);
+        self
+    }
+    /// Sets the modification time, from 1678 to 2262. The next change of the content replaces it.
+    pub fn modified(mut self, time: SystemTime) -> Self {
+        (self.0.modified_ns, self.0.modified_now) = (Some(to_ns(time)), false);
+        self
+    }
+    /// Sets the modification time to the present, on the masters' clock.
+    pub fn modified_now(mut self) -> Self {
+        (self.0.modified_ns, self.0.modified_now) = (None, true);
+        self
+    }
+    /// Sets the access time, from 1678 to 2262.
+    pub fn accessed(mut self, time: SystemTime) -> Self {
+        (self.0.accessed_ns, self.0.accessed_now) = (Some(to_ns(time)), false);
+        self
+    }
+    /// Sets the access time to the present, on the masters' clock.
+    pub fn accessed_now(mut self) -> Self {
+        (self.0.accessed_ns, self.0.accessed_now) = (None, true);
+        self
+    }
+    /// Sets the wanted number of replicas of a file, or of new files below a directory. With `None`, a
+    /// directory above decides.
+    pub fn replication(mut self, replicas: impl Into<Option<u32>>) -> Self {
+        self.0.replication = Some(replicas.into().unwrap_or(0));
+        self
+    }
+    /// Sets how long the entry, and everything below it, stays in the trash after it is deleted. With `None`,
+    /// a directory above decides.
+    pub fn trash(mut self, time: impl Into<Option<Duration>>) -> Self {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(u64::MAX - 1);
+        self.0.trash_ms = Some(time.into().map_or(u64::MAX, ms));
+        self
+    }
+    /// Sets the maximum number of files and directories below a directory. `None` means no limit.
+    pub fn entries_max(mut self, entries: impl Into<Option<u64>>) -> Self {
+        self.0.entries_max = Some(entries.into().unwrap_or(0));
+        self
+    }
+    /// Sets the maximum number of bytes of all files below a directory, not multiplied by their replicas.
+    /// `None` means no limit.
+    pub fn bytes_max(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.0.bytes_max = Some(bytes.into().unwrap_or(0));
+        self
+    }
+
+    /// Sets an extended attribute. Call this again to set more of them.
+    pub fn extended(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        self.0.extended.push(pb::Extended { name: name.into(), value: value.into() });
+        self
+    }
+
+    /// Merges two sets of changes. If both set the same attribute, `later` wins.
+    pub fn and(self, later: Self) -> Self {
+        let (Self(old), Self(new)) = (self, later);
+        let sets_modified = new.modified_now || new.modified_ns.is_some();
+        let sets_accessed = new.accessed_now || new.accessed_ns.is_some();
+        let mut extended = old.extended;
+        extended.retain(|one| new.extended.iter().all(|other| other.name != one.name));
+        extended.extend(new.extended);
+        Self(pb::Changes {
+            mode: new.mode.or(old.mode),
+            owner: new.owner.or(old.owner),
+            group: new.group.or(old.group),
+            modified_ns: if sets_modified { new.modified_ns } else { old.modified_ns },
+            accessed_ns: if sets_accessed { new.accessed_ns } else { old.accessed_ns },
+            modified_now: if sets_modified { new.modified_now } else { old.modified_now },
+            accessed_now: if sets_accessed { new.accessed_now } else { old.accessed_now },
+            replication: new.replication.or(old.replication),
+            trash_ms: new.trash_ms.or(old.trash_ms),
+            entries_max: new.entries_max.or(old.entries_max),
+            bytes_max: new.bytes_max.or(old.bytes_max),
+            extended,
+        })
+    }
+
+    /// Whether nothing is changed.
+    pub fn is_empty(&self) -> bool {
+        self.0 == pb::Changes::default()
+    }
+}
+
+/// A condition for a change: if the entry does not meet it, the masters refuse the change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Condition(pub(crate) pb::Condition);
+
+impl Condition {
+    /// The entry must have this id.
+    pub fn is(id: EntryId) -> Self {
+        Self(pb::Condition { id: id.raw(), change: 0 })
+    }
+    /// The entry must be the one with these attributes, and its content and attributes must not have changed
+    /// since. The masters' check sees every write that was acknowledged before the conditional call.
+    ///
+    /// Attributes from [`Client::download`](crate::Client::download) reflect all earlier writes. Others may miss
+    /// the last half second: the call then fails with [`Error::Changed`](crate::Error::Changed). Fetch them again
+    /// and retry.
+    pub fn unchanged(since: &Attributes) -> Self {
+        Self(pb::Condition { id: since.id.raw(), change: since.change })
+    }
+}
+
+/// An entry to make with [`Gfs::make`](crate::fs::Gfs::make).
+#[derive(Clone, PartialEq, Debug)]
+#[must_use]
+pub struct New {
+    pub(crate) kind: Kind,
+    pub(crate) parents: bool,
+    pub(crate) changes: Changes,
+    pub(crate) target: String,
+    pub(crate) device: u64,
+}
+
+impl New {
+    fn of_kind(kind: Kind) -> Self {
+        Self { kind, parents: false, changes: Changes::new(), target: String::new(), device: 0 }
+    }
+    /// An empty file.
+    pub fn file() -> Self {
+        Self::of_kind(Kind::File)
+    }
+    /// An empty directory.
+    pub fn directory() -> Self {
+        Self::of_kind(Kind::Directory)
+    }
+    /// A symbolic link. Nothing needs to be at `target`.
+    pub fn symlink(target: impl Into<String>) -> Self {
+        Self { target: target.into(), ..Self::of_kind(Kind::Symlink) }
+    }
+    /// A named pipe.
+    pub fn fifo() -> Self {
+        Self::of_kind(Kind::Fifo)
+    }
+    /// A socket.
+    pub fn socket() -> Self {
+        Self::of_kind(Kind::Socket)
+    }
+    /// A character device with its major and minor number.
+    pub fn character_device(major: u32, minor: u32) -> Self {
+        Self { device: device_number(major, minor), ..Self::of_kind(Kind::CharacterDevice) }
+    }
+    /// A block device with its major and minor number.
+    pub fn block_device(major: u32, minor: u32) -> Self {
+        Self { device: device_number(major, minor), ..Self::of_kind(Kind::BlockDevice) }
+    }
+
+    /// Also makes the missing directories of the path. Directories that exist already are no error.
+    pub fn parents(mut self) -> Self {
+        self.parents = true;
+        self
+    }
+    /// Sets attributes in the same step.
+    pub fn changes(mut self, changes: Changes) -> Self {
+        self.changes = changes;
+        self
+    }
+}
+
+fn device_number(major: u32, minor: u32) -> u64 {
+    u64::from(major) << 32 | u64::from(minor)
+}
+
+/// Options of [`Client::remove`](crate::Client::remove). By default it moves a file or an empty directory to
+/// the trash.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+#[must_use]
+pub struct RemoveOptions {
+    pub(crate) recursive: bool,
+    pub(crate) only_file: bool,
+    pub(crate) only_directory: bool,
+    pub(crate) forever: bool,
+    pub(crate) condition: Option<Condition>,
+}
+
+impl RemoveOptions {
+    /// The default options: the call moves a file or an empty directory to the trash.
+    pub fn new() -> Self {
+        Self::default()
+    }
+    /// Also removes a directory with everything in it.
+    pub fn recursive(mut self) -> Self {
+        self.recursive = true;
+        self
+    }
+    /// Refuses directories, as `unlink` does.
+    pub fn only_file(mut self) -> Self {
+        (self.only_file, self.only_directory) = (true, false);
+        self
+    }
+    /// Refuses everything but directories, as `rmdir` does.
+    pub fn only_directory(mut self) -> Self {
+        (self.only_file, self.only_directory) = (false, true);
+        self
+    }
+    /// Removes the entry for good instead of moving it to the trash: it can't be restored.
+    pub fn forever(mut self) -> Self {
+        self.forever = true;
+        self
+    }
+    /// Deletes the entry only if it meets this condition.
+    pub fn only_if(mut self, condition: Condition) -> Self {
+        self.condition = Some(condition);
+        self
+    }
+}
+
+/// Options of [`Client::move_to`](crate::Client::move_to). By default the target must not exist.
+#[derive(Clone, PartialEq, Debug, Default)]
+#[must_use]
+pub struct MoveOptions {
+    pub(crate) replace: bool,
+    pub(crate) condition: Option<Condition>,
+    pub(crate) source_condition: Option<Condition>,
+    pub(crate) changes: Changes,
+    pub(crate) length: Option<u64>,
+    /// The reserved id of a new file in a claimed directory.
+    pub(crate) reserved: Option<EntryId>,
+}
+
+impl MoveOptions {
+    /// The default options: the target must not exist.
+    pub fn new() -> Self {
+        Self::default()
+    }
+    /// Whether an entry at the target may be replaced. The replaced entry goes to the trash in the same step.
+    pub fn replace(mut self, replace: bool) -> Self {
+        self.replace = replace;
+        self
+    }
+    /// The target must exist, and is replaced only if it meets this condition.
+    pub fn replace_only(mut self, condition: Condition) -> Self {
+        (self.replace, self.condition) = (true, Some(condition));
+        self
+    }
+    /// Sets attributes of the moved entry in the same step.
+    pub fn changes(mut self, changes: Changes) -> Self {
+        self.changes = changes;
+        self
+    }
+    /// The final length of a moved file. The masters don't check it: set it only if this program has just
+    /// written the file and no other program has.
+    pub fn length(mut self, length: u64) -> Self {
+        self.length = Some(length);
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unset_zero_and_inherited_values_are_sent_differently() {
+        let sent = |changes: Changes| (changes.0.replication, changes.0.trash_ms, changes.0.bytes_max);
+        assert_eq!(sent(Changes::new()), (None, None, None));
+        let zero = Changes::new().trash(Duration::ZERO).replication(1).bytes_max(5);
+        assert_eq!(sent(zero), (Some(1), Some(0), Some(5)));
+        let inherited = Changes::new().trash(None).replication(None).bytes_max(None);
+        assert_eq!(sent(inherited), (Some(0), Some(u64::MAX), Some(0)));
+        assert_eq!(Changes::new().trash(Duration::MAX).0.trash_ms, Some(u64::MAX - 1));
+        assert!(Changes::new().is_empty() && !Changes::new().mode(0).is_empty());
+    }
+
+    #[test]
+    fn later_changes_replace_earlier_ones() {
+        let time = std::time::UNIX_EPOCH + Duration::from_secs(5);
+        let first = Changes::new().mode(0o600).owner(1).modified(time).extended("a", "1").extended("b", "1");
+        let both = first.and(Changes::new().owner(2).modified_now().extended("a", "2"));
+        let expected =
+            Changes::new().mode(0o600).owner(2).modified_now().extended("b", "1").extended("a", "2");
+        assert_eq!(both, expected);
+    }
+
+    #[test]
+    fn last_call_that_sets_a_time_wins() {
+        let time = std::time::UNIX_EPOCH + Duration::from_secs(5);
+        let now = Changes::new().modified(time).modified_now().0;
+        assert_eq!((now.modified_ns, now.modified_now), (None, true));
+        let then = Changes::new().accessed_now().accessed(time).0;
+        assert_eq!((then.accessed_ns, then.accessed_now), (Some(5_000_000_000), false));
+    }
+}

@@ -1,0 +1,9 @@
+//! Plain values without I/O: the arguments and results of calls, and the options of a client.
+//!
+//! May use: nothing beside it.
+
+pub(crate) mod address;
+pub(crate) mod attributes;
+pub(crate) mod changes;
+pub(crate) mod client_options;
+pub(crate) mod entry;
