@@ -46,8 +46,8 @@ use gfs_proto::id::ClusterId;
 use gfs_proto::outcome::Watch;
 use gfs_proto::size::ChunkBytes;
 
-use crate::legacy::Client;
 use crate::state::core::Core;
+use crate::state::handle::Client;
 
 pub use admin::Admin;
 pub use connect::{Connect, Masters};
@@ -87,7 +87,7 @@ pub use gfs_proto::id::EntryId;
 #[derive(Clone, Debug)]
 pub struct Gfs {
     /// Only `client.core` is used. The whole `Client` is stored so that [`Gfs::client`] can return a reference.
-    client: Client,
+    pub(crate) client: Client,
 }
 
 impl Gfs {
@@ -121,28 +121,6 @@ impl Gfs {
     /// The calls for operators: servers, repairs, backups.
     pub fn admin(&self) -> Admin {
         Admin::new(self.core())
-    }
-    /// A client with the same session, for parts of a program that still use the calls of older releases.
-    pub fn client(&self) -> &Client {
-        &self.client
-    }
-}
-
-impl From<Client> for Gfs {
-    fn from(client: Client) -> Self {
-        Self { client }
-    }
-}
-
-impl Client {
-    /// The files, directories and logs of this cluster, through the same session. New programs start with
-    /// [`Gfs::connect`].
-    pub fn fs(&self) -> Gfs {
-        self.clone().into()
-    }
-    /// The calls for operators: servers, repairs, backups.
-    pub fn admin(&self) -> Admin {
-        Admin::new(&self.core)
     }
 }
 

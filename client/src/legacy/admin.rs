@@ -9,11 +9,11 @@ use gfs_proto::pb::{
     SurveyCursor, SurveyReply,
 };
 
-use super::Client;
 use crate::admin::chunkservers::{ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
 use crate::admin::masters_and_backup::Backup;
 use crate::admin::orphans::Orphan;
+use crate::state::handle::Client;
 
 /// Methods that call the method of `Core` with the same name.
 macro_rules! wrappers {

@@ -1,7 +1,6 @@
 //! The older calls for names and whole files.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -19,7 +18,7 @@ use crate::namespace::extended_attributes::{Replace, Usage};
 use crate::namespace::files_service::Names;
 use crate::namespace::search::{Found, Search};
 use crate::namespace::trash::Trashed;
-use crate::state::core::Core;
+use crate::state::handle::Client;
 use crate::transfer::replace_plan::{PutOptions, UploadOptions};
 use crate::transfer::whole_files::TransferError;
 use crate::values::address::{At, parse_path};
@@ -27,16 +26,6 @@ use crate::values::attributes::Attributes;
 use crate::values::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
 use crate::values::client_options::Options;
 use crate::values::entry::{Chunk, Entry};
-
-/// A connection to a cluster, with the calls of older releases. Clones share it. New programs use
-/// [`Gfs`](crate::fs::Gfs); [`Client::fs`] returns one with the same session.
-///
-/// After [`Error::DeadlineExceeded`] and [`Error::SessionExpired`] a change may have happened, and may still happen. After
-/// any other error it has not, except for a part of a write of more than 1 MiB or across a chunk border.
-#[derive(Clone, Debug)]
-pub struct Client {
-    pub(crate) core: Arc<Core>,
-}
 
 impl Client {
     /// Connects through any of `masters` (`host:port` each). Finds its token like [`Gfs::connect`](crate::fs::Gfs::connect).

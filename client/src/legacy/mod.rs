@@ -7,7 +7,7 @@
 
 mod admin;
 mod client;
+mod conversions;
 mod file;
 
-pub use client::Client;
 pub use file::{Claim, File, Held};

@@ -6,6 +6,7 @@ pub(crate) mod call_batching;
 pub(crate) mod claims;
 pub(crate) mod core;
 pub(crate) mod file_state;
+pub(crate) mod handle;
 pub(crate) mod location_cache;
 pub(crate) mod session;
 pub(crate) mod spare_drafts;
