@@ -11,6 +11,7 @@ use gfs_proto::{Error, pb};
 use prost::Message;
 
 use crate::chunk::leases::{self, RetryStep};
+use crate::chunk::replica_order;
 use crate::fs::Bookmark;
 use crate::namespace::trash::Trashed;
 use crate::record::{HEAD_BYTES, Record, RecordId, Scanner, encode};
@@ -217,7 +218,7 @@ fn leased(dice: &mut Dice<'_>, cache: &Cache, file: EntryId, index: ChunkIndex, 
     cache.put_lease_and_location(file, &lease, now);
     assert_eq!(cache.lease(file, index, now).is_some(), !life.is_zero());
     let host = String::from_utf8_lossy(dice.bytes(8)).into_owned();
-    let mut chain = leases::chain_by_distance(&host, lease.replicas.clone());
+    let mut chain = replica_order::chain_by_distance(&host, lease.replicas.clone());
     chain.sort_unstable();
     let mut replicas = lease.replicas.clone();
     replicas.sort_unstable();

@@ -52,22 +52,24 @@ pub use admin::compare_replicas::{Comparison, ReplicaBytes, ReplicaSums};
 pub use admin::masters_and_backup::Backup;
 pub use admin::orphans::Orphan;
 pub use connect::tokens;
+pub use file::directory_usage::Usage;
 pub use file::read::Reader;
 pub use file::unpadded_append::Appending;
 pub use file::write::Writer;
 pub use legacy::{Claim, File, Held};
-pub use namespace::extended_attributes::{Replace, Usage};
+pub use namespace::extended_attributes::Replace;
 pub use namespace::files_service::Names;
 pub use namespace::search::{Found, Search};
 pub use namespace::trash::Trashed;
 pub use state::handle::Client;
 pub use transfer::replace_plan::{PutOptions, UploadOptions};
-pub use transfer::whole_files::{TransferError, is_unfinished};
+pub use transfer::whole_files::TransferError;
 pub use values::address::At;
 pub use values::attributes::{Attributes, Kind};
 pub use values::changes::{Changes, Condition, MoveOptions, New, RemoveOptions};
 pub use values::client_options::{Durability, Options};
 pub use values::entry::{Chunk, Entry, EntryKind, Server};
+pub use values::unfinished_names::is_unfinished;
 
 pub use gfs_proto::id::EntryId;
 pub use gfs_proto::pb::{

@@ -1,12 +1,10 @@
 //! Finds chunks and their leases, and decides what to do when a mutation fails (GFS §3.1).
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ServerId};
 use gfs_proto::leader::Master;
-use gfs_proto::link::Peer;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, Retry, pb};
 
@@ -235,49 +233,6 @@ impl Core {
         self.cache.put_lease_and_location(file.id, &lease, self.now());
         Ok(Some(lease))
     }
-
-    /// The order in which data is pushed through the members of a lease. Unresponsive servers come last: the
-    /// server before them in the chain then reports whether it can reach them.
-    pub(crate) fn push_order(&self, lease: &Lease) -> Vec<Peer> {
-        let servers = shuffle_by_seed(&lease.replicas, self.seed ^ lease.handle.raw());
-        let host = self.options.host.as_deref().unwrap_or_default();
-        let mut chain = chain_by_distance(host, servers);
-        self.cache.move_avoided_last(&mut chain, self.now());
-        chain.iter().map(Server::to_peer).collect()
-    }
-
-    /// Converts the error of a push. If the first server of the chain did not answer, the new error names it: a
-    /// plain `Unavailable` would make the caller report the primary to the master as failed.
-    pub(crate) fn blame_first_in_chain(&self, lease: &Lease, chain: &[Peer], error: Error) -> Error {
-        match (error, chain.first()) {
-            (Error::Unavailable { .. }, Some(first)) if first.server != lease.primary.server => {
-                self.cache.avoid(first.server, self.now());
-                Error::MemberFailed { handle: lease.handle, server: first.server }
-            }
-            (error, _) => error,
-        }
-    }
-
-    /// The order in which the replicas of a chunk are read. Replicas on the same host come first,
-    /// unresponsive servers last. The order of the others is random, but fixed for each chunk, so that one
-    /// server's read-ahead serves a whole stream.
-    pub(crate) fn read_order(&self, handle: ChunkHandle, replicas: &[Server]) -> Vec<Server> {
-        let mut servers = shuffle_by_seed(replicas, self.seed ^ handle.raw());
-        if let Some(host) = &self.options.host {
-            servers.sort_by_key(|server| server.host() != host);
-        }
-        self.cache.move_avoided_last(&mut servers, self.now());
-        servers
-    }
-}
-
-impl Server {
-    pub(crate) fn to_peer(&self) -> Peer {
-        Peer { server: self.id, address: self.address.clone() }
-    }
-    pub(crate) fn host(&self) -> &str {
-        self.address.rsplit_once(':').map_or(&self.address, |(host, _)| host)
-    }
 }
 
 impl Lease {
@@ -305,50 +260,6 @@ impl Location {
         let lacks_some = chunk.replicas.len() < chunk.members as usize;
         let Chunk { handle, version, .. } = *chunk;
         Self { handle, version, replicas: chunk.replicas.clone(), lacks_some, passes: passes.of(handle) }
-    }
-}
-
-fn shuffle_by_seed(servers: &[Server], seed: u64) -> Vec<Server> {
-    let mut servers = servers.to_vec();
-    servers.sort_by_key(|server| scramble_bits(scramble_bits(seed) ^ server.id.raw()));
-    servers
-}
-
-/// Scatters the bits of a number (splitmix64).
-fn scramble_bits(number: u64) -> u64 {
-    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
-}
-
-/// Orders servers into a chain: each server forwards to the closest one that does not have the data yet (GFS
-/// §3.2). Among equally close servers the given order is kept.
-pub(crate) fn chain_by_distance(from_host: &str, mut servers: Vec<Server>) -> Vec<Server> {
-    let mut chain: Vec<Server> = Vec::with_capacity(servers.len());
-    loop {
-        let (host, rack) = match chain.last() {
-            Some(last) => (last.host(), last.rack.as_str()),
-            None => (from_host, ""),
-        };
-        let closest = servers.iter().enumerate().min_by_key(|(_, server)| distance(host, rack, server));
-        let Some((at, _)) = closest else { return chain };
-        chain.push(servers.remove(at));
-    }
-}
-
-/// Distance to a server, estimated from addresses (GFS §3.2). The same host is closest, then the same rack,
-/// then the address with the fewest differing bits.
-fn distance(host: &str, rack: &str, to: &Server) -> u32 {
-    if host == to.host() {
-        return 0;
-    }
-    if !rack.is_empty() && rack == to.rack {
-        return 1;
-    }
-    match (host.parse::<Ipv4Addr>(), to.host().parse::<Ipv4Addr>()) {
-        (Ok(here), Ok(there)) => 34 - (here.to_bits() ^ there.to_bits()).leading_zeros(),
-        _ => 35,
     }
 }
 
@@ -394,38 +305,6 @@ pub(crate) fn retry_step_after(error: &Error, primary: ServerId) -> RetryStep {
 mod tests {
     use super::*;
     use gfs_proto::id::DataId;
-
-    fn server(id: u64, address: &str, rack: &str) -> Server {
-        Server { id: ServerId::from_raw(id), address: address.into(), rack: rack.into() }
-    }
-    fn ids(servers: &[Server]) -> Vec<u64> {
-        servers.iter().map(|server| server.id.raw()).collect()
-    }
-
-    #[test]
-    fn chain_goes_to_the_closest_server_next() {
-        let servers = vec![
-            server(1, "10.1.0.1:1", "a"),
-            server(2, "10.0.0.9:1", "b"),
-            server(3, "10.1.0.2:1", "a"),
-            server(4, "10.0.0.5:1", "c"),
-        ];
-        assert_eq!(ids(&chain_by_distance("10.0.0.5", servers.clone())), [4, 2, 1, 3]);
-        assert_eq!(ids(&chain_by_distance("10.1.0.2", servers.clone())), [3, 1, 2, 4]);
-        assert_eq!(ids(&chain_by_distance("", servers))[0], 1, "without a host the given order decides");
-        assert!(chain_by_distance("x", Vec::new()).is_empty());
-    }
-
-    #[test]
-    fn replica_order_is_random_but_fixed_for_a_chunk() {
-        let servers = [server(1, "a:1", ""), server(2, "b:1", ""), server(3, "c:1", "")];
-        let orders: std::collections::BTreeSet<Vec<u64>> =
-            (0..200).map(|seed| ids(&shuffle_by_seed(&servers, seed))).collect();
-        assert_eq!(orders.len(), 6);
-        let mut turned = servers.clone();
-        turned.rotate_left(1);
-        assert_eq!(shuffle_by_seed(&servers, 5), shuffle_by_seed(&turned, 5));
-    }
 
     #[test]
     fn mutation_errors_decide_the_next_step() {

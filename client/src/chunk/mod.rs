@@ -6,3 +6,4 @@ pub(crate) mod leases;
 pub(crate) mod mutations;
 pub(crate) mod passes;
 pub(crate) mod read_failover;
+pub(crate) mod replica_order;

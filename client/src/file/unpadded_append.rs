@@ -20,8 +20,8 @@ use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::state::session::DataRequestIdGuard;
-use crate::transfer::whole_files::unfinished_name;
 use crate::values::changes::{Condition, New, RemoveOptions};
+use crate::values::unfinished_names::unfinished_name;
 
 /// How long a client may take to write across a chunk border before it gives up.
 const CROSSING_MS_MAX: u64 = 10_000;

@@ -11,7 +11,8 @@ use gfs_proto::outcome::Watch;
 use gfs_proto::{Error as Cause, Retry};
 
 use crate::record::RecordId;
-use crate::transfer::whole_files::{TransferError, is_unfinished};
+use crate::transfer::whole_files::TransferError;
+use crate::values::unfinished_names::is_unfinished;
 
 /// Result with this module's [`enum@Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -465,7 +466,7 @@ mod tests {
     #[test]
     fn refusals_name_the_path_of_the_call() {
         let refusal = |what: &str| Error::from(Cause::Denied { what: what.to_owned() });
-        let hidden = crate::transfer::whole_files::unfinished_name(7);
+        let hidden = crate::values::unfinished_names::unfinished_name(7);
         let expected = "permission denied: /a/b: c: no: ask";
         for subject in
             ["e12", "e12:/", "e12:/f", "a", "b: c", "/a", "/a/b: c", &hidden, &format!("/a/{hidden}")]

@@ -58,11 +58,14 @@ pub use file::reader::{Reader, RecordReader};
 pub use file::writer::Writer;
 pub use log::{Bookmark, Log, OpenLog, Records};
 pub use namespace::change_attributes::Change;
+pub use namespace::copy::Copy;
 pub use namespace::create::{Create, CreateDir, OpenOrCreate};
+pub use namespace::extended_attributes::SetExtended;
 pub use namespace::list::{Find, List, Trash};
-pub use namespace::remove::{Copy, Remove, Rename, Restore};
+pub use namespace::remove::{Remove, Restore};
+pub use namespace::rename::Rename;
 pub use transfer::claimed_directory::Claim;
-pub use transfer::download::{Download, SetExtended};
+pub use transfer::download::Download;
 pub use transfer::new_file::{BeginFile, NewFile};
 pub use transfer::upload::{Upload, Write};
 pub use version::Version;
@@ -70,8 +73,8 @@ pub use version::Version;
 pub use crate::admin::access::{
     AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
 };
+pub use crate::file::directory_usage::Usage;
 pub use crate::file::unpadded_append::Appending;
-pub use crate::namespace::extended_attributes::Usage;
 pub use crate::namespace::search::{Found, Search};
 pub use crate::namespace::trash::Trashed;
 pub use crate::record::{Record, RecordId};

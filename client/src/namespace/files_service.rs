@@ -1,4 +1,4 @@
-//! Files, directories and links with their attributes.
+//! The calls of the service `Files`: look up, list, make, link, remove, move and change entries.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -30,8 +30,9 @@ use tracing::field::Field;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
 use crate::fake::{CHUNK_BYTES, Fake, Verdict};
-use crate::transfer::whole_files::{TransferError, is_unfinished};
+use crate::transfer::whole_files::TransferError;
 use crate::values::client_options::Options;
+use crate::values::unfinished_names::is_unfinished;
 use crate::{Client, PutOptions};
 
 /// Number of bytes in a unit.

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use super::{CHUNK_BYTES, start};
 use crate::fake::{Fake, Verdict};
 use crate::file::unpadded_append::Appending;
-use crate::transfer::whole_files::unfinished_name;
 use crate::values::changes::New;
 use crate::values::client_options::Options;
+use crate::values::unfinished_names::unfinished_name;
 
 /// Size of a record. Whole records don't fill a chunk exactly, so some must cross a border.
 const RECORD: usize = 700_001;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use gfs_proto::Error;
 use gfs_proto::id::EntryId;
 use gfs_proto::outcome::{self, Watch};
-use gfs_proto::path::{EXPIRING_PREFIX, UNFINISHED_PREFIX};
+use gfs_proto::path::UNFINISHED_PREFIX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -21,6 +21,7 @@ use crate::transfer::small_files::{SourceStart, read_up_to_draft_limit};
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::changes::{Changes, New, RemoveOptions};
+use crate::values::unfinished_names::expiring_name;
 
 /// Bounds of the time that an upload reserves to remove its unfinished file after a failure. This time is taken
 /// out of the client's timeout (`patience`).
@@ -28,21 +29,6 @@ const CLEANUP_PATIENCE_MIN: Duration = Duration::from_secs(2);
 const CLEANUP_PATIENCE_MAX: Duration = Duration::from_secs(3);
 /// How often a writer shows the leader that its unfinished file is not abandoned. The leader waits 15 times as long.
 const TOUCH_PERIOD: Duration = Duration::from_secs(60);
-
-pub(crate) fn unfinished_name(number: u64) -> String {
-    format!("{UNFINISHED_PREFIX}{number:016x}")
-}
-
-/// A name for an unfinished file that the leader removes if it stays unchanged.
-pub(crate) fn expiring_name(random: u64) -> String {
-    format!("{EXPIRING_PREFIX}{:010x}", random >> 24)
-}
-
-/// Whether this is the temporary name of a file whose upload is not finished.
-pub fn is_unfinished(name: &str) -> bool {
-    let digits = name.strip_prefix(UNFINISHED_PREFIX);
-    digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
-}
 
 /// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]

@@ -7,3 +7,4 @@ pub(crate) mod attributes;
 pub(crate) mod changes;
 pub(crate) mod client_options;
 pub(crate) mod entry;
+pub(crate) mod unfinished_names;

@@ -2,6 +2,7 @@
 //!
 //! May use: `content`, `error`.
 
+pub(super) mod open;
 pub(super) mod open_file;
 pub(super) mod reader;
 pub(super) mod writer;

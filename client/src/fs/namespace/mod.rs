@@ -3,6 +3,10 @@
 //! May use: `content`, `error`, `file`, `version`.
 
 pub(super) mod change_attributes;
+pub(super) mod copy;
 pub(super) mod create;
+pub(super) mod extended_attributes;
 pub(super) mod list;
+mod lookup;
 pub(super) mod remove;
+pub(super) mod rename;

@@ -1,0 +1,108 @@
+//! Copies files and trees with a snapshot.
+
+use std::fmt;
+use std::sync::Arc;
+
+use gfs_proto::id::EntryId;
+
+use crate::fs::{ErrorKind, Gfs, Result, impl_into_future, run_change};
+use crate::values::address::At;
+use crate::values::changes::{MoveOptions, RemoveOptions};
+use crate::values::unfinished_names::expiring_name;
+
+/// [`Gfs::copy`] with its options.
+#[derive(Clone)]
+#[must_use = "nothing happens until this is awaited"]
+pub struct Copy {
+    fs: Gfs,
+    from: String,
+    to: String,
+    parents: bool,
+    replaces: bool,
+    progress: Arc<dyn Fn(u64) + Send + Sync>,
+}
+
+impl fmt::Debug for Copy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Copy({} to {})", self.from, self.to)
+    }
+}
+
+impl Copy {
+    /// Replaces the file that is at the new path, if there is one. It goes to the trash in the same step.
+    pub fn replace(mut self) -> Self {
+        self.replaces = true;
+        self
+    }
+    /// Also makes the missing directories of the new path.
+    pub fn parents(mut self) -> Self {
+        self.parents = true;
+        self
+    }
+    /// While a large tree is copied, calls a function with the number of names and chunks that are done.
+    pub fn progress(mut self, report: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        self.progress = Arc::new(report);
+        self
+    }
+    /// Makes the copy, and returns its id.
+    ///
+    /// # Errors
+    /// As [`Gfs::copy`].
+    pub async fn returning_id(self) -> Result<EntryId> {
+        match self.copy_once().await {
+            Err(missing)
+                if self.parents
+                    && missing.kind() == ErrorKind::NotFound
+                    && self.fs.exists(&self.from).await? =>
+            {
+                self.fs.create_parents_of(&self.to.as_str().into()).await?;
+                self.copy_once().await
+            }
+            copied => copied,
+        }
+    }
+
+    async fn run(self) -> Result<()> {
+        self.returning_id().await.map(drop)
+    }
+
+    async fn copy_once(&self) -> Result<EntryId> {
+        let Self { fs, from, to, progress, .. } = self;
+        if !self.replaces {
+            return Ok(run_change(to, fs.core().snapshot(from, to, &**progress)).await?.id);
+        }
+        let hidden = At::from(to).sibling(&expiring_name(fs.core().environment.random.bits64()))?;
+        let hidden_path = hidden.to_string();
+        let renamed = match run_change(to, fs.core().snapshot(from, &hidden_path, &**progress)).await {
+            Ok(_) => run_change(to, fs.core().move_to(&hidden, to, MoveOptions::new().replace(true))).await,
+            // The snapshot goes to a hidden name, so the target is unchanged whatever its outcome.
+            Err(error) => Err(error.without_effect()),
+        };
+        if renamed.is_err()
+            && let Err(error) = fs.core().remove(&hidden, RemoveOptions::new().recursive().forever()).await
+        {
+            tracing::debug!(path = hidden_path, %error, "can't remove an unfinished copy");
+        }
+        Ok(renamed?.id)
+    }
+}
+impl_into_future!(Copy -> ());
+
+impl Gfs {
+    /// Copies a file, or a directory with everything in it. This takes no time and no space, whatever the size: both
+    /// share their data until one of them is written. The copy has everything that was acknowledged before the call. While
+    /// a large tree is copied, changes of its names wait; the masters complete the copy even if the call gives up.
+    ///
+    /// # Errors
+    /// [`NotFound`](ErrorKind::NotFound); [`AlreadyExists`](ErrorKind::AlreadyExists) unless [`Copy::replace`] is set.
+    pub fn copy(&self, from: impl Into<String>, to: impl Into<String>) -> Copy {
+        Copy {
+            fs: self.clone(),
+            from: from.into(),
+            to: to.into(),
+            parents: false,
+            replaces: false,
+            progress: Arc::new(|_| {}),
+        }
+    }
+}

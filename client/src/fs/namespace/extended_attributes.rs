@@ -1,0 +1,85 @@
+//! Reads, sets and removes extended attributes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::fs::{Content, Gfs, Result, impl_into_future, run_change, run_read};
+use crate::namespace::extended_attributes::Replace;
+use crate::values::address::At;
+use crate::values::attributes::Attributes;
+
+/// [`Gfs::set_extended`] with its options.
+#[derive(Clone, Debug)]
+#[must_use = "nothing happens until this is awaited"]
+pub struct SetExtended {
+    fs: Gfs,
+    at: At,
+    name: String,
+    value: Content,
+    replace: Replace,
+}
+
+impl SetExtended {
+    /// Fails with [`ErrorKind::AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if the entry has an attribute with this name.
+    pub fn only_new(mut self) -> Self {
+        self.replace = Replace::Never;
+        self
+    }
+    /// Fails with [`ErrorKind::NotFound`](crate::fs::ErrorKind::NotFound) if the entry has no attribute with this name.
+    pub fn only_existing(mut self) -> Self {
+        self.replace = Replace::Always;
+        self
+    }
+
+    async fn run(self) -> Result<Attributes> {
+        let Self { fs, at, name, value, replace } = self;
+        run_change(&at.to_string(), fs.core().set_extended(&at, &name, value.0, replace)).await
+    }
+}
+impl_into_future!(SetExtended -> Attributes);
+
+impl Gfs {
+    /// All extended attributes of an entry.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound).
+    pub async fn extended(&self, at: impl Into<At>) -> Result<BTreeMap<String, Bytes>> {
+        let at = at.into();
+        run_read(&at.to_string(), self.core().extended_attributes(&at)).await
+    }
+    /// The value of one extended attribute; `None` if the entry does not have it.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound) if there is no such entry.
+    pub async fn extended_value(&self, at: impl Into<At>, name: &str) -> Result<Option<Bytes>> {
+        let at = at.into();
+        run_read(&at.to_string(), self.core().extended_value(&at, name)).await
+    }
+    /// Sets an extended attribute, for example `user.owner`.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound) if there is no such entry.
+    pub fn set_extended(
+        &self,
+        at: impl Into<At>,
+        name: impl Into<String>,
+        value: impl Into<Content>,
+    ) -> SetExtended {
+        SetExtended {
+            fs: self.clone(),
+            at: at.into(),
+            name: name.into(),
+            value: value.into(),
+            replace: Replace::Allowed,
+        }
+    }
+    /// Removes an extended attribute.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound) if the entry has no such attribute.
+    pub async fn remove_extended(&self, at: impl Into<At>, name: &str) -> Result<Attributes> {
+        let at = at.into();
+        run_change(&at.to_string(), self.core().remove_extended(&at, name)).await
+    }
+}

@@ -1,0 +1,94 @@
+//! Renames entries.
+
+use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change};
+use crate::values::address::At;
+use crate::values::attributes::Attributes;
+use crate::values::changes::{Changes, MoveOptions};
+
+/// [`Gfs::rename`] with its options.
+#[derive(Clone, Debug)]
+#[must_use = "nothing happens until this is awaited"]
+pub struct Rename {
+    fs: Gfs,
+    from: At,
+    to: At,
+    parents: bool,
+    options: MoveOptions,
+    replaced: Option<Version>,
+    unchanged: Option<Version>,
+}
+
+impl Rename {
+    /// Fails with [`ErrorKind::Changed`] if the entry at the old name is not in this version any more, and with
+    /// [`ErrorKind::Unsupported`] below cluster version 6.
+    pub fn if_unchanged(mut self, seen: impl Into<Version>) -> Self {
+        self.unchanged = Some(seen.into());
+        self
+    }
+    /// Replaces the file that is at the new name, if there is one. It goes to the trash in the same step.
+    pub fn replace(mut self) -> Self {
+        self.options = self.options.replace(true);
+        self
+    }
+    /// Replaces the file at the new name, but fails with [`ErrorKind::Changed`] if it is not in this version any
+    /// more.
+    pub fn replace_if_unchanged(mut self, seen: impl Into<Version>) -> Self {
+        self.replaced = Some(seen.into());
+        self
+    }
+    /// Also makes the missing directories of the new path.
+    pub fn parents(mut self) -> Self {
+        self.parents = true;
+        self
+    }
+    /// Sets attributes of the renamed entry in the same step.
+    pub fn changes(mut self, changes: Changes) -> Self {
+        self.options.changes = self.options.changes.and(changes);
+        self
+    }
+    /// Sets the length of the renamed file in the same step. The masters don't check it: set it only if this program has
+    /// just written the file, and no other program has.
+    pub fn final_length(mut self, length: u64) -> Self {
+        self.options = self.options.length(length);
+        self
+    }
+
+    async fn run(self) -> Result<Attributes> {
+        let Self { fs, from, to, parents, mut options, replaced, unchanged } = self;
+        options.source_condition = unchanged.map(Version::condition).transpose()?;
+        if let Some(seen) = replaced {
+            options = options.replace_only(seen.condition()?);
+        }
+        let renamed = run_change(&from.to_string(), fs.core().move_to(&from, &to, options.clone())).await;
+        match renamed.map_err(|error| error.with_refusal_of(&to.to_string())) {
+            Err(missing)
+                if parents && missing.kind() == ErrorKind::NotFound && fs.exists(from.clone()).await? =>
+            {
+                fs.create_parents_of(&to).await?;
+                run_change(&from.to_string(), fs.core().move_to(&from, &to, options)).await
+            }
+            renamed => renamed,
+        }
+    }
+}
+impl_into_future!(Rename -> Attributes);
+
+impl Gfs {
+    /// Moves an entry to another name, in one step: nobody ever sees both names or none.
+    ///
+    /// # Errors
+    /// [`AlreadyExists`](ErrorKind::AlreadyExists) if the new name is taken, unless [`Rename::replace`] is set;
+    /// [`NotFound`](ErrorKind::NotFound); [`InvalidInput`](ErrorKind::InvalidInput) for a directory that would move into
+    /// itself.
+    pub fn rename(&self, from: impl Into<At>, to: impl Into<At>) -> Rename {
+        Rename {
+            fs: self.clone(),
+            from: from.into(),
+            to: to.into(),
+            parents: false,
+            options: MoveOptions::new(),
+            replaced: None,
+            unchanged: None,
+        }
+    }
+}
