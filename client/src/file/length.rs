@@ -85,7 +85,7 @@ async fn length_despite_truncations(core: &Core, file: &FileState) -> Result<u64
 async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<u64> {
     let at_masters = core.maybe_ask_masters_for_length(file).await?;
     let seen = file.known_end();
-    let mut located = match at_masters {
+    let located = match at_masters {
         // Ignore a length that is less than this client has written or read: it is outdated.
         LengthAtMasters::Exact(length) if length >= seen.length => return Ok(length),
         LengthAtMasters::Inexact(located) => located,
@@ -94,9 +94,21 @@ async fn length_from_masters_or_chunks(core: &Core, file: &FileState) -> Result<
             core.locate_chunks(file, ChunkIndex::from_raw(guess), core.patience()).await?
         }
     };
-    for index in (0..located.chunk_count).rev().map(ChunkIndex::from_raw) {
-        if !located.chunks.iter().any(|chunk| chunk.index == index) {
-            located = core.locate_chunks(file, index, core.patience()).await?;
+    end_of_data(core, file, seen, located.chunk_count, Some(located)).await
+}
+
+/// The end of the last of `chunk_count` chunks that contains data. With `located`, the masters' latest answer, no chunk
+/// is read from a location that was cached before that answer.
+async fn end_of_data(
+    core: &Core,
+    file: &FileState,
+    seen: FileEnd,
+    chunk_count: u32,
+    mut located: Option<LocatedChunks>,
+) -> Result<u64> {
+    for index in (0..chunk_count).rev().map(ChunkIndex::from_raw) {
+        if located.as_ref().is_some_and(|located| located.chunks.iter().all(|chunk| chunk.index != index)) {
+            located = Some(core.locate_chunks(file, index, core.patience()).await?);
         }
         if let Some(length) = end_of_data_in_chunk(core, file, seen, index).await? {
             return Ok(length);
@@ -136,17 +148,11 @@ impl OpenFile {
         if let Some(length) = seen.length.filter(|_| seen.settled) {
             return Ok(length);
         }
-        let end = self.state.known_end();
-        for index in (0..seen.chunk_count).rev().map(ChunkIndex::from_raw) {
-            match end_of_data_in_chunk(&self.core, &self.state, end, index).await {
-                Ok(Some(length)) => return Ok(length),
-                Ok(None) => {}
-                // Another client has truncated the file, or deleted it.
-                Err(Error::NotFound { .. }) => return self.len().await,
-                Err(error) => return Err(error),
-            }
+        match end_of_data(&self.core, &self.state, self.state.known_end(), seen.chunk_count, None).await {
+            // Another client has truncated the file, or deleted it.
+            Err(Error::NotFound { .. }) => self.len().await,
+            length => length,
         }
-        Ok(0)
     }
 
     /// Reports the length of the written data to the masters, so that the file's attributes are exact. A
