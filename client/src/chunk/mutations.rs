@@ -75,7 +75,7 @@ impl PendingMutation {
         }
     }
     /// Whether this mutation syncs the chunk. If so, its acknowledgement also covers all earlier ones.
-    fn is_syncing(&self) -> bool {
+    fn asks_for_sync(&self) -> bool {
         self.durability != pb::Durability::Deferred
     }
 }
@@ -138,7 +138,7 @@ impl UnsyncedMutations {
         file: &FileState,
         unit: PendingMutation,
     ) -> Result<pb::WriteReplyMeta> {
-        let syncs = unit.is_syncing();
+        let syncs = unit.asks_for_sync();
         let backoff = core.backoff().with_time_waited(unit.waited);
         self.units.push(unit);
         let reply = self.send_until_acknowledged(core, file, backoff).await?;

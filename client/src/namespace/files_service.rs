@@ -21,7 +21,7 @@ use crate::values::changes::{Changes, Condition, MoveOptions, New, RemoveOptions
 pub struct Names {
     after: String,
     prefix: String,
-    page: u32,
+    page_size: u32,
     extended: Vec<String>,
 }
 
@@ -42,9 +42,13 @@ impl Names {
     }
     /// How many entries to fetch at a time. Useful if the caller will not need all entries. By default the
     /// master chooses.
-    pub fn page(mut self, entries: u32) -> Self {
-        self.page = entries;
+    pub fn page_size(mut self, entries: u32) -> Self {
+        self.page_size = entries;
         self
+    }
+    /// Another name for [`Names::page_size`].
+    pub fn page(self, entries: u32) -> Self {
+        self.page_size(entries)
     }
     /// Also fetches an extended attribute of each entry, unless its value is longer than 1 KiB. Up to four
     /// attributes can be requested.
@@ -62,9 +66,11 @@ impl Core {
         call: impl Fn(Files) -> F + Send + Sync,
     ) -> Result<T> {
         let ask = |master: Master| call(master.files()).map(unimplemented_to_not_upgraded);
-        self.mark_if_files_missing(self.ask_master_with_freshness(freshness, self.patience(), ask).await)
+        self.note_if_masters_lack_files_service(
+            self.ask_master_with_freshness(freshness, self.patience(), ask).await,
+        )
     }
-    fn mark_if_files_missing<T>(&self, answer: Result<T>) -> Result<T> {
+    fn note_if_masters_lack_files_service<T>(&self, answer: Result<T>) -> Result<T> {
         if matches!(answer, Err(Error::NotUpgraded { .. })) {
             self.files_support.mark_missing(self.now());
         }
@@ -78,7 +84,7 @@ impl Core {
         call: impl Fn(Files, Option<pb::RequestId>) -> F + Send + Sync,
     ) -> Result<T> {
         let change = |master: Master, id| call(master.files(), Some(id)).map(unimplemented_to_not_upgraded);
-        self.mark_if_files_missing(self.sessions.change_once(patience, change).await)
+        self.note_if_masters_lack_files_service(self.sessions.change_once(patience, change).await)
     }
 
     /// The attributes of an entry, with the locations of its first `chunks` chunks.
@@ -174,7 +180,7 @@ impl Core {
         let request = pb::BrowseRequest {
             at: Some(directory.to_request_address(true)?),
             after: names.after.clone(),
-            limit: names.page,
+            limit: names.page_size,
             freshness: Some(freshness),
             prefix: names.prefix.clone(),
             extended: names.extended.clone(),

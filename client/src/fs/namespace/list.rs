@@ -55,7 +55,7 @@ impl List {
     }
     /// How many entries [`List::stream`] fetches at a time, for callers that don't need all. By default the master chooses.
     pub fn page_size(mut self, entries: u32) -> Self {
-        self.names = self.names.page(entries);
+        self.names = self.names.page_size(entries);
         self
     }
     /// The entries one after the other, for directories that are too large for the memory.
