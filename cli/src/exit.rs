@@ -7,8 +7,7 @@ use std::process::ExitCode;
 use gfs_client::fs;
 use gfs_proto::{Error, Retry};
 
-use crate::cmd::escape_controls;
-use crate::process::telemetry::Verbosity;
+use crate::output::{Verbosity, escape_controls};
 
 pub(crate) const OK: u8 = 0;
 pub(crate) const OTHER: u8 = 1;

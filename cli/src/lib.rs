@@ -9,6 +9,7 @@ mod exit;
 mod files;
 #[cfg(test)]
 mod fuzz;
+mod output;
 mod process;
 mod values;
 
@@ -18,7 +19,7 @@ use anyhow::Result;
 use clap::Parser;
 
 use crate::args::{Cli, Command};
-use crate::process::telemetry::Verbosity;
+use crate::output::Verbosity;
 
 /// Runs the command line of this process. `commit` is appended to the version text: " (a1b2c3d)", or empty.
 pub fn main(commit: &str) -> ExitCode {

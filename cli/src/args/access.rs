@@ -1,4 +1,4 @@
-//! The arguments of `gfs login`, `logout`, `whoami`, `user`, `invite` and `access`.
+//! The arguments of `gfs login`, `logout`, `whoami`, `user`, `invite`, `key` and `access`.
 
 use std::path::PathBuf;
 
@@ -248,6 +248,57 @@ pub(crate) struct AccessRenewCa {
     /// With --finish: lock out the users that `gfs access status` names, but no server and no running program
     #[arg(long, requires = "finish", conflicts_with = "anyway")]
     pub(crate) lock_out_clients: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const KEY_CREATE_HELP: &str = "\
+A right is for a path of the cluster and everything below it. Without --read and --write, the key may write everything.
+The secret can't be shown again. The masters store it unencrypted, because signatures can't be checked without it. Backups contain it, too.
+
+Examples:
+  gfs key create
+  gfs key create --read /photos --write /photos/new
+  gfs key create --user alice";
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Key {
+    /// Make a key, and show its secret this one time
+    Create(KeyCreate),
+    /// List the keys and their rights
+    List(KeyList),
+    /// Remove keys
+    Remove(KeyRemove),
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = KEY_CREATE_HELP)]
+pub(crate) struct KeyCreate {
+    /// The key may read this path
+    #[arg(long, value_name = "PATH")]
+    pub(crate) read: Vec<String>,
+    /// The key may read and write this path
+    #[arg(long, value_name = "PATH")]
+    pub(crate) write: Vec<String>,
+    /// The key acts for this user: owners and modes hold, too
+    #[arg(long, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct KeyList {
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "Gateways accept a removed key for five seconds more.")]
+pub(crate) struct KeyRemove {
+    /// Ids of the keys, as `gfs key list` shows them
+    #[arg(required = true)]
+    pub(crate) keys: Vec<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -3,8 +3,6 @@
 
 use std::ffi::{OsStr, OsString};
 
-use crate::cmd::serve::mount::strip_mount_helper_flags;
-
 /// The flags that can stand before the command and take a value.
 const WITH_VALUE: [&str; 5] = ["--masters", "--config", "--timeout", "--read-from", "--token-file"];
 /// Options of `find` that `gfs find` has as long flags, with two dashes.
@@ -48,6 +46,17 @@ fn translate_age_flag(word: &OsStr, value: &OsStr) -> Option<(&'static str, Stri
         "+" => Some(("--older", format!("{}{unit}", count.checked_add(rounded)?))),
         _ => None,
     }
+}
+
+/// Removes the flags that `mount` adds when it runs `gfs mount --background` through `mount.gfs`.
+fn strip_mount_helper_flags(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    // -n: no entry in /etc/mtab, -s: ignore unknown options, -v: say more.
+    if arguments.get(1).is_some_and(|word| word == "mount")
+        && arguments.iter().any(|word| word == "--background")
+    {
+        arguments.retain(|word| !["-n", "-s", "-v"].iter().any(|flag| word == flag));
+    }
+    arguments
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The arguments of `gfs mv` and `gfs snapshot`.
+//! The arguments of `gfs mkdir`, `mv`, `ln`, `rm` and `snapshot`.
 
 use clap::Args;
 
@@ -26,6 +26,61 @@ pub(crate) struct Snapshot {
     pub(crate) source: String,
     /// Path of the copy; it must not exist
     pub(crate) target: String,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  gfs mkdir -p /a/b/c")]
+pub(crate) struct Mkdir {
+    /// Directories to make
+    #[arg(required = true)]
+    pub(crate) paths: Vec<String>,
+    /// Make missing parents, too; a directory that exists is no error
+    #[arg(short, long)]
+    pub(crate) parents: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Rm {
+    /// Files or directories to remove
+    #[arg(required = true)]
+    pub(crate) paths: Vec<String>,
+    /// Include directories with their contents
+    #[arg(short, short_alias = 'R', long)]
+    pub(crate) recursive: bool,
+    /// A missing path is no error
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const LN_HELP: &str = "\
+A hard link is another name of a file: the file is kept until its last name is removed. A symbolic link holds a path, \
+which need not exist, and can be relative to the directory of the link.
+
+Examples:
+  gfs ln /data/report.pdf /inbox/            /inbox/report.pdf is the same file
+  gfs ln -sfn 2026-12 /data/current          /data/current leads to /data/2026-12 from now on";
+
+#[derive(Args, Debug)]
+#[command(after_help = LN_HELP)]
+pub(crate) struct Ln {
+    /// Files to link to; then the path of the link, or a directory for the links
+    #[arg(required = true, num_args = 1.., value_names = ["FILE", "LINK"])]
+    pub(crate) paths: Vec<String>,
+    /// Make symbolic links
+    #[arg(short, long)]
+    pub(crate) symbolic: bool,
+    /// Replace a file or link that exists (it goes to the trash)
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// If LINK is a symbolic link to a directory: replace it, instead of making a link in the directory
+    #[arg(short, long)]
+    pub(crate) no_dereference: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -1,9 +1,18 @@
 //! Tests of the settings of all programs.
 
+use std::time::Duration;
+
+use gfs_chunkserver::ChunkserverConfig;
+use gfs_master::{MasterConfig, Start, identity};
 use gfs_proto::id::{ClusterId, MasterId};
 use gfs_proto::random::SystemRandom;
+use gfs_proto::size::PAYLOAD_BYTES_MAX;
 
+use super::chunkserver::ChunkserverFile;
+use super::master::{MasterFile, ineffective_bootstrap_flags};
+use super::user_commands::ClientFile;
 use super::*;
+use crate::values::data_directories::Directories;
 
 fn top(masters: &[&str]) -> args::TopSettings {
     args::TopSettings { masters: masters.iter().map(ToString::to_string).collect(), ..Default::default() }
@@ -200,7 +209,7 @@ fn flags_for_a_new_cluster_are_ignored_after_its_start() {
 fn buffer_must_hold_the_largest_write() {
     let resolved = |bytes| {
         let flags = args::Chunkserver {
-            data: vec![args::Directories(vec!["/d".into()])],
+            data: vec![Directories(vec!["/d".into()])],
             listen: Some("127.0.0.1:1".into()),
             buffer: Some(bytes),
             ..args::Chunkserver::default()

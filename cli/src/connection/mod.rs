@@ -5,3 +5,4 @@
 pub(crate) mod master_certificate;
 pub(crate) mod quorum_advice;
 pub(crate) mod reachability;
+pub(crate) mod session;

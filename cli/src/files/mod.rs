@@ -3,7 +3,10 @@
 //!
 //! May use: `connection`, `exit`, `output`, `values`.
 
+pub(crate) mod entry_json;
 pub(crate) mod for_each_path;
 pub(crate) mod local_temp_file;
 pub(crate) mod patterns;
+pub(crate) mod remote_path;
+pub(crate) mod remote_temp_entry;
 pub(crate) mod umask;

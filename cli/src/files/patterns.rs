@@ -8,9 +8,9 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use gfs_client::fs::{At, Attributes, Error, Gfs};
 use gfs_proto::pattern::{PathPattern, Pattern};
 
-use crate::cmd::{join_path, normalize_path};
 use crate::exit::{self, error_with_advice, failed_with, usage_error};
 use crate::files::for_each_path::REQUESTS_AT_A_TIME;
+use crate::files::remote_path::{join_path, normalize_path};
 
 /// Maximum number of paths that a pattern may match, because all of them are kept in memory.
 const MATCHES_MAX: usize = 1_000_000;

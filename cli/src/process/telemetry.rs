@@ -7,20 +7,13 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use metrics_util::MetricKindMask;
 use tracing_subscriber::EnvFilter;
 
+use crate::output::Verbosity;
+
 /// Upper bounds of the histogram buckets for times, in seconds.
 const BUCKETS: [f64; 12] = [0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0];
 /// A gauge that was not set for this long is dropped.
 const GAUGE_AGE_MAX: Duration = Duration::from_secs(60);
 const UPKEEP_PERIOD: Duration = Duration::from_secs(5);
-
-/// How much is logged without `RUST_LOG`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verbosity {
-    /// A server logs changes of its state, and warnings.
-    Server,
-    /// A user command only logs warnings.
-    Command,
-}
 
 /// Starts logging. Call this once, before everything else.
 pub(crate) fn start_logging(verbosity: Verbosity) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! Parses local paths in flags. A path may contain any bytes, also commas.
+//! Parses the directories of a chunkserver in `--data`. A path may contain any bytes, also commas.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -47,11 +47,6 @@ impl Directories {
 
 pub(crate) fn directories_parser() -> impl TypedValueParser<Value = Directories> {
     OsStringValueParser::new().try_map(|text| Directories::parse(&text))
-}
-
-/// Parses a path that can be empty, as in `GFS_CONFIG=`.
-pub(crate) fn path_or_empty_parser() -> impl TypedValueParser<Value = PathBuf> {
-    OsStringValueParser::new().map(PathBuf::from)
 }
 
 #[cfg(test)]

@@ -1,30 +1,8 @@
-//! Parses the settings of `gfs set`, such as `replication=2`, and the value of `--read-from`.
+//! Parses the settings of `gfs set`, such as `replication=2`.
 
 use std::time::Duration;
 
-use crate::values::units::{parse_bytes, parse_duration, parse_number, parse_unambiguous_duration};
-
-/// Maximum age of answers with `--read-from shadow`, if no age is given.
-const MAX_AGE_DEFAULT: Duration = Duration::from_secs(10);
-
-/// Which masters answer commands that only read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ReadFrom {
-    /// How old an answer may be. Zero: only the leader answers.
-    pub(crate) max_age: Duration,
-}
-
-/// Reads `leader`, `shadow` or `shadow:30s`.
-pub(crate) fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
-    let text = text.trim().to_ascii_lowercase();
-    let max_age = match text.split_once(':') {
-        None if text == "leader" => Duration::ZERO,
-        None if text == "shadow" => MAX_AGE_DEFAULT,
-        Some(("shadow", age)) => parse_duration(age)?,
-        None | Some(_) => return Err("write leader, shadow or shadow:MAX_AGE, such as shadow:30s".to_owned()),
-    };
-    Ok(ReadFrom { max_age })
-}
+use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
 
 /// One setting with its new value; `None` removes the setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,16 +73,6 @@ fn require_above_zero(limit: u64) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn read_from_accepts_a_maximum_age() {
-        let seconds = |text| parse_read_from(text).map(|from| from.max_age.as_secs());
-        assert_eq!((seconds("leader"), seconds("shadow"), seconds("shadow:1min")), (Ok(0), Ok(10), Ok(60)));
-        assert_eq!((seconds(" LEADER"), seconds("Shadow: 1m")), (Ok(0), Ok(60)));
-        for bad in ["", "follower", "shadow:", "shadow:5", "leader:5s"] {
-            assert!(seconds(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn settings_can_be_set_or_removed() {

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use anyhow::Result;
+
 const KIB: u64 = 1 << 10;
 /// Units in which times are formatted.
 const TIME_UNITS_MS: [(&str, u64); 5] =
@@ -165,6 +167,14 @@ pub(crate) fn show_bytes_short(bytes: u64) -> String {
         return format!("{}{letter}", bytes.div_ceil(scale));
     }
     format!("{}.{}{letter}", tenths / 10, tenths % 10)
+}
+
+/// A time in minutes, or in seconds if it is short.
+pub(crate) fn show_rough_duration(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds / 60),
+    }
 }
 
 #[cfg(test)]

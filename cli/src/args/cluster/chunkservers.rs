@@ -1,11 +1,11 @@
-//! The arguments of `gfs server` and `gfs ok-to-stop`.
+//! The arguments of `gfs server`, `gfs ok-to-stop` and `gfs df`.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
 use super::fsck::parse_server;
-use crate::args::{ClientSettings, ClusterForget};
+use crate::args::ClientSettings;
 use crate::values::units::parse_duration;
 
 #[derive(Subcommand, Debug)]
@@ -115,6 +115,40 @@ pub(crate) struct OkToStop {
     /// Replicas that each chunk needs while the servers are stopped [default: as many as its file wants]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) enough: Option<u32>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const FORGET_HELP: &str = "\
+`gfs server list` shows every chunkserver until it is forgotten. Forget one that won't come back: its replicas are no
+longer waited for. If it does come back, it is listed again under its old id, with the data that it has.
+
+A server that is alive is not forgotten, nor one that may have the last replica of a chunk. With --give-up such chunks are
+lost.
+
+Example:
+  gfs server forget s5";
+
+#[derive(Args, Debug)]
+#[command(after_help = FORGET_HELP)]
+pub(crate) struct ClusterForget {
+    /// The server, as `gfs server list` shows it
+    #[arg(value_parser = parse_server)]
+    pub(crate) server: u64,
+    /// Forget the server even if it has the last replica of some chunks
+    #[arg(long)]
+    pub(crate) give_up: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const DF_HELP: &str = "\
+`reserved` is free space that chunks never use: each chunkserver keeps 512 MiB on each disk free for its own log and
+tables, and most filesystems reserve some percent for the administrator. used + free + reserved = size.";
+
+#[derive(Args, Debug)]
+#[command(after_help = DF_HELP)]
+pub(crate) struct Df {
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

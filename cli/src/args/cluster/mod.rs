@@ -1,7 +1,8 @@
 //! The arguments of the commands in `cmd/cluster/`.
 //!
-//! May use: nothing beside it.
+//! May use: `common_flags`.
 
 pub(crate) mod chunkservers;
 pub(crate) mod fsck;
 pub(crate) mod masters;
+pub(crate) mod status_and_set;

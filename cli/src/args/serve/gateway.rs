@@ -1,11 +1,10 @@
-//! The arguments of `gfs gateway` and `gfs key`.
+//! The arguments of `gfs gateway`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 
-use crate::args::ClientSettings;
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
 
 const GATEWAY_HELP: &str = "\
@@ -60,55 +59,4 @@ pub(crate) struct Gateway {
     /// TOML file with these settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-}
-
-#[derive(Subcommand, Debug)]
-pub(crate) enum Key {
-    /// Make a key, and show its secret this one time
-    Create(KeyCreate),
-    /// List the keys and their rights
-    List(KeyList),
-    /// Remove keys
-    Remove(KeyRemove),
-}
-
-const CREATE_HELP: &str = "\
-A right is for a path of the cluster and everything below it. Without --read and --write, the key may write everything.
-The secret can't be shown again. The masters store it unencrypted, because signatures can't be checked without it. Backups contain it, too.
-
-Examples:
-  gfs key create
-  gfs key create --read /photos --write /photos/new
-  gfs key create --user alice";
-
-#[derive(Args, Debug)]
-#[command(after_help = CREATE_HELP)]
-pub(crate) struct KeyCreate {
-    /// The key may read this path
-    #[arg(long, value_name = "PATH")]
-    pub(crate) read: Vec<String>,
-    /// The key may read and write this path
-    #[arg(long, value_name = "PATH")]
-    pub(crate) write: Vec<String>,
-    /// The key acts for this user: owners and modes hold, too
-    #[arg(long, value_name = "NAME")]
-    pub(crate) user: Option<String>,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct KeyList {
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
-}
-
-#[derive(Args, Debug)]
-#[command(after_help = "Gateways accept a removed key for five seconds more.")]
-pub(crate) struct KeyRemove {
-    /// Ids of the keys, as `gfs key list` shows them
-    #[arg(required = true)]
-    pub(crate) keys: Vec<String>,
-    #[command(flatten)]
-    pub(crate) settings: ClientSettings,
 }

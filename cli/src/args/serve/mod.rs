@@ -1,7 +1,8 @@
 //! The arguments of the commands in `cmd/serve/`.
 //!
-//! May use: `cluster`.
+//! May use: `cluster`, `common_flags`.
 
+pub(crate) mod dev;
 pub(crate) mod gateway;
 pub(crate) mod master_and_chunkserver;
 pub(crate) mod mount;

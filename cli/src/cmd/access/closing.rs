@@ -13,13 +13,14 @@ use serde_json::{Value, json};
 
 use crate::args::{Access, AccessPrepare, Plain, TopSettings, Transport};
 use crate::cmd::access::login;
-use crate::cmd::cluster::chunkservers::show_rough_duration;
-use crate::cmd::{Session, escape_controls, print_value, run_connected};
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
+use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
+use crate::output::{escape_controls, print_value};
 use crate::process::secret_input;
 use crate::values::local_path;
+use crate::values::units::show_rough_duration;
 
 /// Characters per line of PEM (RFC 7468).
 const PEM_LINE: usize = 64;

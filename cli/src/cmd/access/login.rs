@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 
 use crate::args::{Login, Logout, Plain, TopSettings};
 use crate::cmd::access::user_and_invite;
-use crate::cmd::{Session, print_value};
 use crate::config::CommandSettings;
 use crate::connection::master_certificate;
+use crate::connection::session::Session;
 use crate::exit::{self, ErrorWithAdvice, usage_error};
+use crate::output::print_value;
 use crate::process::secret_input;
 use crate::values::local_path;
 use crate::values::owners::NameCache;

@@ -9,8 +9,10 @@ use gfs_gateway::keys::{self, Grant, Key};
 use serde_json::{Value, json};
 
 use crate::args::{self, KeyCreate, KeyList, KeyRemove, TopSettings};
-use crate::cmd::{Session, escape_controls, normalize_path, print_line, run_connected};
+use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::files::remote_path::normalize_path;
+use crate::output::{escape_controls, print_line};
 
 pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     match args {

@@ -4,9 +4,9 @@ use anyhow::Result;
 use gfs_client::fs::{At, Changes};
 
 use crate::args::Chmod;
-use crate::cmd::Session;
 use crate::cmd::attributes::recursive_change::{EntryChange, change};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::umask::current_umask;

@@ -5,10 +5,11 @@ use futures::TryStreamExt;
 use futures::future::ready;
 use gfs_client::fs::{At, Attributes, Changes, Error, Found};
 
-use crate::cmd::Session;
-use crate::cmd::listing::stat::print_if_json;
+use crate::connection::session::Session;
 use crate::exit::{failed_with, usage_error};
+use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
+use crate::files::remote_path::full_path;
 
 /// Maximum number of directories that wait for their turn, because all of them are kept in memory.
 const WAITING_MAX: usize = 1_000_000;
@@ -154,15 +155,6 @@ async fn change_or_postpone(session: &Session, entry: &Attributes, change: Optio
         None => Step::Unchanged,
         Some(EntryChange { changes, closes: true }) => Step::ChangeLast(entry.into(), Box::new(changes)),
         Some(EntryChange { changes, .. }) => Step::Tried(Box::new(session.fs.change(entry, changes).await)),
-    }
-}
-
-/// The full path of an entry that a search below `top` has found.
-pub(crate) fn full_path(top: &str, found: &str) -> String {
-    match (top, found) {
-        (_, "/") => top.to_owned(),
-        ("/", _) => found.to_owned(),
-        _ => format!("{top}{found}"),
     }
 }
 

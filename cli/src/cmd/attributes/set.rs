@@ -4,13 +4,15 @@ use anyhow::Result;
 use gfs_client::fs::{At, Attributes, Changes, Usage};
 use serde_json::{Value, json};
 
-use crate::args::{Set, Setting};
+use crate::args::Set;
 use crate::cmd::attributes::recursive_change::change;
-use crate::cmd::{Session, escape_controls};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::exit::usage_error;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::output::escape_controls;
+use crate::values::entry_setting::Setting;
 use crate::values::units::{show_bytes, show_duration};
 
 pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {

@@ -6,12 +6,13 @@ use anyhow::Result;
 use gfs_client::fs::{Changes, New};
 
 use crate::args::Touch;
-use crate::cmd::listing::stat::print_if_json;
-use crate::cmd::{Session, normalize_path};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::exit::failed_with;
+use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::normalize_path;
 use crate::files::umask::{FILE_MODE, NewModes};
 
 pub(crate) async fn run(session: &Session, args: &Touch) -> Result<()> {

@@ -3,10 +3,10 @@
 use anyhow::Result;
 
 use crate::args::{NewLength, Truncate};
-use crate::cmd::Session;
-use crate::cmd::listing::stat::print_if_json;
 use crate::connection::reachability::servers_probe;
+use crate::connection::session::Session;
 use crate::exit::failed_with;
+use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::umask::{FILE_MODE, NewModes};

@@ -9,10 +9,10 @@ use tokio::io::AsyncWriteExt;
 
 use crate::args::{BackupKey, TopSettings};
 use crate::cmd::backup::encryption::{PrivateKey, PublicKey};
-use crate::cmd::{print_json, print_line};
 use crate::config::toml_file::decode_utf8_or_utf16;
 use crate::exit::usage_error;
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile};
+use crate::output::{print_json, print_line};
 
 /// The file with the public keys to which backups are encrypted, unless `--encrypt-to` is given.
 pub(crate) const PUBLIC_KEYS_FILE: &str = "/etc/gfs/backup.pub";

@@ -6,7 +6,7 @@ use gfs_client::{Chunk, Comparison, ReplicaSums, Server};
 use serde_json::{Value, json};
 
 use crate::args::Chunks;
-use crate::cmd::Session;
+use crate::connection::session::Session;
 use crate::exit::{self, PartialFailure};
 use crate::files::patterns::{PathUse, expand_to_one_path};
 

@@ -8,12 +8,15 @@ use gfs_client::{AffectedFile, Drain, ListedServer, StopCheck};
 use gfs_proto::id::ServerId;
 use serde_json::{Value, json};
 
-use crate::args::{OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke, TopSettings};
+use crate::args::{
+    ClusterForget, OkToStop, Server, ServerDrain, ServerList, ServerMaintenance, ServerRevoke, TopSettings,
+};
 use crate::cmd::cluster::column_widths::ColumnWidths;
-use crate::cmd::cluster::{df, status};
-use crate::cmd::{Session, escape_controls, print_line, run_connected};
+use crate::cmd::cluster::df;
+use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
-use crate::values::units::show_bytes;
+use crate::output::{escape_controls, print_line};
+use crate::values::units::{show_bytes, show_rough_duration};
 
 /// How often the progress of a drain is looked up.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -25,7 +28,7 @@ pub(crate) async fn run(top: &TopSettings, args: Server) -> Result<()> {
         Server::List(args) => run_connected(top, &args.settings, list, &args).await,
         Server::Drain(args) => run_connected(top, &args.settings, drain, &args).await,
         Server::Maintenance(args) => run_connected(top, &args.settings, set_maintenance, &args).await,
-        Server::Forget(args) => run_connected(top, &args.settings, status::forget_server, &args).await,
+        Server::Forget(args) => run_connected(top, &args.settings, forget_server, &args).await,
         Server::Revoke(args) => run_connected(top, &args.settings, revoke, &args).await,
     }
 }
@@ -38,7 +41,7 @@ async fn revoke(session: &Session, args: &ServerRevoke) -> Result<()> {
     })
 }
 
-pub(crate) fn explain_unknown_server(error: Error) -> anyhow::Error {
+fn explain_unknown_server(error: Error) -> anyhow::Error {
     match failed_with!(error, NotFound) {
         true => exit::with_advice(error, "`gfs server list` shows the chunkservers"),
         false => error.into(),
@@ -103,14 +106,6 @@ fn as_text(server: &ListedServer, widths: ColumnWidths) -> String {
     )
 }
 
-/// A time in minutes, or in seconds if it is short.
-pub(crate) fn show_rough_duration(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds => format!("{} min", seconds / 60),
-    }
-}
-
 async fn set_maintenance(session: &Session, args: &ServerMaintenance) -> Result<()> {
     let server = ServerId::from_raw(args.server);
     let time = if args.end { Duration::ZERO } else { args.time };
@@ -170,13 +165,6 @@ async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
     }
 }
 
-pub(crate) async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
-    session.fs.admin().set_lost_after(time).await?;
-    session.print(&json!({"lost_after_ms": u64::try_from(time.as_millis()).ok()}), || {
-        format!("replicas of a silent chunkserver are replaced after {}", show_rough_duration(time))
-    })
-}
-
 pub(crate) async fn ok_to_stop(session: &Session, args: &OkToStop) -> Result<()> {
     let servers: Vec<ServerId> = args.servers.iter().copied().map(ServerId::from_raw).collect();
     let check = session.fs.admin().check_stop(&servers, args.enough).await.map_err(explain_unknown_server)?;
@@ -213,4 +201,10 @@ fn show_stop_check(check: &StopCheck) -> String {
         lines.push("and more files".to_owned());
     }
     lines.join("\n")
+}
+
+pub(crate) async fn forget_server(session: &Session, args: &ClusterForget) -> Result<()> {
+    let server = ServerId::from_raw(args.server);
+    session.fs.admin().forget_server(server, args.give_up).await.map_err(explain_unknown_server)?;
+    session.print(&json!({"forgotten": args.server}), || format!("{server} is forgotten"))
 }

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use crate::args::Df;
 use crate::cmd::cluster::column_widths::ColumnWidths;
-use crate::cmd::{Session, escape_controls, print_line};
+use crate::connection::session::Session;
+use crate::output::{escape_controls, print_line};
 use crate::values::units::show_bytes;
 
 pub(crate) async fn run(session: &Session, _: &Df) -> Result<()> {

@@ -14,11 +14,12 @@ use crate::args::{
 };
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::serve::master_and_chunkserver;
-use crate::cmd::{Session, print_json, print_line, run_connected};
 use crate::config;
 use crate::connection::master_certificate;
 use crate::connection::quorum_advice;
+use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::output::{print_json, print_line};
 use crate::values::date::show_date_from_ms;
 use crate::values::local_path;
 use crate::values::units::show_bytes;

@@ -8,4 +8,5 @@ pub(crate) mod column_widths;
 pub(crate) mod df;
 pub(crate) mod fsck;
 pub(crate) mod masters;
+pub(crate) mod settings;
 pub(crate) mod status;

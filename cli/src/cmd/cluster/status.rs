@@ -1,4 +1,4 @@
-//! `gfs cluster status`, `gfs cluster forget` and `gfs cluster set`
+//! `gfs cluster status`
 
 use std::time::Duration;
 
@@ -7,13 +7,14 @@ use gfs_client::{ClusterDetails, ClusterStatusReply};
 use gfs_proto::id::{MasterId, ServerId};
 use serde_json::{Value, json};
 
-use crate::args::{ClusterForget, ClusterSet, ClusterStatus};
+use crate::args::ClusterStatus;
 use crate::cmd::access::closing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, role_name};
 use crate::cmd::cluster::{chunkservers, df};
-use crate::cmd::{Session, escape_controls};
-use crate::values::units::show_bytes;
+use crate::connection::session::Session;
+use crate::output::escape_controls;
+use crate::values::units::{show_bytes, show_rough_duration};
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
 /// clocks.
@@ -28,46 +29,6 @@ pub(crate) async fn print_status(session: &Session, _: &ClusterStatus) -> Result
         .print(&value, || format!("{}\nthe cluster is {}", as_text(&details), closing::describe_mode(mode)))
 }
 
-pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {
-    if let Some(replicas) = args.min_replicas {
-        session.fs.admin().set_min_replicas(replicas).await?;
-        session.print(&json!({"min_replicas": replicas}), || {
-            format!("chunks can be written with {replicas} live replicas, or with all if fewer are wanted")
-        })?;
-    }
-    if let Some(time) = args.lost_after {
-        chunkservers::set_lost_after(session, time).await?;
-    }
-    if let Some(rate) = args.repair_rate {
-        session.fs.admin().set_repair_rate(rate).await?;
-        session.print(&json!({"repair_bytes_per_second": rate}), || {
-            format!("each chunkserver copies up to {} per second for repairs", show_bytes(rate))
-        })?;
-    }
-    if let Some(hold) = args.hold_version {
-        let version = session.fs.admin().hold_version(hold).await?;
-        session.print(&json!({"version": version, "version_held": hold}), || {
-            if hold {
-                format!("the cluster stays at version {version}")
-            } else {
-                "the cluster version rises when all masters and shadows know the next one".to_owned()
-            }
-        })?;
-    }
-    Ok(())
-}
-
-pub(crate) async fn forget_server(session: &Session, args: &ClusterForget) -> Result<()> {
-    let server = ServerId::from_raw(args.server);
-    session
-        .fs
-        .admin()
-        .forget_server(server, args.give_up)
-        .await
-        .map_err(chunkservers::explain_unknown_server)?;
-    session.print(&json!({"forgotten": args.server}), || format!("{server} is forgotten"))
-}
-
 fn to_millis(time: Duration) -> Option<u64> {
     u64::try_from(time.as_millis()).ok()
 }
@@ -75,7 +36,7 @@ fn to_millis(time: Duration) -> Option<u64> {
 /// Says how much data still has to move until the chunkservers are equally full.
 fn describe_balancing(details: &ClusterDetails) -> Option<String> {
     let uneven = details.uneven?;
-    let time = uneven.left_time.map(|time| format!(", about {}", chunkservers::show_rough_duration(time)));
+    let time = uneven.left_time.map(|time| format!(", about {}", show_rough_duration(time)));
     let bytes = show_bytes(uneven.left_bytes);
     Some(format!("{bytes} move to emptier chunkservers{}", time.unwrap_or_default()))
 }
@@ -268,9 +229,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
         }));
         let maintenance = details.maintenance_of(server.id);
         lines.extend(
-            maintenance.map(|left| {
-                format!("         in maintenance for {}", chunkservers::show_rough_duration(left))
-            }),
+            maintenance.map(|left| format!("         in maintenance for {}", show_rough_duration(left))),
         );
         lines.extend(df::describe_failed_disks(details.disks_of(server.id)));
     }

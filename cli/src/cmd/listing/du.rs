@@ -6,12 +6,13 @@ use gfs_client::fs::{Kind, Usage};
 use serde_json::json;
 
 use crate::args::Du;
-use crate::cmd::attributes::recursive_change::full_path;
-use crate::cmd::{Session, escape_controls};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::exit::failed_with;
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::full_path;
+use crate::output::escape_controls;
 use crate::values::units::show_bytes_short;
 
 pub(crate) async fn run(session: &Session, args: &Du) -> Result<()> {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Kind};
 
-use crate::cmd::{escape_controls, print_line};
+use crate::output::{escape_controls, print_line};
 use crate::values::date::show_date;
 use crate::values::mode::show_mode;
 use crate::values::owners::NameCache;

@@ -8,13 +8,13 @@ use futures::TryStreamExt;
 use gfs_client::fs::{Kind, Search};
 
 use crate::args::{EntryType, Find};
-use crate::cmd::attributes::recursive_change::full_path;
 use crate::cmd::listing::entry_table::EntryTable;
-use crate::cmd::listing::stat::EntryJson;
-use crate::cmd::{Session, normalize_path};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
+use crate::files::entry_json::EntryJson;
 use crate::files::for_each_path::{PathTally, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::{full_path, normalize_path};
 use crate::values::date::TimeArgument;
 
 /// Number of entries printed at a time, with aligned columns.

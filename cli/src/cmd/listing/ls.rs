@@ -11,12 +11,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Ls;
 use crate::cmd::listing::entry_table::EntryTable;
-use crate::cmd::listing::stat::{EntryJson, fill_in_length};
-use crate::cmd::{Session, base_name, escape_controls, join_path, normalize_path, print_line};
 use crate::connection::reachability::{are_servers_reachable, is_leader_reachable};
+use crate::connection::session::Session;
 use crate::exit::{self, failed_with, usage_error};
+use crate::files::entry_json::{EntryJson, fill_in_length};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::{base_name, join_path, normalize_path};
+use crate::output::{escape_controls, print_line};
 
 /// Number of directories whose first entries are fetched in advance, while another directory is printed.
 const DIRECTORIES_AHEAD: usize = 16;

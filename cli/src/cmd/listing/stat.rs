@@ -1,107 +1,19 @@
-//! `gfs stat`, and the text and JSON form of an entry.
+//! `gfs stat`
 
 use anyhow::Result;
-use gfs_client::fs::{At, Attributes, Error, Gfs, Kind};
-use serde::Serialize;
+use gfs_client::fs::{At, Attributes};
 
 use crate::args::Stat;
-use crate::cmd::{Session, escape_controls};
 use crate::connection::reachability::servers_probe;
+use crate::connection::session::Session;
+use crate::files::entry_json::{EntryJson, fill_in_length, kind_name, octal_mode};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
-use crate::values::date::{show_date, to_unix_ms};
+use crate::output::escape_controls;
+use crate::values::date::show_date;
 use crate::values::mode::show_mode;
 use crate::values::owners::NameCache;
 use crate::values::units::show_bytes;
-
-#[derive(Serialize, Debug)]
-pub(crate) struct EntryJson<'a> {
-    path: &'a str,
-    kind: &'static str,
-    id: u64,
-    /// The length of a file; `null` if it can't be read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bytes: Option<Option<u64>>,
-    /// Only shown for files.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    replication: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    chunks: Option<u32>,
-    created_ms: u64,
-    modified_ms: u64,
-    changed_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    accessed_ms: Option<u64>,
-    /// The mode in octal digits.
-    mode: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    owner: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<u32>,
-    links: u32,
-    change: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    device: Option<(u32, u32)>,
-}
-
-impl<'a> EntryJson<'a> {
-    /// Describes an entry. `measured` says whether the command has asked the chunkservers for the file's length.
-    /// If it has and the length is still unknown, the JSON shows `null`.
-    pub(crate) fn new(path: &'a str, entry: &'a Attributes, measured: bool) -> Self {
-        let is_file = entry.is_file();
-        let has_length = !entry.is_directory() && (entry.length.is_some() || (is_file && measured));
-        Self {
-            path,
-            kind: kind_name(entry.kind),
-            id: entry.id.raw(),
-            bytes: has_length.then_some(entry.length),
-            replication: entry.replication.filter(|_| is_file),
-            chunks: is_file.then_some(entry.chunk_count),
-            created_ms: to_unix_ms(entry.created),
-            modified_ms: to_unix_ms(entry.modified),
-            changed_ms: to_unix_ms(entry.changed),
-            accessed_ms: entry.accessed.map(to_unix_ms),
-            mode: octal_mode(entry),
-            owner: entry.owner,
-            group: entry.group,
-            links: entry.links,
-            change: entry.change,
-            target: entry.is_symlink().then_some(&entry.target),
-            device: entry.device,
-        }
-    }
-}
-
-/// Asks a server of the last chunk for the length of a file if the masters don't know it.
-pub(crate) async fn fill_in_length(fs: &Gfs, entry: &mut Attributes) -> Result<(), Error> {
-    if entry.is_file() && entry.length.is_none() {
-        entry.length = match fs.file_from_attributes(entry)?.len().await {
-            // The name still exists, so the entry must not count as missing.
-            Err(error) if error.is_replaced() => None,
-            length => Some(length?),
-        };
-    }
-    Ok(())
-}
-
-pub(crate) fn kind_name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::File => "file",
-        Kind::Directory => "directory",
-        Kind::Symlink => "symlink",
-        Kind::Fifo => "fifo",
-        Kind::Socket => "socket",
-        Kind::CharacterDevice => "character-device",
-        Kind::BlockDevice => "block-device",
-        _ => "unknown",
-    }
-}
-
-fn octal_mode(entry: &Attributes) -> String {
-    format!("{:04o}", entry.mode)
-}
 
 fn as_text(path: &str, entry: &Attributes, names: &mut NameCache) -> String {
     let mut lines = vec![format!("{}: {}", escape_controls(path), kind_name(entry.kind).replace('-', " "))];
@@ -130,10 +42,6 @@ fn as_text(path: &str, entry: &Attributes, names: &mut NameCache) -> String {
         line("accessed", &format!("{} UTC", show_date(accessed)));
     }
     lines.join("\n")
-}
-
-pub(crate) fn print_if_json(session: &Session, path: &str, entry: &Attributes) -> Result<()> {
-    session.print(&EntryJson::new(path, entry, false), String::new)
 }
 
 pub(crate) async fn run(session: &Session, args: &Stat) -> Result<()> {

@@ -4,13 +4,14 @@ use anyhow::Result;
 use gfs_client::fs::{At, Attributes, Error, Gfs};
 
 use crate::args::Ln;
-use crate::cmd::listing::stat::print_if_json;
-use crate::cmd::transfer::resume::remote_temporary_path_beside;
-use crate::cmd::{Session, base_name, join_path, normalize_path, not_a_directory_error};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::exit::{self, IfFound, failed_with, usage_error};
+use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::{base_name, join_path, normalize_path, not_a_directory_error};
+use crate::files::remote_temp_entry::{remote_temporary_path_beside, rename_over_or_discard};
 
 pub(crate) async fn run(session: &Session, args: &Ln) -> Result<()> {
     let fs = &session.fs;
@@ -70,18 +71,4 @@ fn explain_directory_link(error: Error) -> anyhow::Error {
         true => exit::with_advice(error, "a directory has one name; -s makes a symbolic link to it"),
         false => error.into(),
     }
-}
-
-/// Renames `temporary` to `target`, atomically replacing any entry there. On an error, leaves `target` unchanged and
-/// removes `temporary`.
-pub(crate) async fn rename_over_or_discard(
-    fs: &Gfs,
-    temporary: &str,
-    target: &str,
-) -> Result<Attributes, Error> {
-    let moved = fs.rename(temporary, target).replace().await;
-    if moved.is_err() {
-        fs.remove(temporary).forever().await.ok();
-    }
-    moved
 }

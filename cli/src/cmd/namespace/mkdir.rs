@@ -4,8 +4,8 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::args::Mkdir;
-use crate::cmd::Session;
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
 use crate::files::patterns::literal_paths;
 use crate::files::umask::NewModes;

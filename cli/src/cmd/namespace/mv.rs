@@ -5,11 +5,12 @@ use gfs_client::fs::{At, Attributes, Error};
 use serde_json::json;
 
 use crate::args::Mv;
-use crate::cmd::{Session, base_name, join_path, normalize_path, not_a_directory_error};
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::exit::{IfFound, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::{base_name, join_path, normalize_path, not_a_directory_error};
 
 pub(crate) async fn run(session: &Session, args: &Mv) -> Result<()> {
     let fs = &session.fs;

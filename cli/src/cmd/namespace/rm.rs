@@ -5,8 +5,8 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::args::Rm;
-use crate::cmd::Session;
 use crate::connection::reachability::leader_probe;
+use crate::connection::session::Session;
 use crate::exit::{self, failed_with};
 use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently};
 use crate::files::patterns::{PathUse, expand_patterns};

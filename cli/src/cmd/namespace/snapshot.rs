@@ -6,9 +6,10 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::Snapshot;
-use crate::cmd::{Session, normalize_path};
+use crate::connection::session::Session;
 use crate::exit::{self, failed_with};
 use crate::files::patterns::{PathUse, expand_to_one_path};
+use crate::files::remote_path::normalize_path;
 
 /// Copies a file or directory. The copy shares chunks with the original until either is changed.
 pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {

@@ -6,11 +6,13 @@ use gfs_client::fs::{At, Cause, Error, File, Kind, Trashed};
 use serde_json::{Value, json};
 
 use crate::args::{TrashEmpty, TrashList, Undelete};
-use crate::cmd::listing::stat::kind_name;
-use crate::cmd::{Session, escape_controls, normalize_path, print_line, shell_quote};
+use crate::connection::session::Session;
 use crate::exit::{self, IfFound, error_with_advice, failed_with};
+use crate::files::entry_json::kind_name;
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
+use crate::files::remote_path::normalize_path;
 use crate::files::umask::NewModes;
+use crate::output::{escape_controls, print_line, shell_quote};
 use crate::values::date::show_date_from_ms;
 
 /// Maximum number of files that one command restores below a directory. Their paths are kept in memory.

@@ -10,8 +10,8 @@ use gfs_proto::net::Listener;
 use rustix::fs::Access;
 use tokio_util::sync::CancellationToken;
 
-use crate::cmd::{print_json, print_line, shell_quote};
 use crate::exit::usage_error;
+use crate::output::{print_json, print_line, shell_quote};
 use crate::process::stop_signal::StopSignal;
 use crate::process::telemetry::publish_metrics;
 use crate::values::local_path;

@@ -3,7 +3,6 @@
 mod background;
 mod options;
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,9 +11,10 @@ use gfs_client::fs::Cause;
 use gfs_mount::{Mount, MountError};
 
 use crate::args::{self, ClientSettings, TopSettings};
-use crate::cmd::{Session, print_line};
 use crate::config;
+use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice};
+use crate::output::print_line;
 use crate::process::exit_with_parent;
 use crate::process::stop_signal::StopSignal;
 
@@ -153,15 +153,4 @@ fn swapped_arguments_error(directory: &str, point: &Path) -> anyhow::Error {
 /// Unwraps an error of the cluster, so that `exit.rs` finds its exit code and advice.
 fn unwrap_cluster_error(error: MountError) -> anyhow::Error {
     if let MountError::Cluster(error) = error { error.into() } else { error.into() }
-}
-
-/// Removes the flags that `mount` adds when it runs `gfs mount --background` through `mount.gfs`.
-pub(crate) fn strip_mount_helper_flags(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    // -n: no entry in /etc/mtab, -s: ignore unknown options, -v: say more.
-    if arguments.get(1).is_some_and(|word| word == "mount")
-        && arguments.iter().any(|word| word == "--background")
-    {
-        arguments.retain(|word| !["-n", "-s", "-v"].iter().any(|flag| word == flag));
-    }
-    arguments
 }

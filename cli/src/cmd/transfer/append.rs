@@ -9,9 +9,11 @@ use serde_json::json;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use crate::args::{Append, Durability, Split};
-use crate::cmd::{Session, normalize_path, shell_quote};
+use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with};
+use crate::files::remote_path::normalize_path;
 use crate::files::umask::{FILE_MODE, NewModes};
+use crate::output::shell_quote;
 
 pub(crate) async fn run(session: &Session, args: &Append) -> Result<()> {
     let file = append_input(session, args).await?;

@@ -12,11 +12,12 @@ use serde_json::{Value, json};
 
 use crate::args::Cat;
 use crate::cmd::namespace::trash;
-use crate::cmd::{Session, print_json};
 use crate::connection::reachability::servers_probe;
+use crate::connection::session::Session;
 use crate::exit::print_to_stderr;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns, literal_paths};
+use crate::output::print_json;
 
 /// Bytes to read from a replica at a time.
 const PIECE_BYTES: u32 = 1 << 20;

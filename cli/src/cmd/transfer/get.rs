@@ -27,11 +27,13 @@ use crate::cmd::transfer::jobs_and_progress::{
 use crate::cmd::transfer::preserve::{apply_attributes, change_time};
 use crate::cmd::transfer::resume::{marker_name, means_directory_content};
 use crate::cmd::transfer::xattrs;
-use crate::cmd::{Session, base_name, join_path, shell_quote, utf8_remote_path};
 use crate::connection::reachability::{are_servers_reachable, servers_probe};
+use crate::connection::session::Session;
 use crate::exit::{self, IfFound, print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::{base_name, join_path, utf8_remote_path};
+use crate::output::shell_quote;
 use directory::create_directory_if_missing;
 use fetch::fetch_until_stopped;
 

@@ -14,8 +14,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Transfer;
-use crate::cmd::{Session, escape_controls, print_json};
+use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, PartialFailure};
+use crate::output::{escape_controls, print_json};
 use crate::process::stop_signal::StopSignal;
 use crate::values::units::show_bytes;
 

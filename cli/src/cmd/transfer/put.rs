@@ -28,12 +28,12 @@ use crate::cmd::transfer::jobs_and_progress::{
 use crate::cmd::transfer::preserve::change_like_local;
 use crate::cmd::transfer::resume::{marker_name, means_directory_content};
 use crate::cmd::transfer::xattrs::{self, EntryOrigin};
-use crate::cmd::{
-    Session, escape_controls, join_path, normalize_path, not_a_directory_error, utf8_remote_path,
-};
 use crate::connection::reachability::are_servers_reachable;
+use crate::connection::session::Session;
 use crate::exit::{self, IfFound, failed_with, print_to_stderr, usage_error};
+use crate::files::remote_path::{join_path, normalize_path, not_a_directory_error, utf8_remote_path};
 use crate::files::umask::{FILE_MODE, NewModes};
+use crate::output::escape_controls;
 use directory::{create_directory_if_missing, plan_owner_rights, set_owner_rights};
 use store::{store_job, store_stdin};
 

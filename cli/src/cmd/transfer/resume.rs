@@ -7,8 +7,6 @@
 
 use std::path::Path;
 
-use gfs_proto::random::{Random, SystemRandom};
-
 /// The name of the marker file for a source. `source` identifies the source, for example by host and path.
 /// The name has the form of an unfinished upload's temporary name, so `get` skips the marker.
 pub(crate) fn marker_name(prefix: &str, source: &[&[u8]]) -> String {
@@ -24,12 +22,6 @@ pub(crate) fn marker_name(prefix: &str, source: &[&[u8]]) -> String {
         add(part);
     }
     format!("{prefix}{hash:016x}")
-}
-
-/// A temporary path in the directory of `remote`. It is named like an unfinished upload, so that `get` skips it.
-pub(crate) fn remote_temporary_path_beside(remote: &str) -> String {
-    let directory = remote.rsplit_once('/').map_or("", |(directory, _)| directory);
-    format!("{directory}/.gfs-put-{:016x}", SystemRandom.bits64())
 }
 
 /// Whether a local path means the content of a directory: `dir/.`, `.` or `..`.

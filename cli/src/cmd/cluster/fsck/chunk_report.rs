@@ -6,7 +6,7 @@ use gfs_proto::pb::InspectReplicaReply;
 use serde_json::{Value, json};
 
 use super::repair_capacity::{ServersByRoom, Shortage};
-use crate::cmd::escape_controls;
+use crate::output::escape_controls;
 
 pub(super) struct ChunkPosition<'a> {
     pub(super) path: &'a str,

@@ -21,9 +21,10 @@ use serde_json::json;
 
 use crate::args::Fsck;
 use crate::cmd::transfer::jobs_and_progress::progress_bar;
-use crate::cmd::{Session, join_path};
+use crate::connection::session::Session;
 use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use crate::files::patterns::{PathUse, expand_patterns};
+use crate::files::remote_path::join_path;
 use chunk_report::{ChunkPosition, ReplicaLocation};
 use repair_capacity::{ServersByRoom, Shortage};
 

@@ -4,7 +4,8 @@ use anyhow::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use serde_json::json;
 
-use crate::cmd::{Session, print_line};
+use crate::connection::session::Session;
+use crate::output::print_line;
 
 pub(super) async fn list(session: &Session) -> Result<()> {
     let mut after = ChunkHandle::default();

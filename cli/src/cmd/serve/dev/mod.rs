@@ -20,7 +20,7 @@ use self::plan::{ClusterPlan, Role, Server};
 use self::s3::RunningGateway;
 use crate::args;
 use crate::cmd::serve::master_and_chunkserver::create_data_directory;
-use crate::cmd::{print_json, print_line, shell_quote};
+use crate::output::{print_json, print_line, shell_quote};
 use crate::process::stop_signal::StopSignal;
 use crate::values::local_path;
 

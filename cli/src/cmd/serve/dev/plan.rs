@@ -11,6 +11,7 @@ use super::credentials;
 use crate::args;
 use crate::config::parse_chunk_size;
 use crate::exit::usage_error;
+use crate::values::data_directories::Directories;
 
 const PLAN_FILE: &str = "dev.json";
 /// Maximum number of servers of one kind, because of the memory they need.
@@ -198,8 +199,7 @@ impl ClusterPlan {
         let address = self.address(index);
         let command = if role == Role::Chunkserver { "chunkserver" } else { "master" };
         let data: PathBuf = dir.join(&name);
-        let data =
-            if role == Role::Chunkserver { args::Directories::escape(&data) } else { data.into_os_string() };
+        let data = if role == Role::Chunkserver { Directories::escape(&data) } else { data.into_os_string() };
         let mut arguments: Vec<OsString> =
             vec![command.into(), "--data".into(), data, "--listen".into(), address.clone().into()];
         let mut add = |text: &str| arguments.push(text.into());

@@ -17,7 +17,7 @@ use super::child_processes::{ServerProcesses, log_path};
 use super::credentials;
 use super::plan::{Role, Server};
 use crate::args;
-use crate::cmd::print_line;
+use crate::output::print_line;
 
 const NAME: &str = "gateway-1";
 const BUCKET: &str = "bucket";

@@ -18,8 +18,8 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::Instant;
 
 use crate::args;
-use crate::cmd::print_line;
 use crate::exit::{self, error_with_advice};
+use crate::output::print_line;
 use crate::process::exit_with_parent;
 use crate::process::stop_signal::StopSignal;
 use crate::process::syslog::SystemLog;

@@ -7,8 +7,8 @@ use anyhow::Result;
 use gfs_mount::{MEMORY_BYTES_MIN, MountOptions};
 
 use crate::args;
-use crate::cmd::{normalize_path, utf8_remote_path};
 use crate::exit::usage_error;
+use crate::files::remote_path::{normalize_path, utf8_remote_path};
 use crate::values::units::{parse_bytes, parse_duration, show_bytes};
 
 /// Options that are accepted but have no effect: they are meant for other programs that read /etc/fstab, or

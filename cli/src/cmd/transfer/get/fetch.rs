@@ -6,13 +6,13 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::sync::Arc;
 
 use super::{FetchContext, FetchJob};
-use crate::cmd::listing::stat::fill_in_length;
 use crate::cmd::transfer::jobs_and_progress::{FileOutcome, Progress};
 use crate::cmd::transfer::preserve::{
     apply_attributes, change_time, is_same_special, make_special, modification_time,
 };
 use crate::cmd::transfer::xattrs;
 use crate::exit::{self, Interrupted, usage_error};
+use crate::files::entry_json::fill_in_length;
 use crate::files::local_temp_file::{
     PRIVATE_MODE, TemporaryFile, already_exists_error, temporary_path_beside,
 };

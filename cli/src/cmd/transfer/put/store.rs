@@ -17,16 +17,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::holes::{HoleSkippingReader, find_holes};
 use super::{RemoteEntry, StoreContext, StoreJob, read_metadata};
-use crate::cmd::listing::stat::fill_in_length;
-use crate::cmd::namespace::ln::rename_over_or_discard;
 use crate::cmd::transfer::jobs_and_progress::FileOutcome;
 use crate::cmd::transfer::preserve::{
     change_like_local, change_time, has_owner_and_mode, is_same_special, modification_time,
     owner_mode_and_times, special_entry_for,
 };
-use crate::cmd::transfer::resume::remote_temporary_path_beside;
 use crate::cmd::transfer::xattrs::{self, EntryOrigin};
 use crate::exit::{self, IfFound, Interrupted, failed_with};
+use crate::files::entry_json::fill_in_length;
+use crate::files::remote_temp_entry::{remote_temporary_path_beside, rename_over_or_discard};
 use crate::files::umask::FILE_MODE;
 
 /// Stores one file that the search has found. An error names its local path.

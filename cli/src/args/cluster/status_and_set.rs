@@ -1,0 +1,57 @@
+//! The arguments of `gfs cluster`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::chunkservers::ClusterForget;
+use crate::args::ClientSettings;
+use crate::values::units::{parse_bytes, parse_duration, parse_number, parse_switch};
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum Cluster {
+    /// Show the leader, the masters and their lag, live chunkservers, and chunks with too few replicas
+    Status(ClusterStatus),
+    /// Change a setting of the cluster
+    Set(ClusterSet),
+    /// The same as `gfs server forget`
+    #[command(hide = true)]
+    Forget(ClusterForget),
+}
+
+const SET_HELP: &str = "\
+The cluster version rises by itself when all masters and shadows run a release that knows the next one. Then there is no way
+back to older releases. To try a new release first, upgrade one master, hold the version, and upgrade the others.
+
+Examples:
+  gfs cluster set --hold-version true
+  gfs cluster set --min-replicas 1
+  gfs cluster set --repair-rate 50MB";
+
+#[derive(Args, Debug)]
+#[command(after_help = SET_HELP)]
+#[group(required = true, multiple = true, args = ["min_replicas", "hold_version", "lost_after", "repair_rate"])]
+pub(crate) struct ClusterSet {
+    /// Live replicas needed to write a chunk, unless its file wants fewer. 2 in a new cluster; with 1, the
+    /// loss of one disk can lose acknowledged data
+    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
+    pub(crate) min_replicas: Option<u32>,
+    /// Whether the cluster stays at its version although all masters know a newer one
+    #[arg(long, value_name = "true|false", value_parser = parse_switch)]
+    pub(crate) hold_version: Option<bool>,
+    /// How long a chunkserver may be silent before its replicas are replaced: 10s in a new cluster
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) lost_after: Option<Duration>,
+    /// Bytes per second that each chunkserver may send, and receive, to replace and move replicas: 100MB in a
+    /// new cluster
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) repair_rate: Option<u64>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ClusterStatus {
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}

@@ -1,0 +1,99 @@
+//! The flags that all user commands share.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+
+use crate::values::units::{parse_duration, parse_timeout};
+
+/// Flags before the command. A flag after the command wins over the same flag here.
+#[derive(Args, Debug, Default)]
+pub(crate) struct TopSettings {
+    /// Addresses of masters or shadows, host:port; any of them finds the leader
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',', env = "GFS_MASTERS")]
+    pub(crate) masters: Vec<String>,
+    /// TOML file with settings, which are named like the flags
+    #[arg(long, value_name = "FILE", env = "GFS_CONFIG", value_parser = path_or_empty_parser())]
+    pub(crate) config: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Give up after this long without progress, e.g. 30s
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+    pub(crate) timeout: Option<Duration>,
+    /// Which masters answer commands that only read: leader, or shadow[:MAX_AGE] for any master or shadow
+    /// whose state is at most MAX_AGE old [default: leader]
+    #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
+    pub(crate) read_from: Option<ReadFrom>,
+    /// File with the token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token]
+    #[arg(long, value_name = "FILE", env = "GFS_TOKEN_FILE", value_parser = path_or_empty_parser())]
+    pub(crate) token_file: Option<PathBuf>,
+}
+
+/// The settings of every user command.
+#[derive(Args, Debug, Default)]
+pub(crate) struct ClientSettings {
+    /// Addresses of masters or shadows, host:port; any of them finds the leader [env: GFS_MASTERS]
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
+    pub(crate) masters: Vec<String>,
+    /// TOML file with settings, which are named like the flags [env: GFS_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Give up after this long without progress [default: 30s]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+    pub(crate) timeout: Option<Duration>,
+    /// Which masters answer commands that only read: leader, or shadow[:MAX_AGE] for any master or shadow
+    /// whose state is at most MAX_AGE old [default: leader]
+    #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
+    pub(crate) read_from: Option<ReadFrom>,
+    /// File with the token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token] [env: GFS_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+}
+
+/// Parses a path that can be empty, as in `GFS_CONFIG=`.
+fn path_or_empty_parser() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
+}
+
+/// Maximum age of answers with `--read-from shadow`, if no age is given.
+const MAX_AGE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Which masters answer commands that only read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct ReadFrom {
+    /// How old an answer may be. Zero: only the leader answers.
+    pub(crate) max_age: Duration,
+}
+
+/// Reads `leader`, `shadow` or `shadow:30s`.
+pub(crate) fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let max_age = match text.split_once(':') {
+        None if text == "leader" => Duration::ZERO,
+        None if text == "shadow" => MAX_AGE_DEFAULT,
+        Some(("shadow", age)) => parse_duration(age)?,
+        None | Some(_) => return Err("write leader, shadow or shadow:MAX_AGE, such as shadow:30s".to_owned()),
+    };
+    Ok(ReadFrom { max_age })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_from_accepts_a_maximum_age() {
+        let seconds = |text| parse_read_from(text).map(|from| from.max_age.as_secs());
+        assert_eq!((seconds("leader"), seconds("shadow"), seconds("shadow:1min")), (Ok(0), Ok(10), Ok(60)));
+        assert_eq!((seconds(" LEADER"), seconds("Shadow: 1m")), (Ok(0), Ok(60)));
+        for bad in ["", "follower", "shadow:", "shadow:5", "leader:5s"] {
+            assert!(seconds(bad).is_err(), "{bad}");
+        }
+    }
+}

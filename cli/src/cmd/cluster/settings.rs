@@ -1,0 +1,46 @@
+//! `gfs cluster set`
+
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::json;
+
+use crate::args::ClusterSet;
+use crate::connection::session::Session;
+use crate::values::units::{show_bytes, show_rough_duration};
+
+pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {
+    if let Some(replicas) = args.min_replicas {
+        session.fs.admin().set_min_replicas(replicas).await?;
+        session.print(&json!({"min_replicas": replicas}), || {
+            format!("chunks can be written with {replicas} live replicas, or with all if fewer are wanted")
+        })?;
+    }
+    if let Some(time) = args.lost_after {
+        set_lost_after(session, time).await?;
+    }
+    if let Some(rate) = args.repair_rate {
+        session.fs.admin().set_repair_rate(rate).await?;
+        session.print(&json!({"repair_bytes_per_second": rate}), || {
+            format!("each chunkserver copies up to {} per second for repairs", show_bytes(rate))
+        })?;
+    }
+    if let Some(hold) = args.hold_version {
+        let version = session.fs.admin().hold_version(hold).await?;
+        session.print(&json!({"version": version, "version_held": hold}), || {
+            if hold {
+                format!("the cluster stays at version {version}")
+            } else {
+                "the cluster version rises when all masters and shadows know the next one".to_owned()
+            }
+        })?;
+    }
+    Ok(())
+}
+
+async fn set_lost_after(session: &Session, time: Duration) -> Result<()> {
+    session.fs.admin().set_lost_after(time).await?;
+    session.print(&json!({"lost_after_ms": u64::try_from(time.as_millis()).ok()}), || {
+        format!("replicas of a silent chunkserver are replaced after {}", show_rough_duration(time))
+    })
+}

@@ -1,0 +1,158 @@
+//! The settings of `gfs master`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_master::{MasterConfig, Start, identity};
+use gfs_proto::size::ChunkBytes;
+
+use super::{invitation, parse_listen_and_advertise, read_settings_file};
+use crate::args;
+use crate::config::toml_file::{ProgramKind, SettingsFile};
+use crate::exit::usage_error;
+use crate::values::units::{
+    parse_bytes, parse_number, parse_switch, parse_unambiguous_duration, suggest_binary_size,
+};
+use crate::values::{address, local_path};
+
+pub(super) struct MasterFile {
+    data: Option<PathBuf>,
+    listen: Option<String>,
+    advertise: Option<String>,
+    bootstrap: bool,
+    join: Vec<String>,
+    closed: bool,
+    invited: Option<PathBuf>,
+    invite_file: Option<PathBuf>,
+    shadow: bool,
+    audit_reads: bool,
+    chunk_size: Option<u64>,
+    replication: Option<u32>,
+    trash: Option<Duration>,
+}
+
+impl MasterFile {
+    pub(super) fn parse(mut file: SettingsFile) -> Result<Self> {
+        let parsed = Self {
+            data: file.take_one("data", |text| Ok(PathBuf::from(text)))?,
+            listen: file.take_text("listen")?,
+            advertise: file.take_text("advertise")?,
+            bootstrap: file.take_one("bootstrap", parse_switch)?.unwrap_or_default(),
+            join: file.take_texts("join"),
+            closed: file.take_one("closed", parse_switch)?.unwrap_or_default(),
+            invited: file.take_path("invited")?,
+            invite_file: file.take_path("invite-file")?,
+            shadow: file.take_one("shadow", parse_switch)?.unwrap_or_default(),
+            audit_reads: file.take_one("audit-reads", parse_switch)?.unwrap_or_default(),
+            chunk_size: file.take_one("chunk-size", parse_bytes)?,
+            replication: file.take_one("replication", parse_number)?,
+            trash: file.take_one("trash", parse_unambiguous_duration)?,
+        };
+        file.refuse_unused()?;
+        Ok(parsed)
+    }
+}
+
+/// Settings of a master, and the address to listen on.
+pub(crate) fn master_settings(
+    top: &args::TopSettings,
+    flags: args::Master,
+) -> Result<(MasterConfig, String)> {
+    let file = MasterFile::parse(read_settings_file(flags.config.as_deref(), top, ProgramKind::Master)?)?;
+    let given = [
+        ("--closed", flags.closed),
+        ("--chunk-size", flags.chunk_size.is_some()),
+        ("--replication", flags.replication.is_some()),
+        ("--trash", flags.trash.is_some()),
+    ];
+    let data = flags.data.or(file.data).filter(|data| !data.as_os_str().is_empty());
+    let data = local_path::resolve_directory(&data.ok_or_else(|| usage_error("--data DIR is missing"))?)?;
+    let listen = flags.listen.or(file.listen).ok_or_else(|| usage_error("--listen HOST:PORT is missing"))?;
+    let (listen, advertise) =
+        parse_listen_and_advertise(&listen, flags.advertise.or(file.advertise).as_deref())?;
+    let known_masters = known_masters(top, &file.join, advertise.as_ref().unwrap_or(&listen));
+    let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
+    let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
+    let directories = [data.clone()];
+    // The first master is never asked for an invitation. It reads a file if it has missed a renewal.
+    let invited =
+        flags.invited.or(file.invited).filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
+    let invitation = invitation::source(invited.as_deref(), &directories)?;
+    let join = match identity::has_started(&data) {
+        _ if bootstrap || !join.is_empty() => join,
+        false => invitation::masters(&invitation, &directories)?,
+        // A member starts even if its invitation is damaged by now.
+        true if invited.is_some() => invitation::masters(&invitation, &directories).unwrap_or_default(),
+        true => join,
+    };
+    let start = match (bootstrap, join.is_empty()) {
+        (true, _) => Start::Bootstrap,
+        // The directory already has the data of a master. `Bootstrap` then continues with this data instead
+        // of making a new cluster.
+        (false, true) if identity::has_started(&data) => Start::Bootstrap,
+        (false, false) => Start::Join(address::parse_list("--join", &join)?),
+        (false, true) => {
+            return Err(usage_error(format!(
+                "{} is empty{}: if its disk is not mounted, mount it; to join a cluster, add --invited, or --join \
+                 HOST:PORT,.. if it is open; to make a new one, run `gfs master create` first",
+                data.display(),
+                invitation::describe_missing_file(&invitation)
+            )));
+        }
+    };
+    let mut config = MasterConfig::new(data, start);
+    config.release = args::version().to_owned();
+    config.advertise = advertise;
+    config.known_masters = known_masters;
+    config.access.closed = flags.closed || file.closed;
+    config.access.invitation = invitation;
+    config.access.invite_file =
+        flags.invite_file.or(file.invite_file).map(|path| local_path::resolve(&path)).transpose()?;
+    config.shadow = flags.shadow || file.shadow;
+    config.audit_reads = flags.audit_reads || file.audit_reads;
+    if let Some(bytes) = flags.chunk_size.or(file.chunk_size) {
+        config.chunk_bytes = parse_chunk_size(bytes)?;
+    }
+    if let Some(replication) = flags.replication.or(file.replication) {
+        config.replication = replication;
+    }
+    if let Some(trash) = flags.trash.or(file.trash) {
+        config.trash = trash;
+    }
+    config.check()?;
+    let ignored = ineffective_bootstrap_flags(&given, &config);
+    if !ignored.is_empty() {
+        tracing::warn!(flags = ignored.join(" "), "ignoring flags that only apply to a new cluster");
+    }
+    Ok((config, listen))
+}
+
+/// Addresses at which this master's cluster may be running already: `join` from the settings file plus the
+/// master's `own` address, or those of `--masters` if `join` is empty.
+fn known_masters(top: &args::TopSettings, join: &[String], own: &str) -> Vec<String> {
+    let of_commands = || top.masters.iter().flat_map(|masters| masters.split_whitespace()).map(str::to_owned);
+    if join.is_empty() { of_commands().collect() } else { [join, &[own.to_owned()]].concat() }
+}
+
+/// The given flags that have no effect because the cluster exists already.
+pub(super) fn ineffective_bootstrap_flags(
+    given: &[(&'static str, bool)],
+    config: &MasterConfig,
+) -> Vec<&'static str> {
+    let makes_a_cluster = config.start == Start::Bootstrap && !identity::has_started(&config.data);
+    let ignored = given.iter().filter(|(_, given)| *given && !makes_a_cluster);
+    ignored.map(|(flag, _)| *flag).collect()
+}
+
+/// Checks the size of a chunk. For `64MB`, the error suggests `64MiB`.
+pub(crate) fn parse_chunk_size(bytes: u64) -> Result<ChunkBytes> {
+    ChunkBytes::parse(bytes).map_err(|error| {
+        let meant = suggest_binary_size(bytes)
+            .filter(|text| parse_bytes(text).is_ok_and(|bytes| ChunkBytes::parse(bytes).is_ok()));
+        usage_error(format!(
+            "--chunk-size: {error}{}",
+            meant.map_or_else(String::new, |text| format!(": write {text}"))
+        ))
+    })
+}
