@@ -1,35 +1,41 @@
 //! The flags that all user commands share.
 
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{Arg, Args};
 
 use crate::values::units::{parse_duration, parse_timeout};
 
 /// Flags before the command. A flag after the command wins over the same flag here.
 #[derive(Args, Debug, Default)]
+#[command(mut_args = with_variable)]
 pub(crate) struct TopSettings {
-    /// Addresses of masters or shadows, host:port; any of them finds the leader
-    #[arg(long, value_name = "ADDR,..", value_delimiter = ',', env = "GFS_MASTERS")]
-    pub(crate) masters: Vec<String>,
-    /// TOML file with settings, which are named like the flags
-    #[arg(long, value_name = "FILE", env = "GFS_CONFIG", value_parser = path_or_empty_parser())]
-    pub(crate) config: Option<PathBuf>,
-    /// Print JSON instead of text
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// Give up after this long without progress, e.g. 30s
-    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
-    pub(crate) timeout: Option<Duration>,
-    /// Which masters answer commands that only read: leader, or shadow[:MAX_AGE] for any master or shadow
-    /// whose state is at most MAX_AGE old [default: leader]
-    #[arg(long, value_name = "WHO", value_parser = parse_read_from)]
-    pub(crate) read_from: Option<ReadFrom>,
-    /// File with the token for a closed cluster [default: ~/.config/gfs/token, /etc/gfs/token]
-    #[arg(long, value_name = "FILE", env = "GFS_TOKEN_FILE", value_parser = path_or_empty_parser())]
-    pub(crate) token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) flags: ClientSettings,
+}
+
+impl Deref for TopSettings {
+    type Target = ClientSettings;
+
+    fn deref(&self) -> &ClientSettings {
+        &self.flags
+    }
+}
+
+/// Lets a flag before the command read the variable that its help names. A flag after the command must not read
+/// it, because the variable would then win over the flag before the command.
+fn with_variable(flag: Arg) -> Arg {
+    // An empty variable counts as unset, but clap's parser of paths would refuse it.
+    let path_or_empty = OsStringValueParser::new().map(PathBuf::from);
+    match flag.get_id().as_str() {
+        "masters" => flag.env("GFS_MASTERS").hide_env(true),
+        "config" => flag.env("GFS_CONFIG").hide_env(true).value_parser(path_or_empty),
+        "token_file" => flag.env("GFS_TOKEN_FILE").hide_env(true).value_parser(path_or_empty),
+        _ => flag,
+    }
 }
 
 /// The settings of every user command.
@@ -56,11 +62,6 @@ pub(crate) struct ClientSettings {
     pub(crate) token_file: Option<PathBuf>,
 }
 
-/// Parses a path that can be empty, as in `GFS_CONFIG=`.
-fn path_or_empty_parser() -> impl TypedValueParser<Value = PathBuf> {
-    OsStringValueParser::new().map(PathBuf::from)
-}
-
 /// Maximum age of answers with `--read-from shadow`, if no age is given.
 const MAX_AGE_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -85,7 +86,10 @@ pub(crate) fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
+    use crate::args::Cli;
 
     #[test]
     fn read_from_accepts_a_maximum_age() {
@@ -95,5 +99,17 @@ mod tests {
         for bad in ["", "follower", "shadow:", "shadow:5", "leader:5s"] {
             assert!(seconds(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn only_flags_before_the_command_read_variables() {
+        let variables = |command: &clap::Command| -> Vec<String> {
+            let names = command.get_arguments().filter_map(Arg::get_env);
+            names.map(|name| name.display().to_string()).collect()
+        };
+        let gfs = Cli::command();
+        assert_eq!(variables(&gfs), ["GFS_MASTERS", "GFS_CONFIG", "GFS_TOKEN_FILE"]);
+        assert_eq!(variables(gfs.find_subcommand("ls").unwrap()), [""; 0]);
+        Cli::command().try_get_matches_from(["gfs", "--config=", "--token-file=", "ls"]).unwrap();
     }
 }

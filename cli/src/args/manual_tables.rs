@@ -72,7 +72,8 @@ fn describe(arg: &Arg) -> String {
         }
         parts.extend(arg.get_default_values().iter().map(|value| format!("[default: {}]", value.display())));
     }
-    parts.extend(arg.get_env().map(|name| format!("[env: {}]", name.display())));
+    let variable = arg.get_env().filter(|_| !arg.is_hide_env_set());
+    parts.extend(variable.map(|name| format!("[env: {}]", name.display())));
     parts.join(" ")
 }
 

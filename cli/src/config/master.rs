@@ -61,10 +61,10 @@ pub(crate) fn master_settings(
 ) -> Result<(MasterConfig, String)> {
     let file = MasterFile::parse(read_settings_file(flags.config.as_deref(), top, ProgramKind::Master)?)?;
     let given = [
-        ("--closed", flags.closed),
-        ("--chunk-size", flags.chunk_size.is_some()),
-        ("--replication", flags.replication.is_some()),
-        ("--trash", flags.trash.is_some()),
+        ("--closed", flags.new_cluster.closed),
+        ("--chunk-size", flags.new_cluster.chunk_size.is_some()),
+        ("--replication", flags.new_cluster.replication.is_some()),
+        ("--trash", flags.new_cluster.trash.is_some()),
     ];
     let data = flags.data.or(file.data).filter(|data| !data.as_os_str().is_empty());
     let data = local_path::resolve_directory(&data.ok_or_else(|| usage_error("--data DIR is missing"))?)?;
@@ -105,19 +105,19 @@ pub(crate) fn master_settings(
     config.release = args::version().to_owned();
     config.advertise = advertise;
     config.known_masters = known_masters;
-    config.access.closed = flags.closed || file.closed;
+    config.access.closed = flags.new_cluster.closed || file.closed;
     config.access.invitation = invitation;
     config.access.invite_file =
         flags.invite_file.or(file.invite_file).map(|path| local_path::resolve(&path)).transpose()?;
     config.shadow = flags.shadow || file.shadow;
     config.audit_reads = flags.audit_reads || file.audit_reads;
-    if let Some(bytes) = flags.chunk_size.or(file.chunk_size) {
+    if let Some(bytes) = flags.new_cluster.chunk_size.or(file.chunk_size) {
         config.chunk_bytes = parse_chunk_size(bytes)?;
     }
-    if let Some(replication) = flags.replication.or(file.replication) {
+    if let Some(replication) = flags.new_cluster.replication.or(file.replication) {
         config.replication = replication;
     }
-    if let Some(trash) = flags.trash.or(file.trash) {
+    if let Some(trash) = flags.new_cluster.trash.or(file.trash) {
         config.trash = trash;
     }
     config.check()?;

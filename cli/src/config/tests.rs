@@ -15,7 +15,8 @@ use super::*;
 use crate::values::data_directories::Directories;
 
 fn top(masters: &[&str]) -> args::TopSettings {
-    args::TopSettings { masters: masters.iter().map(ToString::to_string).collect(), ..Default::default() }
+    let masters = masters.iter().map(ToString::to_string).collect();
+    args::TopSettings { flags: args::ClientSettings { masters, ..Default::default() } }
 }
 
 #[test]
@@ -49,7 +50,9 @@ fn flags_before_a_server_command_have_effect() {
         masters: masters.iter().map(ToString::to_string).collect(),
         ..args::Chunkserver::default()
     };
-    let before = |masters| args::TopSettings { config: Some(path.clone()), ..top(masters) };
+    let before = |masters| args::TopSettings {
+        flags: args::ClientSettings { config: Some(path.clone()), ..top(masters).flags },
+    };
     for (before, after, masters) in [
         (before(&[]), flags(&[]), "a:1"),
         (before(&["b:2"]), flags(&[]), "b:2"),

@@ -25,6 +25,23 @@ pub(crate) enum MasterCommand {
     Recover(MasterRecover),
 }
 
+/// Flags of both `gfs master create` and `gfs master --bootstrap`.
+#[derive(Args, Debug, Default)]
+pub(crate) struct NewCluster {
+    /// In a new cluster, let in only servers with invitations and clients with tokens
+    #[arg(long)]
+    pub(crate) closed: bool,
+    /// Size of a chunk in a new cluster; can't change later [default: 64MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) chunk_size: Option<u64>,
+    /// Replicas of each file in a new cluster, unless `put --replication` says otherwise [default: 3]
+    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
+    pub(crate) replication: Option<u32>,
+    /// How long deleted files stay in the trash of a new cluster [default: 3d]
+    #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
+    pub(crate) trash: Option<Duration>,
+}
+
 const CREATE_HELP: &str = "\
 Run it once, on the machine of the first master, and then start that master. The command is refused if a cluster has a \
 master at this address already.
@@ -45,18 +62,8 @@ pub(crate) struct MasterCreate {
     /// Address that other servers connect to, if it differs from --listen
     #[arg(long, value_name = "ADDR")]
     pub(crate) advertise: Option<String>,
-    /// Let in only servers with invitations and clients with tokens
-    #[arg(long)]
-    pub(crate) closed: bool,
-    /// Size of a chunk; can't change later [default: 64MiB]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    pub(crate) chunk_size: Option<u64>,
-    /// Replicas of each file, unless `put --replication` says otherwise [default: 3]
-    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
-    pub(crate) replication: Option<u32>,
-    /// How long deleted files stay in the trash [default: 3d]
-    #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
-    pub(crate) trash: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) new_cluster: NewCluster,
     /// TOML file of the first master, with the same settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

@@ -1,13 +1,13 @@
 //! The arguments of `gfs master`, `gfs chunkserver` and `gfs detach-disk`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
 
 use crate::args::MasterCommand;
+use crate::args::cluster::masters::NewCluster;
 use crate::values::data_directories::{Directories, directories_parser};
-use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
+use crate::values::units::parse_bytes;
 
 const MASTER_HELP: &str = "\
 A closed group of three and a shadow:
@@ -20,7 +20,7 @@ A closed group of three and a shadow:
 The same commands restart the masters later: each continues with the data in its directory. Masters join an open cluster
 with --join 10.0.0.1:7000 instead of --invited.";
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(after_help = MASTER_HELP, args_conflicts_with_subcommands = true)]
 pub(crate) struct Master {
     #[command(subcommand)]
@@ -37,12 +37,11 @@ pub(crate) struct Master {
     /// Make a new cluster if the directory is empty, like `gfs master create`
     #[arg(long, conflicts_with_all = ["join", "shadow"])]
     pub(crate) bootstrap: bool,
+    #[command(flatten)]
+    pub(crate) new_cluster: NewCluster,
     /// Join the cluster of these masters
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
-    /// Let in only servers with invitations and clients with tokens (with --bootstrap)
-    #[arg(long)]
-    pub(crate) closed: bool,
     /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
     /// first start, and after the masters have refused the server's certificate
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
@@ -56,15 +55,6 @@ pub(crate) struct Master {
     /// Also write lookups to the audit log, which a prepared or closed cluster keeps in DIR/audit
     #[arg(long)]
     pub(crate) audit_reads: bool,
-    /// Size of a chunk (with --bootstrap; can't change later) [default: 64MiB]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    pub(crate) chunk_size: Option<u64>,
-    /// Replicas of each file, unless `put --replication` says otherwise (with --bootstrap) [default: 3]
-    #[arg(long, value_name = "N", value_parser = parse_number::<u32>)]
-    pub(crate) replication: Option<u32>,
-    /// How long deleted files stay in the trash (with --bootstrap) [default: 3d]
-    #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
-    pub(crate) trash: Option<Duration>,
     /// TOML file with the same settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

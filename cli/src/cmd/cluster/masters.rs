@@ -39,24 +39,8 @@ pub(crate) async fn run(top: &TopSettings, command: MasterCommand) -> Result<()>
 
 /// Makes the directory of the first master of a new cluster.
 async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
-    let MasterCreate { data, listen, advertise, closed, chunk_size, replication, trash, config, json } = args;
-    let flags = Master {
-        command: None,
-        data,
-        listen,
-        advertise,
-        bootstrap: true,
-        join: Vec::new(),
-        closed,
-        invited: None,
-        invite_file: None,
-        shadow: false,
-        audit_reads: false,
-        chunk_size,
-        replication,
-        trash,
-        config,
-    };
+    let MasterCreate { data, listen, advertise, new_cluster, config, json } = args;
+    let flags = Master { data, listen, advertise, bootstrap: true, new_cluster, config, ..Master::default() };
     let (config, listen) = config::master_settings(top, flags)?;
     let (data, is_closed) = (config.data.clone(), config.access.closed);
     let environment = Environment::real();
