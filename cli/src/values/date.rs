@@ -1,12 +1,14 @@
 //! Dates, all in UTC: as commands print them, and as people type them.
 
+use std::ops::RangeInclusive;
+use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::Timespec;
+use time::{Date, Month, Time, UtcDateTime};
 
 use crate::values::units::{is_digits, parse_unambiguous_duration};
 
-const DAY_SECONDS: i64 = 86_400;
 /// Masters can store dates up to this many seconds before or after 1970: from 1678 to 2262.
 const SECONDS_MAX: i64 = i64::MAX / 1_000_000_000;
 
@@ -59,7 +61,7 @@ pub(crate) fn parse_date(text: &str) -> Result<TimeArgument, String> {
 fn parse_seconds(text: &str) -> Option<SystemTime> {
     let (text, is_before) = text.strip_prefix('-').map_or((text, false), |text| (text, true));
     let (whole, nanos) = split_fraction(text)?;
-    let distance = Duration::new(u64::try_from(parse_digits(whole, 1..=12)?).ok()?, nanos);
+    let distance = Duration::new(parse_digits(whole, 1..=12)?, nanos);
     if distance.as_secs() >= SECONDS_MAX.unsigned_abs() {
         return None;
     }
@@ -71,21 +73,8 @@ fn parse_calendar(text: &str) -> Option<SystemTime> {
     let text = text.trim_end_matches(" UTC");
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
     let (time, offset) = split_offset(time)?;
-    let mut date = date.split('-');
-    let year = parse_digits(date.next()?, 4..=4)?;
-    let (month, day) = (parse_digits(date.next()?, 1..=2)?, parse_digits(date.next()?, 1..=2)?);
-    let days = days_since_1970(year, month, day);
-    // A day that does not exist, such as February 30th, would be converted to a later one.
-    if date.next().is_some() || to_year_month_day(days) != (year, month, day) {
-        return None;
-    }
     let (time, nanos) = split_fraction(time)?;
-    let mut time = time.split(':').map(|part| parse_digits(part, 1..=2));
-    let (hour, minute, second) = (time.next()??, time.next()??, time.next().unwrap_or(Some(0))?);
-    if time.next().is_some() || hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let seconds = days * DAY_SECONDS + hour * 3600 + minute * 60 + second - offset;
+    let seconds = UtcDateTime::new(parse_day(date)?, parse_time_of_day(time)?).unix_timestamp() - offset;
     if seconds.abs() >= SECONDS_MAX {
         return None;
     }
@@ -94,8 +83,22 @@ fn parse_calendar(text: &str) -> Option<SystemTime> {
     Some(whole + Duration::from_nanos(nanos.into()))
 }
 
+/// Reads `2026-12-31`.
+fn parse_day(text: &str) -> Option<Date> {
+    let mut parts = text.splitn(3, '-');
+    let year = parse_digits(parts.next()?, 4..=4)?;
+    let month = Month::try_from(parse_digits::<u8>(parts.next()?, 1..=2)?).ok()?;
+    Date::from_calendar_date(year, month, parse_digits(parts.next()?, 1..=2)?).ok()
+}
+
+/// Reads `23:59` and `23:59:59`.
+fn parse_time_of_day(text: &str) -> Option<Time> {
+    let mut parts = text.splitn(3, ':').map(|part| parse_digits(part, 1..=2));
+    Time::from_hms(parts.next()??, parts.next()??, parts.next().unwrap_or(Some(0))?).ok()
+}
+
 /// Parses a number without a sign that has this many digits.
-fn parse_digits(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i64> {
+fn parse_digits<Number: FromStr>(text: &str, digits: RangeInclusive<usize>) -> Option<Number> {
     (digits.contains(&text.len()) && is_digits(text)).then(|| text.parse().ok())?
 }
 
@@ -103,7 +106,7 @@ fn parse_digits(text: &str, digits: std::ops::RangeInclusive<usize>) -> Option<i
 fn split_fraction(text: &str) -> Option<(&str, u32)> {
     let Some((whole, fraction)) = text.split_once('.') else { return Some((text, 0)) };
     let nanos = parse_digits(&format!("{fraction:0<9}"), 9..=9)?;
-    Some((whole, u32::try_from(nanos).ok().filter(|_| !fraction.is_empty())?))
+    (!fraction.is_empty()).then_some((whole, nanos))
 }
 
 /// Splits `23:59+01:00` into the time and the offset from UTC in seconds.
@@ -114,32 +117,12 @@ fn split_offset(time: &str) -> Option<(&str, i64)> {
     let Some(at) = time.rfind(['+', '-']) else { return Some((time, 0)) };
     let (time, offset) = time.split_at(at);
     let digits = offset[1..].replace(':', "");
-    let (hours, minutes) = match digits.len() {
+    let (hours, minutes): (i64, i64) = match digits.len() {
         2 => (parse_digits(&digits, 2..=2)?, 0),
         _ => (parse_digits(digits.get(..2)?, 2..=2)?, parse_digits(digits.get(2..)?, 2..=2)?),
     };
     let ahead = hours * 3600 + minutes * 60;
     Some((time.trim_end(), if offset.starts_with('-') { -ahead } else { ahead }))
-}
-
-/// Days from 1970 to a date. Howard Hinnant's algorithms: years start in March, so that leap days come last.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, era_year) = (year.div_euclid(400), year.rem_euclid(400));
-    let year_day = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
-    era * 146_097 + era_year * 365 + era_year / 4 - era_year / 100 + year_day - 719_468
-}
-
-/// The year, month and day this many days after the start of 1970.
-fn to_year_month_day(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let (era, era_day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let era_year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
-    let year_day = era_day - (365 * era_year + era_year / 4 - era_year / 100);
-    let shifted_month = (5 * year_day + 2) / 153;
-    let day = year_day - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (era_year + era * 400 + i64::from(month <= 2), month, day)
 }
 
 pub(crate) fn to_timespec(time: SystemTime) -> Timespec {
@@ -158,9 +141,10 @@ pub(crate) fn to_timespec(time: SystemTime) -> Timespec {
 /// Formats a date without its fraction of a second: `2026-11-22 11:07:13`.
 pub(crate) fn show_date(time: SystemTime) -> String {
     let seconds = to_timespec(time).tv_sec;
-    let (year, month, day) = to_year_month_day(seconds.div_euclid(DAY_SECONDS));
-    let second = seconds.rem_euclid(DAY_SECONDS);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+    // Years end at 9999. Only damaged data has a later date.
+    let Ok(date) = UtcDateTime::from_unix_timestamp(seconds) else { return format!("{seconds} s from 1970") };
+    let (year, month, day) = (date.year(), u8::from(date.month()), date.day());
+    let (hour, minute, second) = date.as_hms();
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 
@@ -224,6 +208,9 @@ mod tests {
             "2026-02-29",
             "2026-13-01",
             "2026-1-32",
+            "2026-01-01-01",
+            "2026-01-01 10:00:60",
+            "2026-01-01 10:00:00:00",
             "2026-01-01 24:00",
             "2026-01-01 1",
             "2026-01-01 \u{e4}+1",
