@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::CommandFactory;
+use gfs_proto::access::EncodedText;
 use toml::de::{DeTable, DeValue};
 
 use crate::args::Cli;
@@ -246,21 +247,15 @@ fn clean_pasted_text(text: &str) -> String {
     text.lines().map(|line| if is_fence(line) { "" } else { line }).collect::<Vec<_>>().join("\n")
 }
 
-/// Decodes a settings file. Editors on Windows save UTF-8 with a byte-order mark, or UTF-16.
-pub(crate) fn decode_utf8_or_utf16(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |read: fn([u8; 2]) -> u16, bytes: &[u8]| {
-        let units: Vec<u16> =
-            bytes.chunks(2).map(|unit| read([unit[0], *unit.get(1).unwrap_or(&0)])).collect();
-        String::from_utf16(&units).map_err(|_| "damaged UTF-16: save the file as UTF-8".to_owned())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => utf16(u16::from_be_bytes, rest),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            std::str::from_utf8(rest).map(str::to_owned).map_err(|error| {
-                let line = line_number_at(rest, error.valid_up_to());
-                format!("line {line} is not UTF-8: save the file as UTF-8")
-            })
+/// Decodes a file of settings or keys. The error says what to do about bytes that are no text.
+pub(crate) fn decode_utf8_or_utf16(file: &[u8]) -> Result<String, String> {
+    match EncodedText::detect(file) {
+        EncodedText::Utf8(bytes) => std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
+            let line = line_number_at(bytes, error.valid_up_to());
+            format!("line {line} is not UTF-8: save the file as UTF-8")
+        }),
+        EncodedText::Utf16(units) => {
+            String::from_utf16(&units).map_err(|_| "damaged UTF-16: save the file as UTF-8".to_owned())
         }
     }
 }

@@ -39,7 +39,7 @@ pub use layer::{
 pub(crate) use saved::fuzz_credentials;
 pub use saved::{forget_credentials, is_readable_by_others, saved_masters};
 pub use secret::{Invitation, Token, random_secret};
-pub use secret_text::{SavedPart, SecretLines, decode_saved_text, split_saved_text};
+pub use secret_text::{EncodedText, SavedPart, SecretLines, decode_saved_text, split_saved_text};
 pub use tls::{TokenNet, crypto_provider, is_handshake_of_a_server, token_net};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -6,15 +6,31 @@ use super::secret::{TEXT_BYTES_MAX, begins_a_secret, is_added_by_copying, is_who
 /// Maximum number of lines of one secret, because the secret is decoded again after each.
 const LINES_MAX: usize = 512;
 
+/// A text file without its byte order mark. Editors on Windows save UTF-8 with such a mark, or UTF-16.
+pub enum EncodedText<'a> {
+    Utf8(&'a [u8]),
+    Utf16(Vec<u16>),
+}
+
+impl<'a> EncodedText<'a> {
+    /// A file without a mark counts as UTF-8.
+    pub fn detect(file: &'a [u8]) -> Self {
+        let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+            Self::Utf16(bytes.as_chunks().0.iter().copied().map(unit).collect())
+        };
+        match file {
+            [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+            [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+            [0xef, 0xbb, 0xbf, rest @ ..] | rest => Self::Utf8(rest),
+        }
+    }
+}
+
 /// The text of a file. Bytes that are no text become U+FFFD.
 pub fn decode_saved_text(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).replace('\0', ""),
+    match EncodedText::detect(bytes) {
+        EncodedText::Utf8(bytes) => String::from_utf8_lossy(bytes).replace('\0', ""),
+        EncodedText::Utf16(units) => String::from_utf16_lossy(&units),
     }
 }
 
