@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Error, Gfs};
+use gfs_proto::path::UNFINISHED_PREFIX;
 use gfs_proto::random::{Random, SystemRandom};
 
 /// A temporary path in the directory of `remote`. It is named like an unfinished upload, so that `get` skips it.
 pub(crate) fn remote_temporary_path_beside(remote: &str) -> String {
     let directory = remote.rsplit_once('/').map_or("", |(directory, _)| directory);
-    format!("{directory}/.gfs-put-{:016x}", SystemRandom.bits64())
+    format!("{directory}/{UNFINISHED_PREFIX}{:016x}", SystemRandom.bits64())
 }
 
 /// Renames `temporary` to `target`, atomically replacing any entry there. On an error, leaves `target` unchanged and

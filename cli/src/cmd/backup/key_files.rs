@@ -16,9 +16,9 @@ use crate::output::{print_json, print_line};
 
 /// The file with the public keys to which backups are encrypted, unless `--encrypt-to` is given.
 pub(crate) const PUBLIC_KEYS_FILE: &str = "/etc/gfs/backup.pub";
-/// Maximum size of a key file: enough for a hundred keys with comments.
-const FILE_BYTES_MAX: u64 = 64 << 10;
 const KEYS_MAX: usize = 100;
+/// Maximum size of a key file: a kibibyte for each key with its comments.
+const FILE_BYTES_MAX: u64 = KEYS_MAX as u64 * 1024;
 
 pub(crate) async fn run(top: &TopSettings, args: &BackupKey) -> Result<()> {
     let file = &args.file;

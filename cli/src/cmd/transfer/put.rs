@@ -17,6 +17,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow};
 use futures::TryStreamExt;
 use gfs_client::fs::{Attributes, EntryId, Gfs};
+use gfs_proto::path::UNFINISHED_PREFIX;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +40,7 @@ use store::{store_job, store_stdin};
 
 /// Prefix of the marker file that shows that a remote directory is not completely stored yet (see `resume.rs`).
 /// Files that are still being uploaded have the same prefix.
-const MARKER_PREFIX: &str = ".gfs-put-";
+const MARKER_PREFIX: &str = UNFINISHED_PREFIX;
 /// Maximum number of entries of a remote directory that are kept in memory to compare them with local files.
 const LISTED_MAX: usize = 100_000;
 

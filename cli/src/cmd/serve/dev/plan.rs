@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use gfs_proto::size::REPLICATION_DEFAULT;
 use serde::{Deserialize, Serialize};
 
 use super::credentials;
@@ -16,8 +17,6 @@ use crate::values::data_directories::Directories;
 const PLAN_FILE: &str = "dev.json";
 /// Maximum number of servers of one kind, because of the memory they need.
 const SERVERS_MAX: u16 = 64;
-
-const REPLICATION_DEFAULT: u16 = 3;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -213,7 +212,7 @@ impl ClusterPlan {
                 add("--chunk-size");
                 add(&self.chunk_bytes.to_string());
                 // A file can't have more replicas than there are chunkservers.
-                if (1..REPLICATION_DEFAULT).contains(&self.chunkservers) {
+                if (1..REPLICATION_DEFAULT).contains(&self.chunkservers.into()) {
                     add("--replication");
                     add(&self.chunkservers.to_string());
                 }

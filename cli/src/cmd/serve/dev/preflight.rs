@@ -6,14 +6,13 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use gfs_chunkserver::store::Options;
 
 use super::plan::{ClusterPlan, Server};
 use super::{CLUSTER_FILE, ClusterFile};
 
 /// Disk space that a new server needs for its log and tables.
 const SERVER_BYTES: u64 = 72 << 20;
-/// Free disk space that chunkservers keep for their logs and checkpoints, and never fill with chunks.
-const KEPT_BYTES: u64 = 512 << 20;
 /// If a port is in use, other ranges of ports are tried. They begin this far apart.
 const PORT_STEP: u16 = 100;
 
@@ -74,7 +73,8 @@ fn first_port_of_free_range(plan: &ClusterPlan) -> Option<u16> {
 pub(crate) fn ensure_disk_has_room(dir: &Path, servers: usize) -> Result<()> {
     let disk = rustix::fs::statvfs(dir)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let needed = KEPT_BYTES + SERVER_BYTES * servers as u64;
+    // Chunkservers keep the headroom for their logs and tables, and never fill it with chunks.
+    let needed = Options::default().headroom_bytes + SERVER_BYTES * servers as u64;
     if free < needed {
         bail!(
             "{} has {} MiB of free space, and a new cluster of {servers} servers needs {} MiB: choose a directory on a larger \
