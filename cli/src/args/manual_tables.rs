@@ -9,8 +9,8 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use super::Cli;
 
-/// The pages that may contain tables, beside the reference.
-const PAGES: [&str; 2] = ["reference/configuration.md", "use/mount.md"];
+/// The other pages of `docs/reference` that may contain tables.
+const PAGES: [&str; 1] = ["configuration.md"];
 const BEGIN: &str = "<!-- generated from: ";
 const END: &str = "<!-- end -->";
 const RENEW: &str = "UPDATE_EXPECT=1 cargo test --release --package gfs-cli --lib manual";
@@ -18,12 +18,12 @@ const INTRODUCTION: &str = "\
 # Reference
 
 Every command with its flags, as `gfs COMMAND --help` shows it. User commands also take the
-[common flags](configuration.md#user-commands). [commands.md](../use/commands.md) explains what they share: patterns, the trash, exit
-codes, JSON.
+[common flags](configuration.md#user-commands). [commands.md](../use/commands.md) explains what they share, such as patterns and the
+trash. [Exit codes](errors.md#exit-codes) and [JSON fields](json.md) have their own pages.
 ";
 
 fn path_of(page: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(page)
 }
 
 /// The visible commands that can be run, with their full names.
@@ -149,17 +149,17 @@ fn assert_current(page: &str, wanted: &str) {
     }
     let found = std::fs::read_to_string(&path).unwrap();
     let difference = found.lines().zip(wanted.lines()).find(|(found, wanted)| found != wanted);
-    assert!(found == wanted, "docs/{page} differs from the help: {difference:#?}\nRenew it: {RENEW}");
+    assert!(found == wanted, "{page} differs from the help: {difference:#?}\nRenew it: {RENEW}");
 }
 
 #[test]
 fn manual_lists_the_flags_that_exist() {
-    let configuration = std::fs::read_to_string(path_of("reference/configuration.md")).unwrap();
+    let configuration = std::fs::read_to_string(path_of("configuration.md")).unwrap();
     assert!(configuration.contains(&format!("{BEGIN}gfs --help -->")), "no page has the common flags");
     for page in PAGES {
         assert_current(page, &renew_tables(&std::fs::read_to_string(path_of(page)).unwrap()));
     }
-    assert_current("reference/commands.md", &reference());
+    assert_current("commands.md", &reference());
 }
 
 #[test]

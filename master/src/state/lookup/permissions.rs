@@ -1,5 +1,5 @@
 //! What an actor may do with an entry that it has reached: the rules of Linux, with the differences in
-//! docs/use/permissions.md. Without an actor, every check passes.
+//! docs/reference/permission-rules.md. Without an actor, every check passes.
 
 use std::borrow::Cow;
 use std::fmt::Display;

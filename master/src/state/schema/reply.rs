@@ -390,7 +390,7 @@ tagged! {
 }
 
 tagged! {
-    /// The rules by which a user is refused (docs/use/permissions.md). `Display` describes each.
+    /// The rules by which a user is refused (docs/reference/permission-rules.md). `Display` describes each.
     #[derive(Copy)]
     pub enum Denial {
         1 Search {}
