@@ -7,6 +7,7 @@
 
 mod conflict_copy;
 mod keep_after_delete;
+mod save;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,33 +16,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::Errno;
-use gfs_client::fs::{Attributes, Cause, EntryId, Error, File, Gfs, Result};
+use gfs_client::fs::{Attributes, EntryId, Error, File, Gfs, Result};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 pub(crate) use self::keep_after_delete::{COPIES_BYTES_MAX, ContentCopy, Protection};
+use self::save::SaveRetry;
 use crate::attributes::conversion::KernelView;
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::directory_cache::DirectoryCache;
 use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
-use crate::errno::{KernelResult, into_errno, is_not_found, to_errno};
+use crate::errno::{KernelResult, into_errno, is_not_found};
 use crate::open_files::deferred_create::UnannouncedFiles;
 use crate::open_files::handles::Access;
 use crate::open_files::read_ahead::ReadAhead;
-use crate::open_files::visible_attributes::{
-    AttributeDifference, AttributeReport, ContentVersion, FileState, UnsavedChanges,
-};
+use crate::open_files::visible_attributes::{AttributeDifference, AttributeReport, FileState};
 use crate::open_files::write_buffer::WriteBuffer;
 
-/// Writes that no program has synced are saved after this time, so that other hosts see them.
-const SAVE_AFTER: Duration = Duration::from_secs(3);
 /// Attributes that programs set on a file without unsaved writes are saved after this time, together.
 const SOON: Duration = Duration::from_millis(100);
-/// Pauses between attempts to save what could not be saved.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Before most reads, the kernel refreshes attributes that are over a second old. It doesn't for `O_DIRECT`, `O_APPEND`
 /// and mapped pages. Such a read asks the masters itself if the attributes are older than this.
 const OLD: Duration = Duration::from_millis(1200);
@@ -123,21 +118,6 @@ struct FileUsage {
     retry: Option<SaveRetry>,
     /// The slot of a closed file in the queue of background saves.
     queued: Option<OwnedSemaphorePermit>,
-}
-
-/// When to save a file again.
-#[derive(Clone, Copy, Debug)]
-struct SaveRetry {
-    at: Instant,
-    pause: Duration,
-    /// The version of the file's content before the first attempt.
-    version: ContentVersion,
-}
-
-impl SaveRetry {
-    fn first(version: ContentVersion) -> Self {
-        Self { at: Instant::now() + PAUSE_MIN, pause: PAUSE_MIN, version }
-    }
 }
 
 impl Inode {
@@ -407,222 +387,6 @@ impl Inode {
             });
         }
         true
-    }
-
-    // Saving.
-
-    /// Creates the file at the masters if they don't know it yet. If it is closed, also stores its content.
-    pub(crate) async fn announce(&self) {
-        let mut content = self.content.lock().await;
-        if !content.is_unannounced() {
-            return;
-        }
-        let announced = match self.is_open() {
-            true => self.create_at_masters(&mut content, false).await.map(drop),
-            false => self.store(&mut content, SaveScope::All).await,
-        };
-        if let Err(error) = announced {
-            self.schedule_retry(&error);
-        }
-    }
-    async fn create_at_masters(
-        &self,
-        content: &mut WriteBuffer,
-        with_content: bool,
-    ) -> Result<Option<AttributeReport>> {
-        let update = self.state.lock().unsaved().update;
-        let announced = content.announce(&update, with_content).await;
-        let report = self.finish_announcement(content);
-        // If content is still unsaved, keep the attributes unsaved too: storing the content will change the times.
-        if let Some(report) = report.as_ref().filter(|_| content.unsaved_since().is_none()) {
-            self.state.lock().mark_saved(report);
-        }
-        announced.map(|()| report)
-    }
-    /// If the file was created at the masters since the last call, updates the caches and returns their answer.
-    fn finish_announcement(&self, content: &mut WriteBuffer) -> Option<AttributeReport> {
-        if content.is_unannounced() {
-            return None;
-        }
-        let (directory, name) = self.usage.lock().new_name.take()?;
-        let shared = &self.shared;
-        let report = content.take_announced();
-        // Record the new name again: listings fetched before now lack the file.
-        match &report {
-            Some(report) => {
-                shared.directories.record_creation((directory, &name), &report.entry, Instant::now());
-                self.state.lock().apply_report(report);
-            }
-            None => shared.directories.record_name_change((directory, &name), None),
-        }
-        shared.directories.record_change(self.id);
-        shared.unannounced.remove((directory, &name));
-        report
-    }
-
-    /// Saves the file for `fsync` or `close`. After a failure the changes are dropped, and the next write, sync and
-    /// close of each handle report the loss. With `--fast-close` the changes are kept for the next attempt instead.
-    pub(crate) async fn save(&self, what: SaveScope) -> KernelResult<()> {
-        let mut content = self.content.lock().await;
-        let Err(error) = self.store(&mut content, what).await else { return Ok(()) };
-        if self.shared.closes_fast {
-            self.retry_rescue_or_discard(&mut content, &error).await;
-            return Err(to_errno(&error));
-        }
-        Err(self.discard_unsaved(&mut content, &error))
-    }
-    /// Saves the file when no program waits for the result. Changes that can't be stored now are kept for the next attempt.
-    pub(crate) async fn save_or_retry_later(&self) {
-        let mut content = self.content.lock().await;
-        if let Err(error) = self.store(&mut content, SaveScope::All).await {
-            self.retry_rescue_or_discard(&mut content, &error).await;
-        }
-    }
-    async fn retry_rescue_or_discard(&self, content: &mut WriteBuffer, error: &Error) {
-        if is_not_found(error) {
-            tracing::debug!(id = %self.id, "a deleted file had unsaved changes");
-            self.discard_unsaved(content, error);
-        } else if !Self::is_permanent_failure(error, content) {
-            self.schedule_retry(error);
-        } else if self.is_open() && !self.shared.closes_fast {
-            self.discard_unsaved(content, error);
-        } else {
-            match self.store_beside_file(content).await {
-                Ok(()) => drop(self.discard_unsaved(content, error)),
-                Err(error) => self.schedule_retry(&error),
-            }
-        }
-    }
-    /// Saves the file when the mount ends. After a failure the changes stay buffered.
-    pub(crate) async fn save_now(&self) -> KernelResult<()> {
-        let mut content = self.content.lock().await;
-        self.store(&mut content, SaveScope::All).await.map_err(into_errno)
-    }
-    /// Whether changes are so old that they should be saved now. False while another call is using the file.
-    pub(crate) fn is_due_to_be_saved(&self) -> bool {
-        let Ok(content) = self.content.try_lock() else { return false };
-        match self.usage.lock().retry {
-            Some(retry) => retry.at <= Instant::now(),
-            None => content.unsaved_since().is_some_and(|since| since.elapsed() >= SAVE_AFTER),
-        }
-    }
-
-    /// Stores changes in the cluster. After a failure they stay buffered.
-    async fn store(&self, content: &mut WriteBuffer, what: SaveScope) -> Result<()> {
-        let version = self.state.lock().content_version();
-        let stored = self.try_store(content, what).await;
-        let mut usage = self.usage.lock();
-        match &stored {
-            Ok(()) => (usage.retry, usage.queued) = (None, None),
-            Err(_) => _ = usage.retry.get_or_insert(SaveRetry::first(version)),
-        }
-        stored
-    }
-    async fn try_store(&self, content: &mut WriteBuffer, what: SaveScope) -> Result<()> {
-        self.ensure_safe_to_repeat(content).await?;
-        if content.is_unannounced() {
-            self.create_at_masters(content, true).await?;
-        }
-        let unsaved = *self.state.lock().unsaved();
-        if !unsaved.has_changes() || (what == SaveScope::Data && !unsaved.has_data) {
-            return Ok(());
-        }
-        let saved = content.save().await?;
-        if unsaved.appended > 0 {
-            self.mark_changing();
-        }
-        self.state.lock().mark_data_stored(content.take_appended_end());
-        if what == SaveScope::Data && saved.is_none() {
-            return Ok(());
-        }
-        let asked = Instant::now();
-        let reported = self.file.report_length().await?;
-        let saved = reported.map(|entry| AttributeReport { entry, asked }).or(saved);
-        let report = match self.store_update(&unsaved, saved).await? {
-            Some(report) => report,
-            None => AttributeReport { asked: Instant::now(), entry: self.file.attributes().await? },
-        };
-        self.state.lock().mark_saved(&report);
-        self.shared.directories.record_change(self.id);
-        Ok(())
-    }
-    /// Saves attributes that programs have set. Returns the masters' newest answer.
-    async fn store_update(
-        &self,
-        unsaved: &UnsavedChanges,
-        saved: Option<AttributeReport>,
-    ) -> Result<Option<AttributeReport>> {
-        let update = match &saved {
-            Some(saved) if unsaved.is_written => unsaved.update.without_unchanged(&saved.entry),
-            // `chmod` to the same mode must still change the file's ctime. New content does that anyway.
-            Some(_) | None => unsaved.update,
-        };
-        let changes = update.to_changes(update.mode);
-        if changes.is_empty() {
-            return Ok(saved);
-        }
-        let asked = Instant::now();
-        match self.shared.fs.change(self.id, changes).await {
-            Ok(entry) => Ok(Some(AttributeReport { entry, asked })),
-            // The file was deleted meanwhile.
-            Err(error) if is_not_found(&error) => Ok(saved),
-            Err(error) => Err(error),
-        }
-    }
-    /// Before a failed save is retried: fails if another host may have changed the file since the first attempt,
-    /// because repeating writes at fixed offsets could overwrite that host's data.
-    async fn ensure_safe_to_repeat(&self, content: &WriteBuffer) -> Result<()> {
-        let (retry, is_ours) = {
-            let usage = self.usage.lock();
-            (usage.retry, usage.is_ours)
-        };
-        let Some(retry) = retry.filter(|_| content.has_positioned_writes() && !content.is_unannounced())
-        else {
-            return Ok(());
-        };
-        let entry = self.file.attributes().await?;
-        // Our failed attempt may itself have changed mtime or length. So if this mount made or emptied the
-        // file, also retry if the offsets to write hold only zeros or our own bytes.
-        if ContentVersion::from_attributes(&entry) == retry.version
-            || (is_ours && content.is_free_of_foreign_writes().await?)
-        {
-            return Ok(());
-        }
-        Err(Cause::Changed { what: self.id.to_string() }.into())
-    }
-
-    fn schedule_retry(&self, error: &Error) {
-        let mut usage = self.usage.lock();
-        let version = self.state.lock().content_version();
-        let retry = usage.retry.get_or_insert(SaveRetry::first(version));
-        retry.at = Instant::now() + retry.pause;
-        if retry.pause == PAUSE_MIN {
-            let file = self.shared.names.path(self.id, self.shared.view.root);
-            tracing::warn!(file, %error, "can't save a file now: trying again");
-        }
-        retry.pause = (2 * retry.pause).min(PAUSE_MAX);
-    }
-    /// Drops unsaved changes. The next write, sync and close of each handle report the loss.
-    fn discard_unsaved(&self, content: &mut WriteBuffer, error: &Error) -> Errno {
-        content.discard_all();
-        let is_final = Self::is_permanent_failure(error, content) || is_not_found(error);
-        if content.is_unannounced() && is_final {
-            // Another host has taken the name, or removed the directory.
-            content.cancel_announcement();
-            self.finish_announcement(content);
-        }
-        let error = to_errno(error);
-        let mut usage = self.usage.lock();
-        let number = usage.failure.map_or(0, |(number, _)| number) + 1;
-        (usage.failure, usage.queued) = (Some((number, error)), None);
-        // If the masters don't know the file yet, keep trying to create it there: a program may go on writing it.
-        let mut state = self.state.lock();
-        usage.retry = content.is_unannounced().then(|| SaveRetry::first(state.content_version()));
-        state.discard_unsaved();
-        error
-    }
-    pub(crate) async fn copy_unstored(&self) -> (Vec<(u64, Bytes)>, Bytes) {
-        self.content.lock().await.copy_unstored()
     }
 }
 
