@@ -27,29 +27,21 @@ use crate::attributes::conversion::{self, MISSING, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::kernel_names::Caller;
 use crate::errno::into_errno;
+use crate::fuse::capabilities::negotiate;
+use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
+use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
 use crate::fuse::reply::{GENERATION, reply_attributes, reply_empty, reply_entry, reply_xattr};
 use crate::open_files::handles::{Access, Caching, ReportingCall};
 use crate::open_files::inode::SaveScope;
+use crate::operations::create::NewEntry;
 use crate::operations::free_space;
 use crate::operations::readdir::OpenDirectory;
-use crate::operations::tree::{KernelEntry, NewEntry, Tree};
+use crate::operations::tree::Tree;
 
-/// Maximum size of one request. By default, Linux sends no larger ones.
-const REQUEST_BYTES_MAX: u32 = 1 << 20;
-/// Maximum number of background requests that the kernel may send at a time, for example to read ahead.
-const BACKGROUND_MAX: u16 = 128;
-/// Estimated size of an entry in an answer to `readdir`. It decides how many entries are fetched for one answer.
-const NAMED_BYTES: usize = 32;
-/// Estimated size of an entry in an answer to `readdirplus`, which includes the attributes.
-const LISTED_BYTES: usize = 160;
 /// Longest name in bytes.
 const NAME_BYTES_MAX: u32 = 255;
 /// The number of files that `df -i` shows. In fact the number is not limited, but programs expect one.
 const FILES_MAX: u64 = 1 << 32;
-
-/// The first two names in each directory listing, each with the position after it.
-const DOTS: [(u64, &str); 2] = [(1, "."), (DOTS_END, "..")];
-const DOTS_END: u64 = 2;
 
 /// Passes the kernel's calls on to the mounted tree.
 pub(crate) struct FuseHandler {
@@ -126,56 +118,11 @@ impl FuseHandler {
     }
 }
 
-fn to_open_flags(flags: i32) -> OFlags {
-    OFlags::from_bits_retain(flags.cast_unsigned())
-}
-/// How the kernel should cache an opened file. Files that are opened to append are not cached: the kernel
-/// would split an appended record at page borders.
-fn cache_flags(how: OFlags, caching: Caching) -> FopenFlags {
-    match (how.contains(OFlags::APPEND), caching) {
-        (true, _) | (false, Caching::Bypass) => FopenFlags::FOPEN_DIRECT_IO,
-        (false, Caching::Keep) => FopenFlags::FOPEN_KEEP_CACHE,
-        (false, Caching::Drop) => FopenFlags::empty(),
-    }
-}
-fn file_type_of_mode(mode: u32) -> Option<FileType> {
-    Some(match rustix::fs::FileType::from_raw_mode(mode) {
-        rustix::fs::FileType::RegularFile => FileType::RegularFile,
-        rustix::fs::FileType::Fifo => FileType::NamedPipe,
-        rustix::fs::FileType::Socket => FileType::Socket,
-        rustix::fs::FileType::CharacterDevice => FileType::CharDevice,
-        rustix::fs::FileType::BlockDevice => FileType::BlockDevice,
-        rustix::fs::FileType::Directory | rustix::fs::FileType::Symlink | rustix::fs::FileType::Unknown => {
-            return None;
-        }
-    })
-}
-
 impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Without AUTO_INVAL_DATA, a program could read old pages after another host has written. Without
-        // HANDLE_KILLPRIV_V2, each write would first ask for an extended attribute. With ASYNC_DIO, the parts of a large
-        // append could arrive in any order.
-        let wanted = InitFlags::FUSE_AUTO_INVAL_DATA
-            | InitFlags::FUSE_DO_READDIRPLUS
-            | InitFlags::FUSE_READDIRPLUS_AUTO
-            | InitFlags::FUSE_PARALLEL_DIROPS
-            | InitFlags::FUSE_CACHE_SYMLINKS
-            | InitFlags::FUSE_EXPORT_SUPPORT
-            | InitFlags::FUSE_HANDLE_KILLPRIV_V2
-            | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
-        if let Err(lacking) = config.add_capabilities(wanted & config.capabilities()) {
-            tracing::warn!(?lacking, "the kernel refuses FUSE capabilities");
-        }
+        negotiate(config)?;
         if config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
             self.read_access = Access::Read;
-        }
-        // If the kernel refuses a value, use the nearest possible one.
-        if let Err(nearest) = config.set_max_write(REQUEST_BYTES_MAX) {
-            config.set_max_write(nearest).map_err(|_| io::ErrorKind::InvalidInput)?;
-        }
-        if let Err(nearest) = config.set_max_background(BACKGROUND_MAX) {
-            config.set_max_background(nearest).map_err(|_| io::ErrorKind::InvalidInput)?;
         }
         Ok(())
     }
@@ -539,21 +486,10 @@ impl Filesystem for FuseHandler {
         }
         let is_root = request.uid() == Some(0);
         self.answer(move |tree| async move {
-            let id = tree.view.entry_id(ino);
-            let grow = async {
-                let end = offset.checked_add(length).ok_or(Errno::EFBIG)?;
-                if !is_root {
-                    tree.clear_set_id_bits(&tree.files.handle(handle.0)?.file).await?;
-                }
-                let growth = end.saturating_sub(tree.attributes(id, true).await?.attributes.size);
-                if growth > 0 {
-                    tree.check_fits_free_space(growth).await?;
-                    let update = AttributeUpdate { length: Some(end), ..AttributeUpdate::default() };
-                    tree.set_attributes(id, update).await?;
-                }
-                Ok(())
-            };
-            reply_empty(reply, grow.await);
+            reply_empty(
+                reply,
+                tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root).await,
+            );
         });
     }
 
@@ -569,26 +505,10 @@ impl Filesystem for FuseHandler {
             reply.opened(FileHandle(number), FopenFlags::empty());
         });
     }
-    fn readdir(&self, _: &Request, ino: INodeNo, handle: FileHandle, from: u64, mut reply: ReplyDirectory) {
+    fn readdir(&self, _: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
         self.answer(move |tree| async move {
-            for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
-                if reply.add(ino, position, FileType::Directory, name) {
-                    return reply.ok();
-                }
-            }
-            let count = reply.remaining_capacity() / NAMED_BYTES;
-            match tree.list(&listing, from.saturating_sub(DOTS_END), count).await {
-                Ok(entries) => {
-                    for (KernelEntry { entry, attributes, .. }, next) in entries {
-                        if reply.add(attributes.ino, next + DOTS_END, attributes.kind, &entry.name) {
-                            break;
-                        }
-                    }
-                    reply.ok();
-                }
-                Err(error) => reply.error(error),
-            }
+            reply_names(&tree, &listing, ino, from, reply).await;
         });
     }
     fn readdirplus(
@@ -597,38 +517,11 @@ impl Filesystem for FuseHandler {
         ino: INodeNo,
         handle: FileHandle,
         from: u64,
-        mut reply: ReplyDirectoryPlus,
+        reply: ReplyDirectoryPlus,
     ) {
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
         self.answer(move |tree| async move {
-            for (position, name) in DOTS.into_iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
-                // The kernel already knows the attributes of `.` and `..`.
-                if reply.add(ino, position, name, &Duration::ZERO, &placeholder_attributes(ino), GENERATION) {
-                    return reply.ok();
-                }
-            }
-            let count = reply.remaining_capacity() / LISTED_BYTES;
-            match tree.list(&listing, from.saturating_sub(DOTS_END), count).await {
-                Ok(entries) => {
-                    for (shown, next) in entries {
-                        let KernelEntry { entry, attributes, .. } = &shown;
-                        let valid = tree.validity_of_listed(listing.id, &shown);
-                        if reply.add(
-                            attributes.ino,
-                            next + DOTS_END,
-                            &entry.name,
-                            &valid,
-                            attributes,
-                            GENERATION,
-                        ) {
-                            break;
-                        }
-                        tree.record_listed(listing.id, &shown, valid);
-                    }
-                    reply.ok();
-                }
-                Err(error) => reply.error(error),
-            }
+            reply_names_and_attributes(&tree, &listing, ino, from, reply).await;
         });
     }
     fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {

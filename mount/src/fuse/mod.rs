@@ -2,5 +2,8 @@
 //!
 //! May use: `attributes`, `caches`, `errno`, `open_files`, `operations`.
 
+pub(crate) mod capabilities;
+mod directory_reply;
+mod flags;
 pub(crate) mod handler;
 mod reply;

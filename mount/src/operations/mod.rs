@@ -2,10 +2,15 @@
 //!
 //! May use: `attributes`, `caches`, `errno`, `open_files`, `options`, `unsaved_on_disk`.
 
+pub(crate) mod create;
 mod directory_claims;
 pub(crate) mod free_space;
+mod lookup;
 mod open;
 pub(crate) mod readdir;
+mod remove;
+mod rename;
+mod set_attributes;
 mod stale_names;
 pub(crate) mod tree;
 mod xattr;

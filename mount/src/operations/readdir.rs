@@ -6,8 +6,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use gfs_client::fs::{Attributes, EntryId, Gfs, Result};
+use rustix::fs::Access as Wanted;
+use tokio::time::Instant;
 
+use super::tree::{KernelEntry, Tree};
+use crate::caches::kernel_names::Caller;
 use crate::errno::{KernelResult, into_errno};
+use crate::open_files::visible_attributes::AttributeReport;
 
 /// Maximum number of names fetched at once.
 const ENTRIES_MAX: usize = 1000;
@@ -143,6 +148,29 @@ fn hash_of_name(name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);
     hasher.finish()
+}
+
+impl Tree {
+    pub(crate) async fn list(
+        &self,
+        listing: &OpenDirectory,
+        position: u64,
+        count: usize,
+    ) -> KernelResult<impl Iterator<Item = (KernelEntry, u64)>> {
+        self.files.announce_new_files(Some(listing.id)).await;
+        let asked = Instant::now();
+        let entries = listing.read_from(&self.fs, position, count).await?.into_iter();
+        Ok(entries
+            .map(move |(entry, next)| (self.report_to_kernel_entry(AttributeReport { entry, asked }), next)))
+    }
+
+    pub(crate) async fn check_may_list(&self, caller: Caller, directory: EntryId) -> KernelResult<()> {
+        self.refuse_if_replaced(caller, directory, Instant::now()).await?;
+        if self.rights.is_full() {
+            return Ok(());
+        }
+        self.rights.check(&self.attributes(directory, true).await?.entry, Wanted::READ_OK)
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,221 @@
+//! Makes files, directories and links. Files in a claimed directory are made without waiting for the masters.
+
+use std::ffi::OsStr;
+use std::sync::Arc;
+
+use fuser::{Errno, FileType, Owner};
+use gfs_client::fs::{Cause, EntryId, New};
+use parking_lot::Mutex;
+use rustix::fs::OFlags;
+use tokio::time::Instant;
+
+use super::tree::{KernelEntry, Tree, Validity};
+use crate::attributes::conversion::{FRESH, MODE, SET_GID, split_device, utf8_name};
+use crate::attributes::update::AttributeUpdate;
+use crate::caches::kernel_names::Caller;
+use crate::errno::{
+    KernelResult, cause_of_refusal, into_errno, into_errno_of_owner, is_not_found, is_too_large, to_errno,
+};
+use crate::open_files::deferred_create::UnannouncedFile;
+use crate::open_files::handles::Access;
+use crate::open_files::visible_attributes::AttributeReport;
+
+#[derive(Debug)]
+pub(crate) struct NewEntry {
+    pub(crate) kind: FileType,
+    pub(crate) mode: u32,
+    pub(crate) owner: Owner,
+    /// The device number; only used for devices.
+    pub(crate) device: u32,
+}
+
+impl Tree {
+    pub(crate) async fn create(
+        self: &Arc<Self>,
+        caller: Caller,
+        (directory, new_name): (EntryId, &OsStr),
+        wanted: &NewEntry,
+        flags: OFlags,
+    ) -> KernelResult<(KernelEntry, u64)> {
+        let update = self.initial_attributes(directory, wanted).await?;
+        if let Some(created) = self.try_create_locally((directory, utf8_name(new_name)?), update).await? {
+            return Ok(created);
+        }
+        if self.claims.count_file_and_check_claim_due(directory, Instant::now()) {
+            tokio::spawn(self.clone().claim(directory));
+        }
+        match self.make_entry((directory, new_name), wanted, None).await {
+            Ok(made) => {
+                let file = self.fs.file_from_attributes(&made.entry).map_err(into_errno)?;
+                let (handle, _) = self.files.open(file, &made, Access::Write);
+                Ok((self.report_to_kernel_entry(made), handle))
+            }
+            // Another host has created the file. After `ESTALE` the kernel looks the name up, checks the user's rights
+            // and opens the file. The kernel would skip that check if we reported the file as just created.
+            Err(Errno::EEXIST) if !flags.contains(OFlags::EXCL) => {
+                self.directory_cache().record_name_change((directory, utf8_name(new_name)?), None);
+                self.try_refuse_name(caller, (directory, utf8_name(new_name)?), false);
+                Err(Errno::ESTALE)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates a file in a claimed directory, without waiting for the masters. Returns `None` if that is not possible.
+    async fn try_create_locally(
+        &self,
+        at: (EntryId, &str),
+        update: AttributeUpdate,
+    ) -> KernelResult<Option<(KernelEntry, u64)>> {
+        let asked = Instant::now();
+        let Some((claim, claimed)) = self.claims.find(at.0, asked) else { return Ok(None) };
+        if self.files.shared.unannounced.find(at).is_some() {
+            return Ok(None);
+        }
+        let is_free = self.directory_cache().is_free(at, claimed, asked)
+            || self.fs.attributes(at).await.is_err_and(|error| is_not_found(&error));
+        let drawn = if is_free {
+            claim.create_unpublished(at.1, &update.to_changes(update.mode)).map_err(into_errno)?
+        } else {
+            None
+        };
+        let Some((file, entry)) = drawn else { return Ok(None) };
+        self.directory_cache().record_unannounced(at, entry.id);
+        self.files.shared.names.insert(entry.id, at);
+        self.kernel_names.record_made(at, &entry);
+        let directory = at.0;
+        let name = at.1.to_owned();
+        let claim = Mutex::new(Some(claim));
+        let unannounced = UnannouncedFile { directory, name, claim, update };
+        let report = AttributeReport { entry, asked };
+        let handle = self.files.create(file, &report, unannounced);
+        // Many programs call `fstat` before they write: the kernel answers that from these attributes.
+        Ok(Some((self.to_kernel_entry(report.entry, Validity::both(FRESH)), handle)))
+    }
+
+    /// Claims a directory, until another host wants to add names or no more files are made there.
+    async fn claim(self: Arc<Self>, directory: EntryId) {
+        let asked = Instant::now();
+        let claim = match self.fs.claim(directory).await {
+            Ok(Some(claim)) => Arc::new(claim),
+            Ok(None) => return,
+            Err(error) => return tracing::debug!(%directory, %error, "can't claim a directory"),
+        };
+        let claimed = Instant::now();
+        if claim.was_empty() {
+            self.directory_cache().record_empty_claim(directory, asked, claimed);
+        } else {
+            self.directory_cache().begin_listing(directory, claimed);
+            if let Err(error) = self.fetch_and_cache_listing(directory, claimed).await {
+                tracing::debug!(%directory, ?error, "can't list a claimed directory");
+            }
+        }
+        self.claims.insert(&claim, claimed);
+        self.claims.release_when_wanted_or_idle(&claim).await;
+        // Each file that the masters don't know yet keeps the claim alive, so create these files at the masters.
+        self.files.announce_new_files(Some(directory)).await;
+    }
+
+    async fn initial_attributes(
+        &self,
+        directory: EntryId,
+        wanted: &NewEntry,
+    ) -> KernelResult<AttributeUpdate> {
+        let known = self.directories.lock().find(&directory).copied();
+        let inherited = match known {
+            Some(known) => known.group,
+            None => self.remember_directory(&self.attributes(directory, false).await?.entry).group,
+        };
+        let is_directory = wanted.kind == FileType::Directory;
+        let set_gid = if is_directory && inherited.is_some() { SET_GID } else { 0 };
+        let uid = self.view.users.apply(wanted.owner.uid);
+        let owner = self.rights.owner_of_new(Owner { uid, gid: self.view.groups.apply(wanted.owner.gid) });
+        Ok(AttributeUpdate {
+            mode: Some(wanted.mode & MODE | set_gid),
+            owner: Some(owner.uid),
+            group: Some(inherited.unwrap_or(owner.gid)),
+            ..AttributeUpdate::default()
+        })
+    }
+
+    /// Creates an entry. `target` is the target of a symbolic link.
+    pub(crate) async fn make(
+        &self,
+        (directory, new_name): (EntryId, &OsStr),
+        wanted: &NewEntry,
+        target: Option<&OsStr>,
+    ) -> KernelResult<KernelEntry> {
+        self.make_entry((directory, new_name), wanted, target)
+            .await
+            .map(|made| self.report_to_kernel_entry(made))
+    }
+
+    async fn make_entry(
+        &self,
+        (directory, new_name): (EntryId, &OsStr),
+        wanted: &NewEntry,
+        target: Option<&OsStr>,
+    ) -> KernelResult<AttributeReport> {
+        let update = self.initial_attributes(directory, wanted).await?;
+        self.files.announce_name((directory, utf8_name(new_name)?)).await;
+        let (major, minor) = split_device(wanted.device);
+        let new = match wanted.kind {
+            FileType::RegularFile => New::file(),
+            FileType::Directory => New::directory(),
+            FileType::Symlink => New::symlink(utf8_name(target.unwrap_or_default())?),
+            FileType::NamedPipe => New::fifo(),
+            FileType::Socket => New::socket(),
+            FileType::CharDevice => New::character_device(major, minor),
+            FileType::BlockDevice => New::block_device(major, minor),
+        };
+        let asked = Instant::now();
+        let made = self
+            .fs
+            .make((directory, utf8_name(new_name)?), new.changes(update.to_changes(update.mode)))
+            .await;
+        match made {
+            Ok(entry) => {
+                self.directory_cache().record_creation((directory, utf8_name(new_name)?), &entry, asked);
+                self.files.shared.names.insert(entry.id, (directory, utf8_name(new_name)?));
+                self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
+                if entry.is_directory() {
+                    self.claims.record_new_directory(entry.id, Instant::now());
+                }
+                Ok(AttributeReport { entry, asked })
+            }
+            Err(error) if is_too_large(&error) => Err(Errno::ENAMETOOLONG),
+            Err(error) if matches!(wanted.kind, FileType::CharDevice | FileType::BlockDevice) => {
+                Err(into_errno_of_owner(error))
+            }
+            Err(error) => Err(to_errno(&error)),
+        }
+    }
+
+    pub(crate) async fn link(
+        &self,
+        caller: Caller,
+        id: EntryId,
+        (directory, new_name): (EntryId, &OsStr),
+    ) -> KernelResult<KernelEntry> {
+        self.files.announce_file(id).await;
+        let asked = Instant::now();
+        let linked = self.fs.hard_link(id, (directory, utf8_name(new_name)?)).await;
+        self.directory_cache()
+            .record_name_change((directory, utf8_name(new_name)?), linked.is_ok().then_some(id));
+        self.directory_cache().record_change(id);
+        match linked {
+            Ok(entry) => {
+                self.kernel_names.record_made((directory, utf8_name(new_name)?), &entry);
+                self.apply_own_change(AttributeReport { entry, asked }).await
+            }
+            Err(error) if is_not_found(&error) && self.is_gone(id).await => {
+                self.refuse_if_gone(caller, id, Err(Errno::ENOENT))
+            }
+            Err(error) if is_too_large(&error) => Err(Errno::EMLINK),
+            Err(error) if matches!(cause_of_refusal(&error), Some(Cause::IsADirectory { .. })) => {
+                Err(Errno::EPERM)
+            }
+            Err(error) => Err(to_errno(&error)),
+        }
+    }
+}
