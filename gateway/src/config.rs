@@ -6,12 +6,17 @@ use std::time::Duration;
 use gfs_client::fs::{Cause, Connect, Gfs};
 use gfs_proto::path::FilePath;
 
-use crate::transfer::memory_pool::WINDOW;
+use crate::transfer::memory_pool::{MEMORY_BYTES_MIN, WINDOW};
 
-/// How long a request waits for the cluster. S3 clients wait for about a minute.
+/// About how long S3 clients wait for an answer to begin.
+pub(crate) const CLIENT_PATIENCE: Duration = Duration::from_secs(60);
+/// How long a request waits for the cluster.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a conditional change waits for the cluster, see `ObjectStore::patient`.
 pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(600);
+const _: () = assert!(
+    PATIENCE.as_secs() < CLIENT_PATIENCE.as_secs() && CLIENT_PATIENCE.as_secs() < LONG_PATIENCE.as_secs()
+);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
@@ -46,10 +51,9 @@ impl Config {
     }
 
     pub(crate) fn validate(&self) -> Result<(), Cause> {
-        let least = (2 * (WINDOW as u64 + 2)) << 20;
-        if self.memory < least {
+        if self.memory < MEMORY_BYTES_MIN {
             return Err(Cause::bad_argument(format!(
-                "{} bytes of memory are too few: at least {least} are needed",
+                "{} bytes of memory are too few: at least {MEMORY_BYTES_MIN} are needed",
                 self.memory
             )));
         }

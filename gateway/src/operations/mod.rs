@@ -1,7 +1,7 @@
 //! The operations of the S3 API. Each checks its parameters, uses the storage, and builds the answer. `dispatch`
 //! lists them all.
 //!
-//! May use: `auth`, `error`, `mapping`, `s3s_fixes`, `storage`, `transfer`.
+//! May use: `auth`, `config`, `error`, `mapping`, `s3s_fixes`, `storage`, `transfer`.
 
 mod buckets;
 mod copy_object;

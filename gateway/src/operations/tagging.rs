@@ -40,7 +40,10 @@ fn validate_tags(pairs: Vec<(String, String)>) -> S3Result<Tags> {
         name.is_empty() || name.chars().count() > TAG_NAME_MAX || value.chars().count() > TAG_VALUE_MAX
     };
     if tags.iter().any(is_long) {
-        return Err(s3_error!(InvalidTag, "A tag key has 1 to 128 characters, a tag value at most 256"));
+        return Err(s3_error!(
+            InvalidTag,
+            "A tag key has 1 to {TAG_NAME_MAX} characters, a tag value at most {TAG_VALUE_MAX}"
+        ));
     }
     Ok(tags)
 }

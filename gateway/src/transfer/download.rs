@@ -17,10 +17,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::error::{failed_with, object_replaced, to_replaced_or_s3_error};
 use crate::metrics::Metrics;
-use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, UNIT_BYTES, WINDOW};
+use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, SLOW, UNIT_BYTES, WINDOW};
 
-/// The gateway stops reading ahead for a client that needs longer than this for 1 MiB.
-const SLOW: Duration = Duration::from_millis(500);
 /// How long a download waits for the masters to protect its file from deletion. After that it starts unprotected.
 const HOLD_PATIENCE: Duration = Duration::from_secs(1);
 

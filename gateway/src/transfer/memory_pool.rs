@@ -19,8 +19,14 @@ const PIECE_BYTES: u64 = 64 << 10;
 const PERMIT_BYTES: u64 = 64 << 10;
 /// Permits for one unit.
 const UNIT: u32 = 16;
+const _: () = assert!(UNIT as u64 * PERMIT_BYTES == UNIT_BYTES && PIECE_BYTES <= UNIT_BYTES);
 /// Permits for a stream with a full window: `WINDOW` units in flight, plus two that are being received or sent.
 const WIDE: u32 = 10 * UNIT;
+const _: () = assert!(WIDE as usize == (WINDOW + 2) * UNIT as usize);
+/// The smallest pool: twice the memory of a stream with a full window.
+pub(crate) const MEMORY_BYTES_MIN: u64 = 2 * WIDE as u64 * PERMIT_BYTES;
+/// A client that needs longer than this for one unit is slow: its transfer gives up its window.
+pub(crate) const SLOW: Duration = Duration::from_millis(500);
 /// Permits of an upload with one unit in flight, and one that is being received.
 const NARROW: u32 = 2 * UNIT;
 /// How long an upload waits for memory before it continues in small pieces. Other uploads have usually ended by then.

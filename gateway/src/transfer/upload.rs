@@ -10,10 +10,7 @@ use s3s::{S3Error, S3Result, s3_error};
 
 use crate::error::to_s3_error;
 use crate::transfer::checksums::{BodyDigest, BodyHasher};
-use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, UNIT_BYTES};
-
-/// A client that needs longer than this for 1 MiB is slow: its reservation shrinks to one unit in flight.
-const SLOW: Duration = Duration::from_millis(500);
+use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, SLOW, UNIT_BYTES};
 
 pub(crate) struct UploadBody {
     pub(crate) stream: StreamingBlob,

@@ -1,18 +1,13 @@
 //! Converts attributes to the form that the kernel expects.
 
 use std::ffi::OsStr;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 use gfs_client::{Attributes, EntryId, Kind};
 
 use crate::errno::KernelResult;
 
-/// How long the kernel may use attributes and names without asking again. Changes through this mount are
-/// visible at once.
-pub(crate) const FRESH: Duration = Duration::from_secs(1);
-/// How long the kernel may assume that a name is still missing.
-pub(crate) const MISSING: Duration = Duration::from_millis(100);
 /// The set-uid and set-gid bits.
 pub(crate) const PRIVILEGES: u32 = SET_UID | SET_GID;
 const SET_UID: u32 = 0o4000;

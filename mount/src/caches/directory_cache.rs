@@ -11,7 +11,7 @@ use gfs_client::{Attributes, EntryId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::attributes::conversion::{FRESH, MISSING};
+use crate::caches::timeouts::{FRESH, MISSING};
 
 /// Maximum number of directories to remember.
 const DIRECTORIES_MAX: usize = 512;

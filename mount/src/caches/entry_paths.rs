@@ -8,7 +8,7 @@ use crate::caches::recent_map::RecentMap;
 /// Number of entries to remember.
 const PLACES_MAX: usize = 20_000;
 /// Maximum depth of a path.
-const DEPTH_MAX: usize = 256;
+const DEPTH_MAX: usize = gfs_proto::path::PATH_DEPTH_MAX;
 
 /// The directories and names of the entries that programs have looked up or made.
 #[derive(Debug)]

@@ -7,7 +7,7 @@
 //! attribute requests for the file, and the waiting programs use the old length. So the mount sends one notice
 //! per change, and only while the kernel may still have wrong attributes cached.
 //!
-//! [`FRESH`]: crate::attributes::conversion::FRESH
+//! [`FRESH`]: crate::caches::timeouts::FRESH
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::OnceLock;
@@ -122,7 +122,8 @@ fn checksum(attributes: &FileAttr) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::attributes::conversion::{FRESH, placeholder_attributes};
+    use crate::attributes::conversion::placeholder_attributes;
+    use crate::caches::timeouts::FRESH;
 
     fn of_length(size: u64) -> FileAttr {
         FileAttr { size, ..placeholder_attributes(INodeNo(7)) }

@@ -17,15 +17,15 @@ use gfs_client::{Attributes, EntryId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::attributes::conversion::FRESH;
 use crate::caches::recent_map::RecentMap;
+use crate::caches::timeouts::FRESH;
 
 /// Number of names to remember: about as many as can be listed while the kernel may use the first one.
 const NAMES_MAX: usize = 50_000;
 /// Number of refused calls, and of contended names, to remember.
 const REFUSALS_MAX: usize = 10_000;
 /// Maximum number of names of one path that are checked.
-const DEPTH_MAX: usize = 256;
+const DEPTH_MAX: usize = gfs_proto::path::PATH_DEPTH_MAX;
 /// How long after its expiry a name can still be in use, by a call that began earlier.
 const IN_USE: Duration = Duration::from_secs(1);
 /// How long a busy machine may take to repeat a refused call.

@@ -8,3 +8,4 @@ pub(crate) mod kernel_invalidation;
 pub(crate) mod kernel_names;
 pub(crate) mod pinned_files;
 pub(crate) mod recent_map;
+pub(crate) mod timeouts;

@@ -23,9 +23,10 @@ use rustix::fs::{FallocateFlags, OFlags};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
-use crate::attributes::conversion::{self, MISSING, placeholder_attributes};
+use crate::attributes::conversion::{self, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::kernel_names::Caller;
+use crate::caches::timeouts::MISSING;
 use crate::errno::into_errno;
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
@@ -40,6 +41,7 @@ use crate::operations::tree::Tree;
 
 /// Longest name in bytes.
 const NAME_BYTES_MAX: u32 = 255;
+const _: () = assert!(NAME_BYTES_MAX as usize == gfs_proto::path::NAME_BYTES_MAX);
 /// The number of files that `df -i` shows. In fact the number is not limited, but programs expect one.
 const FILES_MAX: u64 = 1 << 32;
 

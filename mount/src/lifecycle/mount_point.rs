@@ -6,13 +6,14 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::fuse::capabilities::REQUEST_BYTES_MAX;
 use crate::lifecycle::attach;
 use crate::lifecycle::start_and_stop::MountError;
 use crate::mount_table::{self, MountTableEntry};
 use crate::options::MountOptions;
 
 /// How much the kernel reads ahead, in KiB. This is the size of two requests. Only root can raise the value.
-const READ_AHEAD_KIB: u32 = 2048;
+const READ_AHEAD_KIB: u32 = 2 * REQUEST_BYTES_MAX / 1024;
 /// Timeout for probing an existing mount. If it runs out, the mount's process is taken to be slow, not dead.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// At most this many dead mounts (their process has ended) are detached from a mount point before mounting.

@@ -36,10 +36,15 @@ const TICK: Duration = Duration::from_secs(1);
 /// How long to wait for the last calls after a file system was unmounted.
 const LAST_CALLS: Duration = Duration::from_secs(2);
 /// After the process is told to exit, failed saves are retried for this long. It is short because the last attempt
-/// can take a call's whole timeout, and systemd kills the process after 90 s.
+/// can take a call's whole timeout, and systemd kills the process after [`KILLED_AFTER`].
 const HURRY: Duration = Duration::from_secs(30);
 /// How long the last attempt may run after [`HURRY`].
 const LAST_ATTEMPT: Duration = Duration::from_secs(45);
+/// How long systemd waits by default for a process that it has told to exit.
+const KILLED_AFTER: Duration = Duration::from_secs(90);
+// The mount waits for the last calls, and as long again for the changes that it keeps on the local disk.
+const _: () =
+    assert!(HURRY.as_secs() + LAST_ATTEMPT.as_secs() + 2 * LAST_CALLS.as_secs() < KILLED_AFTER.as_secs());
 /// How long a kernel call waits for the mount to finish starting, if the cluster was reached before mounting.
 const READY: Duration = Duration::from_secs(10);
 /// Pause between two attempts to find the directory to mount.

@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::attributes::conversion::{FRESH, KernelView};
+use crate::attributes::conversion::KernelView;
 use crate::caches::directory_cache::DirectoryCache;
 use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
+use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, is_not_found};
 use crate::memory_limit::MemoryShares;
 use crate::open_files::deferred_create::{UnannouncedFile, UnannouncedFiles};

@@ -21,13 +21,14 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-pub(crate) use self::keep_after_delete::{COPIES_BYTES_MAX, ContentCopy, Protection};
+pub(crate) use self::keep_after_delete::{COPIES_BYTES_MAX, ContentCopy, HOLD_AFTER, HOLD_PAUSE, Protection};
 use self::save::SaveRetry;
 use crate::attributes::conversion::KernelView;
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::directory_cache::DirectoryCache;
 use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
+use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, is_not_found};
 use crate::open_files::deferred_create::UnannouncedFiles;
 use crate::open_files::handles::Access;
@@ -37,9 +38,9 @@ use crate::open_files::write_buffer::WriteBuffer;
 
 /// Attributes that programs set on a file without unsaved writes are saved after this time, together.
 const SOON: Duration = Duration::from_millis(100);
-/// Before most reads, the kernel refreshes attributes that are over a second old. It doesn't for `O_DIRECT`, `O_APPEND`
+/// Before most reads, the kernel refreshes attributes that are older than [`FRESH`]. It doesn't for `O_DIRECT`, `O_APPEND`
 /// and mapped pages. Such a read asks the masters itself if the attributes are older than this.
-const OLD: Duration = Duration::from_millis(1200);
+const OLD: Duration = FRESH.saturating_add(Duration::from_millis(200));
 /// How long a read waits for fresh attributes. The chunkservers may still work without the masters.
 const LOOK_PATIENCE: Duration = Duration::from_secs(1);
 /// `is_changing` stays true for this time after an append, or after a change by another host was seen.

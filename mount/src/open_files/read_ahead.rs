@@ -13,8 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Size of a *unit*: the piece of a file that one request fetches. Chunkservers can send it without copying.
-const UNIT_BYTES: u64 = 1 << 20;
+use crate::memory_limit::UNIT_BYTES;
+
 /// Maximum number of units that are read ahead for one program.
 const WINDOW_MAX: u64 = 32;
 /// A read still counts as in order if it starts at most this far before or after the expected position. The

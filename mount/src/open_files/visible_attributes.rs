@@ -11,8 +11,9 @@ use std::time::{Duration, SystemTime};
 use gfs_client::Attributes;
 use tokio::time::Instant;
 
-use crate::attributes::conversion::{FRESH, PRIVILEGES};
+use crate::attributes::conversion::PRIVILEGES;
 use crate::attributes::update::AttributeUpdate;
+use crate::caches::timeouts::FRESH;
 
 /// An answer of the masters about an entry.
 #[derive(Clone, Debug)]

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::attributes::update::AttributeUpdate;
-use crate::memory_limit::MemoryShares;
+use crate::memory_limit::{MemoryShares, UNIT_BYTES};
 use crate::open_files::deferred_create::UnannouncedFile;
 use crate::open_files::dirty_extents::Extents;
 use crate::open_files::visible_attributes::AttributeReport;
@@ -30,6 +30,7 @@ use crate::open_files::visible_attributes::AttributeReport;
 /// Scattered writes are sent when this many bytes have been collected. Data is sent to chunkservers in units
 /// of this size.
 const COLLECTED_BYTES_MAX: usize = 1 << 20;
+const _: () = assert!(COLLECTED_BYTES_MAX as u64 == UNIT_BYTES);
 /// While a file has a stream, writes beyond the stream's position are kept until the stream reaches them: at
 /// most this many bytes. Such writes occur because the kernel writes back pages of mapped files in any order.
 const EARLY_BYTES_MAX: usize = 16 << 20;

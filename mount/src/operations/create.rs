@@ -10,9 +10,10 @@ use rustix::fs::OFlags;
 use tokio::time::Instant;
 
 use super::tree::{KernelEntry, Tree, Validity};
-use crate::attributes::conversion::{FRESH, MODE, SET_GID, split_device, utf8_name};
+use crate::attributes::conversion::{MODE, SET_GID, split_device, utf8_name};
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::kernel_names::Caller;
+use crate::caches::timeouts::FRESH;
 use crate::errno::{
     KernelResult, cause_of_refusal, into_errno, into_errno_of_owner, is_not_found, is_too_large, to_errno,
 };

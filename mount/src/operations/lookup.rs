@@ -6,9 +6,9 @@ use gfs_client::fs::EntryId;
 use tokio::time::Instant;
 
 use super::tree::{KernelEntry, Tree, Validity};
-use crate::attributes::conversion::FRESH;
 use crate::caches::directory_cache::{CachedLookup, NAMES_MAX};
 use crate::caches::kernel_names::Caller;
+use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno};
 use crate::open_files::visible_attributes::AttributeReport;
 

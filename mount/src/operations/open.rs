@@ -15,15 +15,17 @@ use crate::caches::kernel_names::Caller;
 use crate::caches::pinned_files::{Hold, try_hold};
 use crate::errno::{KernelResult, into_errno};
 use crate::open_files::handles::{Access, Caching};
-use crate::open_files::inode::{ContentCopy, Protection};
+use crate::open_files::inode::{ContentCopy, HOLD_AFTER, HOLD_PAUSE, Protection};
 use crate::open_files::visible_attributes::AttributeReport;
 
 /// A file that stays in the trash for less time may be gone before the mount holds it.
 const TRASH_MIN: Duration = Duration::from_secs(60);
+// The trash keeps the file until the second attempt to hold it.
+const _: () = assert!(HOLD_AFTER.as_secs() + HOLD_PAUSE.as_secs() < TRASH_MIN.as_secs());
 /// How long the mount relies on a directory's time in the trash.
 const TRASH_KNOWN: Duration = Duration::from_secs(10);
 /// Maximum number of directories above a file that are asked for their time in the trash.
-const DEPTH_MAX: usize = 256;
+const DEPTH_MAX: usize = gfs_proto::path::PATH_DEPTH_MAX;
 
 impl Tree {
     /// Opens a file. Returns the number of the handle.

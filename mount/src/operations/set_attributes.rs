@@ -6,8 +6,9 @@ use tokio::time::Instant;
 
 use super::free_space::BLOCK_BYTES;
 use super::tree::{KernelEntry, Tree};
-use crate::attributes::conversion::{FRESH, without_set_id_bits};
+use crate::attributes::conversion::without_set_id_bits;
 use crate::attributes::update::AttributeUpdate;
+use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, into_errno_of_owner};
 use crate::open_files::inode::{Inode, truncate};
 use crate::open_files::visible_attributes::AttributeReport;

@@ -18,6 +18,8 @@ use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo};
 
 /// Maximum number of bytes of the original name in the name of an `.unsaved` file.
 const NAME_BYTES: usize = 150;
+// The rest of the name has a host name of at most 64 bytes, and a number of at most 20 digits.
+const _: () = assert!(NAME_BYTES + ".unsaved--".len() + 64 + 20 <= gfs_proto::path::NAME_BYTES_MAX);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum RestoreOutcome {

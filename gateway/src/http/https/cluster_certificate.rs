@@ -7,8 +7,9 @@ use gfs_proto::access::certificate::PrivateKey;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
 
-/// Age at which the certificate is renewed. It lasts 30 days, which leaves weeks to notice a failed renewal.
+/// Age at which the certificate is renewed. It lasts much longer, which leaves weeks to notice a failed renewal.
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3600);
+const _: () = assert!(15 * RENEW_AFTER.as_secs() <= gfs_proto::access::certificate::LIFETIME.as_secs());
 /// After a call to the masters has failed, TLS handshakes go on without asking them for this long.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 

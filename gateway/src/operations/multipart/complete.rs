@@ -12,6 +12,7 @@ use tokio::task::JoinError;
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::auth::signed_headers::unsigned_header_error;
+use crate::config::CLIENT_PATIENCE;
 use crate::error::to_s3_error;
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, ContentRecord, PARTS, RequestId, random_id, to_hex};
@@ -25,8 +26,9 @@ use crate::transfer::upload::writer_for_reserved_memory;
 /// Minimum length of all parts except the last, as in S3.
 const PART_BYTES_MIN: u64 = 5 << 20;
 
-/// The response starts after this time, even if the object is not complete: clients wait only for a minute.
+/// The response starts after this time, even if the object is not complete.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const _: () = assert!(ANSWER_WITHIN.as_secs() < CLIENT_PATIENCE.as_secs());
 
 /// A part of the object, and where its bytes are.
 struct SelectedPart {

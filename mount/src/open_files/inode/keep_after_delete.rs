@@ -12,16 +12,18 @@ use tokio::time::Instant;
 use super::{Inode, MountContext};
 use crate::caches::pinned_files::{Hold, try_hold};
 use crate::errno::{KernelResult, into_errno, is_not_found};
+use crate::memory_limit::UNIT_BYTES;
 use crate::open_files::visible_attributes::ContentVersion;
 
 /// Memory for all copies of a mount.
 pub(crate) const COPIES_BYTES_MAX: usize = 16 << 20;
 /// Largest file that is copied: what one request to a chunkserver fetches.
 const COPY_BYTES_MAX: u32 = 1 << 20;
+const _: () = assert!(COPY_BYTES_MAX as u64 == UNIT_BYTES && COPY_BYTES_MAX as usize <= COPIES_BYTES_MAX);
 /// A file that is open for reading is held after this time. Most files are closed sooner, and cost the masters no commit.
-const HOLD_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const HOLD_AFTER: Duration = Duration::from_secs(1);
 /// Pause between two attempts to hold a file.
-const HOLD_PAUSE: Duration = Duration::from_secs(30);
+pub(crate) const HOLD_PAUSE: Duration = Duration::from_secs(30);
 
 /// What keeps a file readable that was just opened.
 #[derive(Debug)]
