@@ -104,7 +104,8 @@ pub async fn run(
         }
         None => (None, None),
     };
-    let metrics = Arc::new(Metrics::default());
+    let metrics = Arc::new(Metrics::new()?);
+    let _upkeep = AbortOnDropHandle::new(tokio::spawn(metrics.clone().run_upkeep()));
     let memory = MemoryPool::new(config.memory);
     let store = ObjectStore {
         root: root.clone(),

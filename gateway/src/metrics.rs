@@ -1,71 +1,92 @@
-//! Counters for `/metrics`, in the text format of Prometheus.
+//! The metrics of a gateway, for `/metrics`.
+//!
+//! Each gateway has its own recorder instead of the global one, so that several can run in one process.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
+use gfs_client::fs::Cause;
 use hyper::StatusCode;
-use parking_lot::Mutex;
+use metrics::{
+    Counter, Gauge, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+    with_local_recorder,
+};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
+const REQUEST_SECONDS: &str = "gfs_s3_request_seconds";
 /// Upper bounds of the histogram buckets for request durations, in seconds.
 const SECONDS: [f64; 8] = [0.005, 0.02, 0.1, 0.5, 2.0, 10.0, 60.0, 600.0];
+/// How often measured durations are sorted into their buckets.
+const UPKEEP_PERIOD: Duration = Duration::from_secs(5);
 
-/// Counters of a gateway since its start.
-#[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    /// Durations of requests, by operation and status. Locked briefly, never across `.await`.
-    requests: Mutex<BTreeMap<(String, u16), DurationHistogram>>,
-    pub(crate) connections: AtomicU64,
-    pub(crate) active: AtomicU64,
-    pub(crate) received_bytes: AtomicU64,
-    pub(crate) sent_bytes: AtomicU64,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct DurationHistogram {
-    count: u64,
-    seconds: f64,
-    /// For each bound in [`SECONDS`], the number of requests that took no longer than this bound.
-    within: [u64; SECONDS.len()],
+    recorder: PrometheusRecorder,
+    pub(crate) connections: Gauge,
+    pub(crate) active: Gauge,
+    pub(crate) received_bytes: Counter,
+    pub(crate) sent_bytes: Counter,
 }
 
 impl Metrics {
+    pub(crate) fn new() -> Result<Self, Cause> {
+        let recorder =
+            PrometheusBuilder::new().set_buckets(&SECONDS).map_err(Cause::internal)?.build_recorder();
+        let gauge = |name: &'static str, help: &'static str| {
+            with_local_recorder(&recorder, || {
+                describe_gauge!(name, help);
+                gauge!(name)
+            })
+        };
+        let counter = |name: &'static str, help: &'static str| {
+            with_local_recorder(&recorder, || {
+                describe_counter!(name, help);
+                counter!(name)
+            })
+        };
+        with_local_recorder(&recorder, || {
+            describe_histogram!(REQUEST_SECONDS, "Time until the answer begins.")
+        });
+        Ok(Self {
+            connections: gauge("gfs_s3_connections", "Open connections."),
+            active: gauge("gfs_s3_active_requests", "Requests in progress."),
+            received_bytes: counter("gfs_s3_received_bytes_total", "Bytes of objects received."),
+            sent_bytes: counter("gfs_s3_sent_bytes_total", "Bytes of objects sent."),
+            recorder,
+        })
+    }
+
     /// Counts a request and its latency. `after` is the time until the response starts.
     pub(crate) fn record_request(&self, operation: &str, status: StatusCode, after: Duration) {
-        let seconds = after.as_secs_f64();
-        let mut requests = self.requests.lock();
-        let series = requests.entry((operation.to_owned(), status.as_u16())).or_default();
-        series.count += 1;
-        series.seconds += seconds;
-        for (within, end) in series.within.iter_mut().zip(SECONDS) {
-            *within += u64::from(seconds <= end);
-        }
+        let labels = [("operation", operation.to_owned()), ("status", status.as_str().to_owned())];
+        with_local_recorder(&self.recorder, || histogram!(REQUEST_SECONDS, &labels)).record(after);
     }
 
     pub(crate) fn to_prometheus_text(&self) -> String {
-        let mut text = String::new();
-        let plain = [
-            ("gfs_s3_connections", "gauge", "Open connections.", &self.connections),
-            ("gfs_s3_active_requests", "gauge", "Requests in progress.", &self.active),
-            ("gfs_s3_received_bytes_total", "counter", "Bytes of objects received.", &self.received_bytes),
-            ("gfs_s3_sent_bytes_total", "counter", "Bytes of objects sent.", &self.sent_bytes),
-        ];
-        for (name, kind, help, value) in plain {
-            let value = value.load(Ordering::Relaxed);
-            text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+        self.recorder.handle().render()
+    }
+
+    /// Never ends. Without it, measured durations pile up in memory until somebody reads `/metrics`.
+    pub(crate) async fn run_upkeep(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(UPKEEP_PERIOD).await;
+            self.recorder.handle().run_upkeep();
         }
-        let name = "gfs_s3_request_seconds";
-        text += &format!("# HELP {name} Time until the answer begins.\n# TYPE {name} histogram\n");
-        for ((operation, status), series) in &*self.requests.lock() {
-            let labels = format!("operation=\"{operation}\",status=\"{status}\"");
-            let ends = SECONDS.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
-            for (end, within) in ends.zip(series.within.into_iter().chain([series.count])) {
-                text += &format!("{name}_bucket{{{labels},le=\"{end}\"}} {within}\n");
-            }
-            text += &format!("{name}_sum{{{labels}}} {}\n", series.seconds);
-            text += &format!("{name}_count{{{labels}}} {}\n", series.count);
-        }
-        text
+    }
+}
+
+/// Adds one to a gauge. Dropping this value subtracts it again.
+pub(crate) struct GaugeGuard(Gauge);
+
+impl GaugeGuard {
+    pub(crate) fn new(gauge: &Gauge) -> Self {
+        gauge.increment(1);
+        Self(gauge.clone())
+    }
+}
+
+impl Drop for GaugeGuard {
+    fn drop(&mut self) {
+        self.0.decrement(1);
     }
 }
 
@@ -75,10 +96,10 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_operation_and_status() {
-        let metrics = Metrics::default();
+        let metrics = Metrics::new().unwrap();
         metrics.record_request("GetObject", StatusCode::OK, Duration::from_millis(10));
         metrics.record_request("GetObject", StatusCode::OK, Duration::from_secs(1));
-        metrics.sent_bytes.fetch_add(7, Ordering::Relaxed);
+        metrics.sent_bytes.increment(7);
         let text = metrics.to_prometheus_text();
         for line in [
             "gfs_s3_sent_bytes_total 7",
@@ -89,5 +110,17 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "{line} in\n{text}");
         }
+    }
+
+    #[test]
+    fn gateways_of_one_process_count_separately() {
+        let [busy, idle] = [(); 2].map(|()| Metrics::new().unwrap());
+        let has = |metrics: &Metrics, line| metrics.to_prometheus_text().lines().any(|found| found == line);
+        let connection = GaugeGuard::new(&busy.connections);
+        busy.record_request("GetObject", StatusCode::OK, Duration::ZERO);
+        assert!(has(&busy, "gfs_s3_connections 1") && has(&idle, "gfs_s3_connections 0"));
+        assert!(!idle.to_prometheus_text().contains("GetObject"));
+        drop(connection);
+        assert!(has(&busy, "gfs_s3_connections 0"));
     }
 }

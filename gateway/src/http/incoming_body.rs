@@ -80,7 +80,7 @@ impl IncomingBody {
                 };
             };
             let Ok(data) = frame.into_data() else { continue };
-            self.metrics.received_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+            self.metrics.received_bytes.increment(data.len() as u64);
             self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
             match &mut self.splitter {
                 Some(splitter) => self.converted.extend(splitter.split_chunks(data).map_err(Error::other)?),

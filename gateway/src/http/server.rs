@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use crate::auth::access_check::OperationName;
 use crate::auth::signed_headers::parameters_of;
 use crate::http::https::{Accepted, Https};
 use crate::http::incoming_body;
-use crate::metrics::Metrics;
+use crate::metrics::{GaugeGuard, Metrics};
 use crate::s3s_fixes::requests::GatewayInUse;
 use crate::s3s_fixes::responses;
 
@@ -65,21 +65,6 @@ enum Protocol {
     HttpInsteadOfHttps,
 }
 
-/// Adds one to a counter of the metrics. Dropping this value subtracts it again.
-struct GaugeGuard(Arc<Metrics>, fn(&Metrics) -> &AtomicU64);
-
-impl GaugeGuard {
-    fn new(metrics: &Arc<Metrics>, counter: fn(&Metrics) -> &AtomicU64) -> Self {
-        counter(metrics).fetch_add(1, Ordering::Relaxed);
-        Self(metrics.clone(), counter)
-    }
-}
-impl Drop for GaugeGuard {
-    fn drop(&mut self) {
-        (self.1)(&self.0).fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl Server {
     /// Accepts connections until the gateway is stopped, then waits a little for the requests in progress.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
@@ -97,7 +82,7 @@ impl Server {
             let server = self.clone();
             let stop = stop.clone();
             tasks.spawn(async move {
-                let _counted = GaugeGuard::new(&server.metrics, |metrics| &metrics.connections);
+                let _counted = GaugeGuard::new(&server.metrics.connections);
                 if let Err(error) = server.serve_connection(socket, stop).await {
                     tracing::debug!(%error, "connection failed");
                 }
@@ -152,7 +137,7 @@ impl Server {
 
     async fn handle_request(&self, request: Request<Incoming>, protocol: Protocol) -> Response<Body> {
         let began = Instant::now();
-        let active = GaugeGuard::new(&self.metrics, |metrics| &metrics.active);
+        let active = GaugeGuard::new(&self.metrics.active);
         let operation = OperationName::default();
         let in_use = GatewayInUse::default();
         let received = self.metrics.clone();

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -94,7 +93,7 @@ impl Download {
         self.range.start += data.len() as u64;
         self.last_sent = Instant::now();
         if let Some(metrics) = &self.metrics {
-            metrics.sent_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+            metrics.sent_bytes.increment(data.len() as u64);
         }
         Ok(Some(data))
     }
