@@ -171,7 +171,7 @@ async fn sweep_abandoned_uploads(gateway: Arc<Gateway>, after: Duration) {
     let mut pause = SWEEP_FIRST;
     loop {
         tokio::time::sleep(pause).await;
-        if let Err(error) = gateway.store.remove_abandoned_uploads(after).await {
+        if let Err(error) = gateway.store.remove_abandoned_uploads(after, &gateway.metrics).await {
             tracing::debug!(%error, "can't look for abandoned uploads");
         }
         pause = SWEEP_EVERY;

@@ -25,6 +25,7 @@ pub(crate) struct Metrics {
     pub(crate) active: Gauge,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
+    pub(crate) abandoned_uploads: Counter,
 }
 
 impl Metrics {
@@ -51,6 +52,10 @@ impl Metrics {
             active: gauge("gfs_s3_active_requests", "Requests in progress."),
             received_bytes: counter("gfs_s3_received_bytes_total", "Bytes of objects received."),
             sent_bytes: counter("gfs_s3_sent_bytes_total", "Bytes of objects sent."),
+            abandoned_uploads: counter(
+                "gfs_s3_abandoned_uploads_removed_total",
+                "Abandoned uploads that were removed.",
+            ),
             recorder,
         })
     }

@@ -21,9 +21,9 @@ def gfs(*arguments):
     return subprocess.check_output([os.environ["GFS_BIN"], *arguments], text=True)
 
 
-def connections():
+def metric(name):
     text = urllib.request.urlopen(MONITOR).read().decode()
-    return int(re.search(r"^gfs_s3_connections (\d+)", text, re.M)[1])
+    return int(re.search(rf"^{name} (\d+)", text, re.M)[1])
 
 
 def until(what, seconds, condition):
@@ -50,7 +50,7 @@ def answer(connection):
 
 def is_up():
     try:
-        return connections() == 0
+        return metric("gfs_s3_connections") == 0
     except urllib.error.URLError:
         return False
 
@@ -77,7 +77,9 @@ until("the abandoned upload was removed", 100, lambda: uploads() == [])
 assert [one["Key"] for one in s3.list_objects_v2(Bucket="bucket")["Contents"]] == ["large"]
 until("the directory for uploads was removed", 100, lambda: gfs("ls", "/bucket/limited") == "")
 assert re.fullmatch(r"place-gateway-\d+\n", gfs("ls", "/bucket/.gfs-uploads")), "the next sweep removes the pointer"
+# The unfinished object of a silent client may count too.
+until("the removals were counted", 100, lambda: metric("gfs_s3_abandoned_uploads_removed_total") >= 2)
 s3.close()
-until("the client that reads nothing was ended", 300, lambda: connections() == 0)
+until("the client that reads nothing was ended", 300, lambda: metric("gfs_s3_connections") == 0)
 gateway.terminate()
 assert gateway.wait() == 0

@@ -8,6 +8,7 @@ use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs};
 
 use crate::error::failed_with;
 use crate::mapping::object_paths::{UPLOADS, is_bucket_name};
+use crate::metrics::Metrics;
 use crate::storage::object_store::ObjectStore;
 use crate::storage::staging::{USER_PREFIX, place_of_pointer};
 
@@ -19,8 +20,12 @@ impl ObjectStore {
     }
 
     /// Removes unfinished uploads that have not changed for this long, by the clock of the masters.
-    pub(crate) async fn remove_abandoned_uploads(&self, after: Duration) -> Result<(), Error> {
-        let mut sweep = Sweep { fs: &self.fs, after, now: None };
+    pub(crate) async fn remove_abandoned_uploads(
+        &self,
+        after: Duration,
+        metrics: &Metrics,
+    ) -> Result<(), Error> {
+        let mut sweep = Sweep { fs: &self.fs, metrics, after, now: None };
         let mut buckets = self.fs.list(self.root.path()).stream();
         while let Some(bucket) = buckets.try_next().await? {
             if bucket.is_directory() && is_bucket_name(&bucket.name) {
@@ -38,14 +43,19 @@ fn ignore_missing(result: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-async fn remove_best_effort(fs: &Gfs, parent: EntryId, name: &str) {
-    if let Err(error) = ignore_missing(fs.remove((parent, name)).recursive().forever().await) {
+/// Returns whether this call has removed the entry: another gateway may have been faster.
+async fn remove_best_effort(fs: &Gfs, parent: EntryId, name: &str) -> bool {
+    let removed = fs.remove((parent, name)).recursive().forever().await;
+    let is_removed = removed.is_ok();
+    if let Err(error) = ignore_missing(removed) {
         tracing::debug!(?name, %error, "can't remove an unfinished upload: it is removed later");
     }
+    is_removed
 }
 
 struct Sweep<'a> {
     fs: &'a Gfs,
+    metrics: &'a Metrics,
     after: Duration,
     now: Option<SystemTime>,
 }
@@ -137,7 +147,9 @@ impl Sweep<'_> {
     ) -> Result<(), Error> {
         if self.is_old(directory, upload).await? {
             tracing::info!(bucket = ?bucket.name, name = ?upload.name, "removing abandoned upload");
-            remove_best_effort(self.fs, directory, &upload.name).await;
+            if remove_best_effort(self.fs, directory, &upload.name).await {
+                self.metrics.abandoned_uploads.increment(1);
+            }
         }
         Ok(())
     }
