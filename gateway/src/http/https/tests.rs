@@ -134,8 +134,8 @@ async fn dates_of_the_certificate_are_checked() {
     let (_, refresher) = start(dir.path(), &issued.own, &issued.key).await.unwrap();
     let current = refresher.current.0.lock().clone();
     // rcgen makes certificates for the years 1975 to 4096.
-    let in_year = |year: u64| {
-        let since = Duration::from_secs((year - 1970) * 365 * 86_400);
+    let in_year = |year: i32| {
+        let since = Duration::from_secs(rcgen::date_time_ymd(year, 1, 1).unix_timestamp().unsigned_abs());
         problem_with_dates(&current, UnixTime::since_unix_epoch(since))
     };
     assert_eq!([1971, 2030, 5000].map(in_year), [Some("is not valid yet"), None, Some("has expired")]);
