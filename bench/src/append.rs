@@ -3,16 +3,16 @@
 use anyhow::Result;
 use bytes::Bytes;
 
-use crate::measure::Calls;
 use crate::table::Table;
-use crate::{Bench, limit};
+use crate::timing::Calls;
+use crate::{Bench, baselines};
 
 const RECORD_BYTES: usize = 4096;
 const DIRECTORY: &str = "/bench/append";
 
 /// Measures appends by `appenders` clients in parallel, to this many files.
 pub(crate) async fn run(bench: &Bench, appenders: usize, files: usize, table: &mut Table) -> Result<()> {
-    let bare = limit::synced_log(&bench.directory, RECORD_BYTES, appenders, bench.duration / 2)?;
+    let bare = baselines::synced_log(&bench.directory, RECORD_BYTES, appenders, bench.duration / 2)?;
     let appends = prepare_appends(bench, appenders, files).await?;
     let round = bench.operations(bare, appends.repeat_for(bench.duration)).await?;
     table.add(appends.name, "ops/s", "3 logs at once, one fdatasync for all waiting", round);
@@ -31,7 +31,7 @@ pub(crate) async fn prepare_appends(bench: &Bench, appenders: usize, file_count:
         file.append(Bytes::from_static(b"first")).await?;
         files.push(file);
     }
-    let record = Bytes::from(limit::noise(RECORD_BYTES));
+    let record = Bytes::from(baselines::noise(RECORD_BYTES));
     let shape = if file_count == 1 { "one file".to_owned() } else { format!("{file_count} files") };
     Ok(Calls::new(&format!("append 4 KiB synced to {shape}"), appenders, move |appender, _| {
         let (file, record) = (files[appender % files.len()].clone(), record.clone());

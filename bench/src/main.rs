@@ -7,25 +7,25 @@
 #![allow(deprecated, reason = "older calls of the SDK are measured, too")]
 
 mod append;
-mod bare;
-mod beside;
-mod closed;
-mod delay;
-mod limit;
+mod baselines;
+mod closed_cluster;
+mod empty_fuse;
+mod large_objects;
 mod machine;
-mod measure;
+mod many_files;
 mod metadata;
 mod mount;
-mod names;
-mod objects;
+mod network_delay;
+mod other_release;
 mod rivals;
 mod s3;
 mod sdk;
-mod small;
+mod small_files;
 mod small_objects;
 mod step;
 mod stream;
 mod table;
+mod timing;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -38,9 +38,9 @@ use gfs_client::{Client, Options};
 use gfs_tests::{Cluster, Role, Shape};
 
 use machine::Processors;
-use measure::Rate;
 use step::Step;
 use table::{Round, Table};
+use timing::Rate;
 
 /// Default number of rounds.
 const ROUNDS: usize = 3;
@@ -170,7 +170,7 @@ impl Bench {
         let before = self.processors.used();
         let ours = work.await?;
         let used = self.processors.used().saturating_sub(before).as_secs_f64();
-        let cost = used / limit::gigabytes(self.stream_bytes, Duration::from_secs(1));
+        let cost = used / baselines::gigabytes(self.stream_bytes, Duration::from_secs(1));
         Ok(Round { ours, limit, times_ms: None, cost })
     }
     /// Measures operations: `work` returns their rate.
@@ -200,11 +200,11 @@ fn processes(cluster: &Cluster) -> Vec<u32> {
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     if let Some(delay_ms) = arguments.delay_ms {
-        delay::delay_loopback(Duration::from_millis(delay_ms))?;
+        network_delay::delay_loopback(Duration::from_millis(delay_ms))?;
     }
     let mut table = Table::default();
     match &arguments.beside {
-        Some(other) => beside::run(&arguments, other, &mut table).await?,
+        Some(other) => other_release::run(&arguments, other, &mut table).await?,
         None => compare_with_machine_limits(&arguments, &mut table).await?,
     }
     let directory = if arguments.masters.is_empty() { std::env::temp_dir() } else { arguments.directory };
@@ -234,14 +234,14 @@ async fn compare_with_machine_limits(arguments: &Arguments, table: &mut Table) -
     drop(cluster);
     if arguments.wants(Workload::Small) {
         for round in 0..rounds {
-            small::run(round, table).await?;
+            small_files::run(round, table).await?;
         }
     }
     if arguments.wants(Workload::Names) {
-        names::run(arguments.files, bench.duration, rounds, table).await?;
+        many_files::run(arguments.files, bench.duration, rounds, table).await?;
     }
     if arguments.wants(Workload::Closed) {
-        closed::run(arguments, table).await?;
+        closed_cluster::run(arguments, table).await?;
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use gfs_client::Client;
 
-use crate::measure::Calls;
 use crate::table::Table;
-use crate::{Bench, Workload, limit};
+use crate::timing::Calls;
+use crate::{Bench, Workload, baselines};
 
 /// Maximum number of sessions, each with its own connection, that the callers share.
 pub(crate) const CLIENTS_MAX: usize = 16;
@@ -20,9 +20,9 @@ pub(crate) async fn run(
     is_wanted: impl Fn(Workload) -> bool,
 ) -> Result<()> {
     let callers = Callers::prepare(bench, count).await?;
-    let echo = limit::echo(&bench.masters, count, bench.duration / 2).await?.per_second;
+    let echo = baselines::echo(&bench.masters, count, bench.duration / 2).await?.per_second;
     if is_wanted(Workload::Mutation) {
-        let synced = limit::synced_log(&bench.directory, COMMAND_BYTES, count, bench.duration / 2)?;
+        let synced = baselines::synced_log(&bench.directory, COMMAND_BYTES, count, bench.duration / 2)?;
         let creates = callers.create_calls();
         let round = bench.operations(echo.min(synced), creates.repeat_for(bench.duration)).await?;
         table.add(creates.name, "ops/s", "the lower of gRPC echo and 3 synced logs", round);

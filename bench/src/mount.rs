@@ -13,9 +13,9 @@ use gfs_tests::{Cluster, Mounted};
 use rustix::fs::{Advice, fadvise};
 use tokio::task::block_in_place;
 
-use crate::small::{FILES, write_tree};
+use crate::small_files::{FILES, write_tree};
 use crate::table::{Round, Table};
-use crate::{Bench, bare, limit, run_command, stream};
+use crate::{Bench, baselines, empty_fuse, run_command, stream};
 
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -46,8 +46,9 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, round: usize, table: &
     let directory = mounted.point().join("bench").join(name);
     fs::create_dir(&directory)?;
     let ours = block_in_place(|| measure_stream(&directory, bytes))?;
-    let bare =
-        bench.limit(async { block_in_place(|| bare::read(bytes, |file| read_once(file, bytes))) }).await?;
+    let bare = bench
+        .limit(async { block_in_place(|| empty_fuse::read(bytes, |file| read_once(file, bytes))) })
+        .await?;
     add(table, "mount: write a file, synced", "GB/s", "the SDK", ours.write, write);
     add(table, "mount: first read of it", "GB/s", "the SDK", ours.read, read);
     if bench.measures_limits {
@@ -133,14 +134,14 @@ fn copy(tree: &Path, target: &Path) -> Result<f64> {
 }
 
 fn write(path: &Path, bytes: u64) -> Result<f64> {
-    let data = limit::noise(PIECE_BYTES);
+    let data = baselines::noise(PIECE_BYTES);
     let started = Instant::now();
     let mut file = File::create(path)?;
     for _ in 0..bytes / PIECE_BYTES as u64 {
         file.write_all(&data)?;
     }
     file.sync_all()?;
-    Ok(limit::gigabytes(bytes, started.elapsed()))
+    Ok(baselines::gigabytes(bytes, started.elapsed()))
 }
 
 fn read_once(path: &Path, bytes: u64) -> Result<f64> {
@@ -157,7 +158,7 @@ fn read_once(path: &Path, bytes: u64) -> Result<f64> {
         }
     }
     ensure!(read == bytes, "{read} bytes of {bytes} were read");
-    Ok(limit::gigabytes(bytes, started.elapsed()))
+    Ok(baselines::gigabytes(bytes, started.elapsed()))
 }
 
 /// Runs a command that handles all files of the tree.

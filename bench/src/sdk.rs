@@ -8,9 +8,9 @@ use gfs_client::fs::Gfs;
 use gfs_client::{Client, PutOptions};
 use tokio::io::AsyncWriteExt;
 
-use crate::measure::closed_loop;
 use crate::table::Table;
-use crate::{Bench, limit, stream};
+use crate::timing::closed_loop;
+use crate::{Bench, baselines, stream};
 
 const PIECE_BYTES: usize = 1 << 20;
 const SMALL_FILE_BYTES: usize = 12 << 10;
@@ -40,7 +40,7 @@ async fn streams(bench: &Bench, client: &Client, table: &mut Table) -> Result<()
 }
 
 async fn write_stream(fs: &Gfs, bytes: u64) -> Result<f64> {
-    let data = limit::noise(PIECE_BYTES);
+    let data = baselines::noise(PIECE_BYTES);
     let fs = fs.clone();
     let started = Instant::now();
     // In a task, as the older calls are measured.
@@ -52,7 +52,7 @@ async fn write_stream(fs: &Gfs, bytes: u64) -> Result<f64> {
         writer.finish().await
     });
     ensure!(write.await?? == bytes, "the file's length differs from the bytes written");
-    Ok(limit::gigabytes(bytes, started.elapsed()))
+    Ok(baselines::gigabytes(bytes, started.elapsed()))
 }
 
 async fn read_stream(fs: &Gfs, bytes: u64) -> Result<f64> {
@@ -64,11 +64,11 @@ async fn read_stream(fs: &Gfs, bytes: u64) -> Result<f64> {
         anyhow::Ok(reader.position())
     });
     ensure!(read.await?? == bytes, "the file's length differs from the bytes read");
-    Ok(limit::gigabytes(bytes, started.elapsed()))
+    Ok(baselines::gigabytes(bytes, started.elapsed()))
 }
 
 async fn small_files(bench: &Bench, client: &Client, table: &mut Table) -> Result<()> {
-    let content = Bytes::from(limit::noise(SMALL_FILE_BYTES));
+    let content = Bytes::from(baselines::noise(SMALL_FILE_BYTES));
     // Replacing costs more than before, because the new file keeps the attributes of the old one.
     for (name, replaces) in
         [("Gfs: write new files of 12 KiB", false), ("Gfs: replace files of 12 KiB", true)]
@@ -93,7 +93,7 @@ async fn small_files(bench: &Bench, client: &Client, table: &mut Table) -> Resul
 }
 
 async fn records(bench: &Bench, client: &Client, table: &mut Table) -> Result<()> {
-    let record = Bytes::from(limit::noise(RECORD_BYTES));
+    let record = Bytes::from(baselines::noise(RECORD_BYTES));
     let file = client.create("/bench/sdk/records", 3).await?;
     let log = client.fs().log("/bench/sdk/log").replication(3).await?;
     // The first record creates the chunk and its lease, which are not measured.

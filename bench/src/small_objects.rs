@@ -10,10 +10,10 @@ use gfs_tests::{Cluster, Role};
 use tokio::sync::Mutex;
 
 use crate::machine::Processors;
-use crate::measure::{Rate, closed_loop, in_turns, median};
 use crate::s3::{Endpoint, start_gateway};
 use crate::table::{Round, Table};
-use crate::{Bench, limit, rivals};
+use crate::timing::{Rate, closed_loop, in_turns, median};
+use crate::{Bench, baselines, rivals};
 
 const SIZES_KIB: [usize; 2] = [4, 64];
 const CLIENTS: [usize; 2] = [1, 32];
@@ -108,7 +108,7 @@ impl Contender {
         for _ in 0..clients {
             connections.push(Arc::new(Mutex::new(self.endpoint.connect().await?)));
         }
-        let content: Arc<[u8]> = limit::noise(bytes).into();
+        let content: Arc<[u8]> = baselines::noise(bytes).into();
         let stored = AtomicU64::new(0);
         let puts = closed_loop(clients, duration, |client, _| {
             let name = format!("{prefix}-{}", stored.fetch_add(1, Ordering::Relaxed));

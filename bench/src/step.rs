@@ -3,9 +3,9 @@
 use anyhow::Result;
 use gfs_tests::Cluster;
 
-use crate::measure::Calls;
 use crate::table::Table;
-use crate::{Arguments, Bench, Workload, append, metadata, mount, objects, sdk, stream};
+use crate::timing::Calls;
+use crate::{Arguments, Bench, Workload, append, large_objects, metadata, mount, sdk, stream};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
@@ -70,7 +70,7 @@ impl Step {
             (Self::Append { appenders, files }, _) => append::run(bench, appenders, files, table).await,
             (Self::Metadata { callers }, _) => metadata::run(bench, callers, table, wanted).await,
             (Self::Sdk, _) => sdk::run(bench, table).await,
-            (Self::Objects { streams }, _) => objects::run(bench, streams, table).await,
+            (Self::Objects { streams }, _) => large_objects::run(bench, streams, table).await,
             (Self::Mount, Some(cluster)) => mount::run(bench, cluster, round, table).await,
             (Self::Mount, None) => Ok(()),
         }

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use gfs_client::Client;
 
 use crate::table::Table;
-use crate::{Bench, Workload, limit};
+use crate::{Bench, Workload, baselines};
 
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -21,7 +21,8 @@ pub(crate) async fn write_and_read(
     let client = bench.client().await?;
     client.mkdir_all("/bench/stream").await?;
     if is_wanted(Workload::Write) {
-        let bare = bench.limit(async { limit::three_files(&bench.directory, bench.stream_bytes) }).await?;
+        let bare =
+            bench.limit(async { baselines::three_files(&bench.directory, bench.stream_bytes) }).await?;
         let round = bench.throughput(bare, write(&client, streams, each)).await?;
         let name = format!("write, {streams} stream{}, synced at the end", plural(streams));
         table.add(name, "GB/s", "3 files at once, page cache, fdatasync", round);
@@ -30,7 +31,7 @@ pub(crate) async fn write_and_read(
     }
     if is_wanted(Workload::Read) {
         let bare =
-            bench.limit(async { limit::sendfile(&bench.directory, bench.stream_bytes, streams) }).await?;
+            bench.limit(async { baselines::sendfile(&bench.directory, bench.stream_bytes, streams) }).await?;
         let round = bench.throughput(bare, read(&client, streams, each)).await?;
         let name = format!("read, {streams} stream{}, cached", plural(streams));
         table.add(name, "GB/s", "sendfile over loopback, unchecked", round);
@@ -40,7 +41,7 @@ pub(crate) async fn write_and_read(
 }
 
 pub(crate) async fn write(client: &Client, streams: usize, each: u64) -> Result<f64> {
-    let data = limit::noise(PIECE_BYTES);
+    let data = baselines::noise(PIECE_BYTES);
     let started = Instant::now();
     let writes = (0..streams).map(|stream| {
         let client = client.clone();
@@ -57,7 +58,7 @@ pub(crate) async fn write(client: &Client, streams: usize, each: u64) -> Result<
     for write in futures::future::try_join_all(writes).await? {
         write?;
     }
-    Ok(limit::gigabytes(each * streams as u64, started.elapsed()))
+    Ok(baselines::gigabytes(each * streams as u64, started.elapsed()))
 }
 
 pub(crate) async fn read(client: &Client, streams: usize, each: u64) -> Result<f64> {
@@ -77,7 +78,7 @@ pub(crate) async fn read(client: &Client, streams: usize, each: u64) -> Result<f
     for read in futures::future::try_join_all(reads).await? {
         read?;
     }
-    Ok(limit::gigabytes(each * streams as u64, started.elapsed()))
+    Ok(baselines::gigabytes(each * streams as u64, started.elapsed()))
 }
 
 fn path(stream: usize) -> String {

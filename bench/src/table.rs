@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::measure::{median, range_of_median};
+use crate::timing::{median, range_of_median};
 
 /// All rows, in the order of their first measurement.
 #[derive(Default)]

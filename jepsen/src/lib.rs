@@ -6,31 +6,31 @@
 
 #![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
 
+mod bit_rot;
 mod check;
 mod converge;
 mod doors;
 mod export;
-mod flaky;
+mod fail_point_sweep;
+mod flaky_network;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-mod grow;
 mod history;
 mod hosts;
-mod inside;
+mod injected_faults;
 mod ledger;
 mod matrix;
-mod measure;
+mod measure_failover;
+mod measure_growth;
+mod measure_repair;
+mod measure_stop;
 mod nemesis;
 mod outcome;
-mod power;
+mod power_cuts;
 mod recorder;
-mod repair;
 mod report;
 mod restore;
-mod rot;
 mod runner;
-mod stop;
-mod sweep;
 mod timeline;
 mod units;
 mod verdict;
@@ -39,24 +39,24 @@ mod workload;
 // With these functions the simulation deletes the directories that killed simulations have left.
 pub use gfs_tests::{name_of_this_process, remove_leftovers};
 
+pub use bit_rot::{RotReport, rot};
 pub use check::lease::check as check_leases;
 pub use export::{Format, export};
-pub use grow::{Grown, grow};
+pub use fail_point_sweep::{ACTIONS, Cell, Sweep, sweep};
 pub use history::{Event, Operation, pair_up};
 pub use hosts::{Placement, Site};
 pub use ledger::{Ledger, Sum, tally};
 pub use matrix::{Mixes, Strikes, cells, mixes};
-pub use measure::{Loss, Measured, Subject, WaitLimits, measure};
+pub use measure_failover::{Loss, Measured, Subject, WaitLimits, measure};
+pub use measure_growth::{Grown, grow};
+pub use measure_repair::{RepairPlan, Repaired, repair};
+pub use measure_stop::{Stalls, StopPlan, stop};
 pub use nemesis::{FAULTS, Fault, Needs};
 pub use outcome::{Outcome, Refusal};
-pub use power::{PowerReport, Promise, power};
-pub use repair::{RepairPlan, Repaired, repair};
+pub use power_cuts::{PowerReport, Promise, power};
 pub use report::report;
 pub use restore::{RestoreReport, restore};
-pub use rot::{RotReport, rot};
 pub use runner::{Plan, check_file, run};
-pub use stop::{Stalls, StopPlan, stop};
-pub use sweep::{ACTIONS, Cell, Sweep, sweep};
 pub use units::parse_time;
 pub use verdict::{Validity, Verdict};
 pub use workload::{Load, Scene, WORKLOADS, Workload};

@@ -16,26 +16,26 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-#[cfg(not(feature = "faults"))]
-mod absent;
 #[cfg(feature = "faults")]
 mod clock;
-mod list;
-#[cfg(feature = "faults")]
-mod live;
-
 #[cfg(not(feature = "faults"))]
-pub use absent::{
+mod disabled;
+#[cfg(feature = "faults")]
+mod enabled;
+mod list;
+
+#[cfg(feature = "faults")]
+pub use clock::clock;
+#[cfg(not(feature = "faults"))]
+pub use disabled::{
     arm, arm_host, at, clear, clock, counts, reach, set_simulation_hooks, start, try_at, try_reach,
     tunable_value,
 };
 #[cfg(feature = "faults")]
-pub use clock::clock;
-pub use list::{POINTS, Point};
-#[cfg(feature = "faults")]
-pub use live::{
+pub use enabled::{
     arm, arm_host, at, clear, counts, reach, set_simulation_hooks, start, try_at, try_reach, tunable_value,
 };
+pub use list::{POINTS, Point};
 
 /// Whether this build has fail points.
 pub const BUILT: bool = cfg!(feature = "faults");

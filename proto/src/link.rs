@@ -3,11 +3,11 @@
 //! Each peer has one connection for small frames and up to [`BULK_LINKS_MAX`] for large ones, so that a small frame
 //! never waits behind a large one. Failed and idle connections are dropped; the next call opens a new one.
 
+mod byte_counter;
 mod calls;
 mod connection;
 mod forward;
 mod greeting;
-mod moving;
 
 #[cfg(test)]
 mod tests;

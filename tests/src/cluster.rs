@@ -1,9 +1,9 @@
 //! A cluster of real processes in a temporary directory. All run on this host, or each on a host of its own.
 
-mod change;
 mod closed;
 mod disk;
-mod ends;
+mod exits;
+mod membership;
 mod upgrade;
 
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 
 use super::namespace::{Op, judge_text};
-use super::tree::{Call, Entry};
+use super::namespace_model::{Call, Entry};
 use crate::outcome::Outcome;
 use crate::verdict::Verdict;
 
@@ -80,7 +80,7 @@ fn is_move(operation: &Op) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::tree::Reply;
+    use crate::check::namespace_model::Reply;
 
     /// Judges an audit that found these tokens in the two directories.
     fn audit(left: &[usize], right: &[usize]) -> Verdict {

@@ -1,12 +1,12 @@
 //! Judges small files that clients store, rename, link and remove through the SDK, often with a condition (promises
-//! P1, P3). The SDK tells no log index, so a search (`wgl`) must find an order for the operations of each directory.
+//! P1, P3). The SDK tells no log index, so a search (`linearizability`) must find an order for the operations of each directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use super::wgl::{Item, Judgement, Limits, Model, Response, Step, search};
+use super::linearizability::{Item, Judgement, Limits, Model, Response, Step, search};
 use super::{History, count, doubt_without, read};
 use crate::history::Operation;
 use crate::outcome::{Outcome, Refusal};

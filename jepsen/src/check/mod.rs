@@ -7,13 +7,13 @@ pub(crate) mod doors;
 pub(crate) mod files;
 pub(crate) mod lease;
 pub(crate) mod lengths;
+mod linearizability;
 pub(crate) mod namespace;
-mod second;
+pub(crate) mod namespace_model;
+mod namespace_search;
 pub(crate) mod shadow;
 pub(crate) mod snapshot;
 pub(crate) mod trash;
-pub(crate) mod tree;
-mod wgl;
 
 use anyhow::Result;
 use serde::de::DeserializeOwned;

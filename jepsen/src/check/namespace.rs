@@ -9,14 +9,14 @@
 //! - A mutation of unknown outcome is applied only if the replay can't continue otherwise. Few mutations are
 //!   of this kind, because clients repeat a mutation under its request id until a master answers.
 //!
-//! The module `second` decides the cases that stay in doubt.
+//! The module `namespace_search` decides the cases that stay in doubt.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
 
-use super::tree::{Call, Reply, Tree};
-use super::{History, count, doubt_without, read, second};
+use super::namespace_model::{Call, Reply, Tree};
+use super::{History, count, doubt_without, namespace_search, read};
 use crate::history::Operation;
 use crate::outcome::Outcome;
 use crate::verdict::Verdict;
@@ -66,7 +66,7 @@ pub(super) fn judge_text(text: &str, verdict: &mut Verdict) -> Result<Vec<Op>> {
 /// Judges namespace operations.
 fn judge(operations: &[Op], verdict: &mut Verdict) {
     replay_all(operations, verdict);
-    second::opinion(operations, verdict);
+    namespace_search::opinion(operations, verdict);
 }
 
 /// The main check: replays all operations by log index.
@@ -313,11 +313,12 @@ impl<'a> Replay<'a, '_> {
     /// Reports a contradiction as a finding, or as a doubt if a change of unknown outcome in the same tree
     /// may explain it.
     fn complain(&mut self, operation: &Op, what: String) {
-        let ours = second::tops(&operation.call);
+        let ours = namespace_search::tops(&operation.call);
         let returned = operation.returned_at_ns.unwrap_or(u64::MAX);
         let doubtful = self.doubtful.iter().any(|unknown| {
             unknown.called_at_ns < returned
-                && (second::tops(&unknown.call).iter().any(|top| ours.contains(top)) || ours.contains(&""))
+                && (namespace_search::tops(&unknown.call).iter().any(|top| ours.contains(top))
+                    || ours.contains(&""))
         });
         if doubtful { self.verdict.doubt(what) } else { self.verdict.finding(what) }
     }
@@ -351,7 +352,7 @@ mod tests {
     use gfs_proto::Error;
 
     use super::*;
-    use crate::check::tree::{Entry, Stale};
+    use crate::check::namespace_model::{Entry, Stale};
     use crate::verdict::Validity;
 
     /// Judges lines of `CALLED RETURNED CALL -> ANSWER`. An answer is `REV [ID]`, `?` for an unknown outcome,

@@ -50,7 +50,7 @@ fn check_answers(operations: &[Op], verdict: &mut Verdict) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::tree::{Call, Reply, Stale};
+    use crate::check::namespace_model::{Call, Reply, Stale};
 
     /// Whether the verdict is good, given the number of lookups and answers of each shadow.
     fn judge(shadows: &[(u32, u64, u64)]) -> bool {

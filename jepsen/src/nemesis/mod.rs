@@ -27,7 +27,7 @@ use rand::seq::IndexedRandom;
 use tokio::runtime::Handle;
 
 use crate::hosts::Network;
-use crate::inside::Inside;
+use crate::injected_faults::Inside;
 use crate::recorder::Recorder;
 
 pub(crate) use fault_counts::{FaultCounts, STRUCK};

@@ -13,7 +13,7 @@ use super::namespace::read_trees;
 use super::raw_client::{RawClient, make_root};
 use super::{Minimum, Scene, Workload};
 use crate::check::bank::{SIDES, TOKENS, check};
-use crate::check::tree::Call;
+use crate::check::namespace_model::Call;
 use crate::outcome::Outcome;
 
 /// Directory of this workload.

@@ -15,7 +15,7 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use super::raw_client::{RawClient, Requests, make_root};
 use super::{LAST_PATIENCE, Minimum, Scene, Workload, demand};
 use crate::check::namespace::check;
-use crate::check::tree::{Call, Reply};
+use crate::check::namespace_model::{Call, Reply};
 use crate::outcome::Outcome;
 use crate::recorder::Process;
 

@@ -11,7 +11,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{LAST_PATIENCE, PATIENCE, Scene};
-use crate::check::tree::{Call, Entry, Reply};
+use crate::check::namespace_model::{Call, Entry, Reply};
 use crate::outcome::Outcome;
 
 /// Page size of a listing: larger than any directory of the workloads.

@@ -15,8 +15,8 @@ use rand::seq::IndexedRandom;
 
 use super::raw_client::{self, RawClient, make_root};
 use super::{Minimum, Scene, Workload, namespace};
+use crate::check::namespace_model::{Call, Reply, Stale};
 use crate::check::shadow::check;
-use crate::check::tree::{Call, Reply, Stale};
 use crate::outcome::Outcome;
 
 /// Directory of this workload.

@@ -4,11 +4,11 @@
 //! resolves the credential to a [`Caller`] again, and asks the [`table`] whether this caller may make the call.
 
 pub mod certificate;
-mod certify;
+mod enrollment;
 mod gate;
 mod host_names;
-mod layer;
 pub mod pass;
+mod request_check;
 mod saved;
 mod secret;
 mod secret_text;
@@ -28,10 +28,10 @@ use ring::{digest, hmac};
 use crate::id::{ServerId, Uuid};
 use crate::{Error, pb};
 
-pub use certify::{Applicant, InvitationSource, enroll, renew};
+pub use enrollment::{Applicant, InvitationSource, enroll, renew};
 pub use gate::{Gate, PassCheck, Policy};
 pub use host_names::parse_https_names;
-pub use layer::{
+pub use request_check::{
     Authenticator, Call, CallNotes, CheckedRoutes, Lookup, Subject, current_call, with_access_check,
     with_call_notes, with_own_notes,
 };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::live::{POLL, apply_file_on_change};
+use super::enabled::{POLL, apply_file_on_change};
 use crate::time::{Clock, Moment, SystemClock, UnixMs};
 use crate::{Error, Result};
 

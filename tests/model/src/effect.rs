@@ -1,7 +1,7 @@
 //! How the larger steps of `step.rs` change the state.
 
+use crate::chunk_content::{DRAFT, bit, has, length, prefix};
 use crate::config::{Config, bug, variant};
-use crate::log::{DRAFT, bit, has, length, prefix};
 use crate::state::{Draft, Grant, Role, SERVERS, Server, State, VERSIONS};
 
 pub(crate) fn fence_runs_out(t: &mut State, i: usize) {

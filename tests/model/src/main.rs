@@ -39,11 +39,11 @@
     reason = "the program prints its results, and its numbers have only a few bits"
 )]
 
+mod chunk_content;
 mod claims;
 mod config;
 mod effect;
 mod fence;
-mod log;
 mod search;
 mod small;
 mod state;

@@ -3,8 +3,8 @@
 
 use std::time::Instant;
 
+use crate::chunk_content::{Log, SEAL, length, record};
 use crate::config::{Config, bug};
-use crate::log::{Log, SEAL, length, record};
 use crate::state::{Role, State};
 use crate::step::{Action, Step, steps};
 

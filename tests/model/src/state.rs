@@ -1,7 +1,7 @@
 //! The state of the model: the master log, the leader's soft state, the chunkservers, the messages under way.
 
+use crate::chunk_content::{Log, SEAL, compatible, has, is_prefix, length, position, prefix, record};
 use crate::config::{Config, bug};
-use crate::log::{Log, SEAL, compatible, has, is_prefix, length, position, prefix, record};
 
 /// Number of chunkservers in the model.
 pub(crate) const SERVERS: usize = 3;

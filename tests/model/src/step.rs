@@ -1,8 +1,8 @@
 //! The steps of the protocol: every action that may happen next, with its guards.
 
+use crate::chunk_content::{DRAFT, Log, SEAL, bit, has, length, position, prefix, push};
 use crate::config::{Config, bug, variant};
 use crate::effect::fence_runs_out;
-use crate::log::{DRAFT, Log, SEAL, bit, has, length, position, prefix, push};
 use crate::state::{Grant, Role, SERVERS, Server, State, VERSIONS, Verdict, forward_at, forward_bit};
 
 #[rustfmt::skip]

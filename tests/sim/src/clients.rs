@@ -14,10 +14,10 @@ use gfs_proto::Environment;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::fail_points;
 use crate::hosts::Servers;
 use crate::leases::Leases;
 use crate::plan::Plan;
-use crate::points;
 
 /// Workloads that always run, in addition to one that the seed may choose.
 const NAMES: [&str; 5] = ["append", "cells", "namespace", "files", "bank"];
@@ -112,7 +112,7 @@ impl Stage {
 
     /// Runs the clients of one host: those whose number is `host` modulo `hosts`.
     pub(crate) async fn client_host(self: Rc<Self>, host: u64, hosts: u64, clients: u64) {
-        points::begin(points::CLIENTS + host, None);
+        fail_points::begin(fail_points::CLIENTS + host, None);
         self.clients_at_work.set(self.clients_at_work.get() + 1);
         self.wait_for(Phase::Rage).await;
         let mut tasks = JoinSet::new();

@@ -19,9 +19,9 @@ use gfs_proto::{Environment, Error};
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
-use crate::doors::{self, Knobs};
+use crate::environment::{self, Knobs};
+use crate::fail_points;
 use crate::plan::Plan;
-use crate::points;
 
 /// The ports of a master. If masters move in a run, they use the next one after each crash.
 const MASTER_PORTS: [u16; 2] = [7000, 7001];
@@ -128,7 +128,7 @@ impl Servers {
 impl Server {
     /// Runs the server until it ends by itself or its host crashes.
     pub(crate) async fn run(self: Rc<Self>, servers: Servers) {
-        points::begin(self.number, Some(self.clone()));
+        fail_points::begin(self.number, Some(self.clone()));
         let ended = match self.role {
             Role::Master | Role::Shadow => self.run_master(&servers).await,
             Role::Chunkserver => self.run_chunkserver(&servers).await,
@@ -139,7 +139,7 @@ impl Server {
 
     fn environment(&self, plan: &Plan) -> Environment {
         let seed = plan.seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ (self.number << 32) ^ self.life.get();
-        doors::environment(seed, plan.rate_ppm(self.number), plan.disk, &self.knobs)
+        environment::environment(seed, plan.rate_ppm(self.number), plan.disk, &self.knobs)
     }
 
     fn life_directory(&self) -> PathBuf {

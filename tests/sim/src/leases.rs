@@ -12,7 +12,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::Context;
 
-use crate::points;
+use crate::fail_points;
 
 /// The log target of the traces, and that of the line that a starting server writes.
 const LEASE: &str = "gfs::lease";
@@ -50,7 +50,7 @@ impl Leases {
 impl<S: Subscriber> Layer<S> for Leases {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         // A host that died at a fail point still runs, but without effect.
-        let Some(server) = points::living_server() else { return };
+        let Some(server) = fail_points::living_server() else { return };
         let mut line = Line::default();
         event.record(&mut line);
         let mut logs = self.0.lock();

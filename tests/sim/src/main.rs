@@ -2,15 +2,15 @@
 //! disks are simulated, and everything that happens follows from one seed.
 
 mod clients;
-mod doors;
+mod environment;
+mod fail_points;
 mod hosts;
+mod invariants;
 mod leases;
+mod many_seeds;
 mod nemesis;
 mod plan;
-mod points;
-mod probe;
 mod run;
-mod sweep;
 mod trace;
 
 use std::io::Write;
@@ -22,8 +22,8 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use gfs_jepsen::parse_time;
 
+use crate::many_seeds::Sweep;
 use crate::plan::Plan;
-use crate::sweep::Sweep;
 
 #[derive(Parser)]
 #[command(about = "Simulates a whole gfs cluster in one process, under a seed.")]
@@ -55,7 +55,7 @@ enum Command {
     /// Run many seeds, each in its own process.
     Sweep {
         /// Range of seeds, without its end: 0..100.
-        #[arg(long, value_parser = sweep::parse_seeds)]
+        #[arg(long, value_parser = many_seeds::parse_seeds)]
         seeds: std::ops::Range<u64>,
         /// Simulated time of each seed, as for run.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
@@ -89,9 +89,9 @@ fn main() -> Result<ExitCode> {
             run_one(&Plan::draw(seed, time), keep, &trace, json)?
         }
         Command::Sweep { seeds, time, jobs, real_time, twice, record } => {
-            sweep::sweep(seeds, &Sweep { time, jobs: jobs.max(1), real_time, twice, record })?
+            many_seeds::sweep(seeds, &Sweep { time, jobs: jobs.max(1), real_time, twice, record })?
         }
-        Command::Sum { records } => sweep::add_up(&records)?,
+        Command::Sum { records } => many_seeds::add_up(&records)?,
     };
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

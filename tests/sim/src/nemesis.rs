@@ -21,10 +21,10 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use crate::clients::Phase;
-use crate::doors;
+use crate::environment;
+use crate::fail_points::Points;
 use crate::hosts::{DISK_BYTES, Role, Server, Servers};
 use crate::plan::Plan;
-use crate::points::Points;
 use crate::trace::Trace;
 
 /// Maximum number of chunks to examine in the search for a chunk with replicas on three running servers.
@@ -281,7 +281,7 @@ impl Nemesis {
                 for (index, a) in self.hosts.iter().enumerate() {
                     for b in &self.hosts[index + 1..] {
                         if self.lossy {
-                            doors::reset_between(sim.lookup(a.as_str()), sim.lookup(b.as_str()));
+                            environment::reset_between(sim.lookup(a.as_str()), sim.lookup(b.as_str()));
                         }
                         sim.release(a.as_str(), b.as_str());
                         sim.repair(a.as_str(), b.as_str());

@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use turmoil::{Builder, Sim};
 
 use crate::clients::{Phase, Stage, verdicts};
-use crate::doors;
+use crate::environment;
+use crate::fail_points;
 use crate::hosts::Servers;
+use crate::invariants::Probe;
 use crate::leases::Leases;
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
-use crate::points;
-use crate::probe::Probe;
 use crate::trace::{Trace, panics};
 
 /// How often all states are checked.
@@ -109,13 +109,13 @@ fn run_here(plan: Plan, directory: &Path, trace: &Trace, leases: &Leases) -> Res
     let started = uptime_ms();
     let plan = Rc::new(plan);
     trace.note(&format!("{plan:?}"));
-    points::simulate();
+    fail_points::simulate();
     let data = data_directory(directory)?;
     let mut run = prepare(&plan, data.path(), directory, trace)?;
     let broken = run.go().err().map(|error| format!("the simulation failed: {error:#}"));
     let report = run.report(trace, leases);
     drop(run);
-    points::end();
+    fail_points::end();
     let mut report = report?;
     if let Some(broken) = broken {
         report.findings.push(broken);
@@ -163,7 +163,7 @@ fn prepare<'a>(plan: &Rc<Plan>, data: &Path, directory: &Path, trace: &Trace) ->
         });
     }
     let masters = servers.masters();
-    let client = doors::environment(plan.seed ^ 0xC11E, 0, plan.disk, &Default::default());
+    let client = environment::environment(plan.seed ^ 0xC11E, 0, plan.disk, &Default::default());
     let stage = Stage::new(&client, &masters, directory, plan)?;
     let hosts = plan.client_hosts as u64;
     let mut names = Vec::new();

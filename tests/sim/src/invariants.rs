@@ -11,7 +11,7 @@ use gfs_master::state::{Table, View, invariant};
 use gfs_proto::id::ChunkVersion;
 use gfs_proto::time::UnixMs;
 
-use crate::doors::EPOCH_MS;
+use crate::environment::EPOCH_MS;
 use crate::hosts::{Role, Servers};
 
 /// Largest difference between a master's clock and the common time of the masters (decision 0023), plus a

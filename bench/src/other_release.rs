@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use gfs_tests::{Cluster, gfs_binary};
 
-use crate::measure::{TURN, count_turns_for, in_turns};
 use crate::step::Step;
 use crate::table::{Round, Table};
-use crate::{Arguments, Bench, Workload, announce_round, names, small};
+use crate::timing::{TURN, count_turns_for, in_turns};
+use crate::{Arguments, Bench, Workload, announce_round, many_files, small_files};
 
 const OTHER: &str = "the other program";
 /// Both programs get new clusters after this many rounds, so that one lucky cluster doesn't decide the result.
@@ -37,12 +37,12 @@ pub(crate) async fn run(arguments: &Arguments, other: &Path, table: &mut Table) 
     }
     if arguments.wants(Workload::Small) {
         for round in 0..rounds {
-            small::run_beside(&programs[1], OTHER, round, table).await?;
+            small_files::run_beside(&programs[1], OTHER, round, table).await?;
         }
     }
     if arguments.wants(Workload::Names) {
         let turns = rounds * count_turns_for(arguments.duration());
-        names::run_beside(&programs[1], OTHER, arguments.files, turns, table).await?;
+        many_files::run_beside(&programs[1], OTHER, arguments.files, turns, table).await?;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, RngCore, SeedableRng};
 
-use crate::measure::middle_and_longest;
+use crate::measure_failover::middle_and_longest;
 use crate::nemesis::{Corruption, Fate, chunk_file};
 use crate::runner::wait_until_whole;
 

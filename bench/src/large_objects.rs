@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::s3::{BUCKET, start_gateway};
 use crate::table::{Round, Table};
-use crate::{Bench, limit};
+use crate::{Bench, baselines};
 
 const OBJECT_BYTES: u64 = 64 << 20;
 const PIECE_BYTES: usize = 1 << 20;
@@ -20,7 +20,7 @@ pub(crate) async fn run(bench: &Bench, streams: u64, table: &mut Table) -> Resul
     let (_process, gateway) = start_gateway(bench).await?;
     let client = bench.client().await?;
     client.mkdir_all(&format!("/{BUCKET}")).await?;
-    let data = Bytes::from(limit::noise(PIECE_BYTES));
+    let data = Bytes::from(baselines::noise(PIECE_BYTES));
 
     let sdk_write =
         bench.limit(in_streams(streams, count, |object| write(client.clone(), object, data.clone()))).await?;
@@ -69,7 +69,7 @@ where
     while let Some(done) = running.join_next().await {
         done??;
     }
-    Ok(limit::gigabytes(count * OBJECT_BYTES, started.elapsed()))
+    Ok(baselines::gigabytes(count * OBJECT_BYTES, started.elapsed()))
 }
 
 async fn write(client: Client, object: u64, data: Bytes) -> Result<()> {

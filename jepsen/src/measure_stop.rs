@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use gfs_client::Client;
 use gfs_tests::{Cluster, Shape};
 
-use crate::measure::middle_and_longest;
+use crate::measure_failover::middle_and_longest;
 use crate::units::parse_time;
 
 /// How long clients work before the server is stopped, and after it has ended.

@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::check::namespace::replay_all;
-use crate::check::tree::Entry;
+use crate::check::namespace_model::Entry;
 use crate::verdict::Validity;
 
 /// A correct cluster and its clients.

@@ -9,9 +9,9 @@ use gfs_client::Client;
 use gfs_tests::{Cluster, Shape, gfs_binary};
 
 use crate::machine::Processors;
-use crate::measure::{Rate, TURN, closed_loop, in_turns};
 use crate::metadata::CLIENTS_MAX;
 use crate::table::{Round, Table};
+use crate::timing::{Rate, TURN, closed_loop, in_turns};
 
 const CALLERS: usize = 64;
 /// Number of tasks that create files in parallel. With many tasks, the master commits many files at a time.

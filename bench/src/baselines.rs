@@ -15,7 +15,7 @@ use gfs_proto::net::{Net, TcpNet, channel};
 use gfs_proto::pb;
 use gfs_proto::pb::master_client::MasterClient;
 
-use crate::measure::{Rate, closed_loop};
+use crate::timing::{Rate, closed_loop};
 
 const PIECE_BYTES: usize = 1 << 20;
 /// Number of replicas. In a benchmark all of them are on this disk.

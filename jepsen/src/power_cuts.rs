@@ -23,7 +23,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 
-use crate::measure::middle_and_longest;
+use crate::measure_failover::middle_and_longest;
 use judge::Kept;
 use load::Answers;
 

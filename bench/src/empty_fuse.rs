@@ -12,7 +12,7 @@ use fuser::{
     OpenFlags, ReplyAttr, ReplyData, ReplyEntry, Request, spawn_mount,
 };
 
-use crate::limit::noise;
+use crate::baselines::noise;
 
 const FILE: INodeNo = INodeNo(2);
 const REQUEST_BYTES: u32 = 1 << 20;

@@ -8,8 +8,8 @@ use gfs_tests::{Cluster, OldProgram, Shape, gfs_binary, write_noise};
 use tempfile::TempDir;
 
 use crate::machine::{Processors, used_by_ended_children};
-use crate::measure::in_turns;
 use crate::table::{Round, Table};
+use crate::timing::in_turns;
 use crate::{processes, run_command};
 
 pub(crate) const FILES: u64 = 5000;

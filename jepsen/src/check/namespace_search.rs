@@ -1,4 +1,4 @@
-//! Judges namespace histories a second time by search (`wgl`). The search trusts no log index, so it also
+//! Judges namespace histories a second time by search (`linearizability`). The search trusts no log index, so it also
 //! detects replies with a wrong log index. It tries all possibilities of unknown outcomes.
 //!
 //! Each tree below the root is judged separately, because operations in one tree don't affect another tree.
@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use super::linearizability::{Item, Judgement, Limits, Model, Response, Step, search};
 use super::namespace::Op;
-use super::tree::{Call, Reply, Tree};
-use super::wgl::{Item, Judgement, Limits, Model, Response, Step, search};
+use super::namespace_model::{Call, Reply, Tree};
 use crate::outcome::Outcome;
 use crate::verdict::Verdict;
 

@@ -9,10 +9,10 @@ use gfs_client::Client;
 use gfs_tests::{Cluster, Shape, eventually};
 
 use crate::machine::used_by_ended_children;
-use crate::measure::{Rate, TURN, closed_loop, count_turns_for, in_turns, median, range_of_median, rate};
 use crate::s3::START_PATIENCE;
 use crate::table::{Round, Table};
-use crate::{Arguments, Bench, announce_round, limit, run_command, stream};
+use crate::timing::{Rate, TURN, closed_loop, count_turns_for, in_turns, median, range_of_median, rate};
+use crate::{Arguments, Bench, announce_round, baselines, run_command, stream};
 
 const RECORD_BYTES: usize = 4096;
 const SMALL_FILE_BYTES: usize = 12 << 10;
@@ -159,7 +159,7 @@ impl Contender {
 
     async fn create_files(&self) -> Result<()> {
         self.client.mkdir_all("/bench/stream").await?;
-        self.client.fs().write("/bench/pieces", Bytes::from(limit::noise(READ_FILE_BYTES))).await?;
+        self.client.fs().write("/bench/pieces", Bytes::from(baselines::noise(READ_FILE_BYTES))).await?;
         self.client.fs().create("/bench/records").await?;
         Ok(())
     }
@@ -185,7 +185,7 @@ impl Contender {
                 let file = fs.open("/bench/records").await?;
                 // The first record gets the chunk and its lease, which is not measured.
                 file.append("first").await?;
-                let record = Bytes::from(limit::noise(RECORD_BYTES));
+                let record = Bytes::from(baselines::noise(RECORD_BYTES));
                 let appends = closed_loop(TASKS, bench.duration, |_, _| {
                     let (file, record) = (file.clone(), record.clone());
                     async move { Ok(file.append(record).await.map(drop)?) }
@@ -193,7 +193,7 @@ impl Contender {
                 bench.operations(0.0, appends).await
             }
             Work::SmallFiles => {
-                let content = Bytes::from(limit::noise(SMALL_FILE_BYTES));
+                let content = Bytes::from(baselines::noise(SMALL_FILE_BYTES));
                 let writes = closed_loop(TASKS, bench.duration, |task, count| {
                     let write = fs.write(format!("/bench/small-{turn}-{task}-{count}"), &content);
                     async move { Ok(write.await.map(drop)?) }
