@@ -3,6 +3,7 @@
 
 pub mod access;
 mod buffer;
+mod credential;
 pub mod error;
 pub mod fault;
 pub mod files;
@@ -12,6 +13,7 @@ pub mod fuzz;
 pub mod id;
 pub mod leader;
 pub mod link;
+mod method;
 pub mod monitor;
 pub mod net;
 pub mod outcome;

@@ -22,7 +22,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tower::Service;
 
-use crate::access::table::Method;
+use crate::method::Method;
 use crate::time::Clock;
 
 /// Returns all recorded values as text.

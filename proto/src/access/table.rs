@@ -3,7 +3,7 @@
 use super::{Caller, Mode, Role, UserKind, closed_error};
 use crate::{Error, Result};
 
-include!(concat!(env!("OUT_DIR"), "/methods.rs"));
+pub use crate::method::Method;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Allowed {

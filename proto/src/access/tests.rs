@@ -7,6 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::certificate::{Authority, PrivateKey, sign_chain};
 use super::*;
 use crate::Environment;
+use crate::id::Uuid;
 use crate::net::{Connection, Net, TcpNet};
 use crate::time::UnixMs;
 
