@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::Comparison;
-use gfs_client::fs::{File, Gfs, Kind};
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
 use gfs_tests::{Cluster, compare_states, eventually};
 
+use crate::all_files::{client, files};
 use crate::nemesis::{Corruption, Fate};
 use crate::verdict::Verdict;
 
@@ -136,28 +136,6 @@ async fn release_orphans(cluster: &Cluster, verdict: &mut Verdict) -> Result<()>
     if !orphans.is_empty() {
         verdict.note(format!("{} orphans released after a restart of all masters", orphans.len()));
         client.admin().release_orphans().await?;
-    }
-    Ok(())
-}
-
-async fn client(cluster: &Cluster) -> Result<Gfs> {
-    Ok(cluster.connect().patience(Duration::from_secs(20)).await?)
-}
-
-/// All files of the namespace.
-async fn files(client: &Gfs) -> Result<Vec<File>> {
-    let found = client.find("/").kind(Kind::File).await?;
-    found.iter().map(|found| Ok(client.file_from_attributes(&found.attributes)?)).collect()
-}
-
-/// Reads all files, as a user would.
-///
-/// # Errors
-/// A file can't be read.
-pub(crate) async fn read_files(cluster: &Cluster) -> Result<()> {
-    let client = client(cluster).await?;
-    for file in files(&client).await? {
-        file.read().await?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 
 #![allow(deprecated, reason = "these tests show that the older calls of the SDK still work")]
 
+mod all_files;
 mod bit_rot;
 mod check;
 mod converge;
@@ -44,14 +45,14 @@ pub use check::lease::check as check_leases;
 pub use export::{Format, export};
 pub use fail_point_sweep::{ACTIONS, Cell, Sweep, sweep};
 pub use history::{Event, Operation, pair_up};
-pub use hosts::{Placement, Site};
+pub use hosts::{Needs, Placement, Site};
 pub use ledger::{Ledger, Sum, tally};
 pub use matrix::{Mixes, Strikes, cells, mixes};
 pub use measure_failover::{Loss, Measured, Subject, WaitLimits, measure};
 pub use measure_growth::{Grown, grow};
 pub use measure_repair::{RepairPlan, Repaired, repair};
 pub use measure_stop::{Stalls, StopPlan, stop};
-pub use nemesis::{FAULTS, Fault, Needs};
+pub use nemesis::{FAULTS, Fault};
 pub use outcome::{Outcome, Refusal};
 pub use power_cuts::{PowerReport, Promise, power};
 pub use report::report;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 
-use crate::nemesis::{FAULTS, Needs, STRUCK};
+use crate::hosts::Needs;
+use crate::nemesis::{FAULTS, STRUCK};
 use crate::runner::Plan;
 use crate::verdict::Verdict;
 use crate::workload::WORKLOADS;

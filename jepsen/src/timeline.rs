@@ -9,7 +9,6 @@ use crate::history::{Event, Operation, pair_up};
 use crate::outcome::Outcome;
 use crate::recorder;
 use crate::verdict::Verdict;
-use crate::workload::Minimum;
 
 /// Time after a fault that still doesn't count as quiet, because elections and new grants take time.
 const AFTERMATH_NS: u64 = 3 * SECOND_NS;
@@ -113,6 +112,15 @@ impl Timeline {
         }
         seconds
     }
+}
+
+/// Minimum numbers of acknowledged operations per second.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Minimum {
+    /// Average over the whole run in operations per second, faults included.
+    pub(crate) all_per_second: u64,
+    /// Median over the seconds without a fault, in operations per second.
+    pub(crate) quiet_per_second: u64,
 }
 
 /// Reports a doubt if clients completed too few operations to prove anything. The robustness tests of etcd do

@@ -5,8 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::WRITES;
-
+/// Name of the counter of acknowledged writes and appends. If this counter isn't 0, the chunkservers' traces
+/// must contain mutations.
+pub(crate) const WRITES: &str = "writes";
 /// Maximum number of findings that a verdict lists; more are only counted.
 const FINDINGS_MAX: usize = 50;
 

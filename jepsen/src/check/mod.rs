@@ -1,4 +1,6 @@
 //! The checkers: pure functions from a history to a verdict.
+//!
+//! May use: `history`, `outcome`, `recorder`, `timeline`, `verdict`.
 
 pub(crate) mod append;
 pub(crate) mod bank;
@@ -21,7 +23,7 @@ use serde::de::DeserializeOwned;
 use crate::history::{Event, Operation, pair_up};
 use crate::outcome::Outcome;
 use crate::recorder;
-use crate::verdict::Verdict;
+use crate::verdict::{Verdict, WRITES};
 
 /// The doubt about an incomplete history.
 const TORN: &str = "the last line of the history is incomplete: the runner was killed";
@@ -93,10 +95,6 @@ fn count<'a, C: 'a, R: 'a>(
         }
     }
 }
-
-/// Name of the counter of acknowledged writes and appends. If this counter isn't 0, the chunkservers' traces
-/// must contain mutations.
-pub(crate) const WRITES: &str = "writes";
 
 /// Counts acknowledged writes and appends.
 fn count_writes<'a, C: 'a, R: 'a>(

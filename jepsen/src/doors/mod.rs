@@ -1,4 +1,6 @@
 //! Two mounts and an S3 gateway on the clients' host. All three show the same directory.
+//!
+//! May use: `check`, `hosts`, `outcome`, `verdict`.
 
 mod mount;
 mod s3;

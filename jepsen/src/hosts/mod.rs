@@ -4,8 +4,11 @@
 //! A host is a network namespace with one tun device, connected to a software switch that is a thread of this
 //! process ([`Network`]). The namespaces have no names in the file system: the kernel removes them when their
 //! last process ends, so nothing is left behind.
+//!
+//! May use: nothing beside it.
 
 mod namespace;
+mod needs;
 mod network;
 mod packet;
 mod switch;
@@ -18,8 +21,7 @@ use gfs_tests::{Disks, Hosts, Loopback, gfs_has_faults};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-use crate::nemesis::Needs;
-
+pub use needs::Needs;
 pub(crate) use network::Network;
 pub(crate) use switch::LinkFault;
 

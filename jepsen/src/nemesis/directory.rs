@@ -8,7 +8,7 @@ use rand::Rng;
 use rand::seq::{IteratorRandom, SliceRandom};
 
 use super::{Nemesis, WHOLE_PATIENCE};
-use crate::converge;
+use crate::all_files::read_files;
 
 /// How long a server stays away after it lost its directory.
 const AWAY_MS: std::ops::Range<u64> = 0..3000;
@@ -109,7 +109,7 @@ impl Nemesis<'_> {
         rebooted.iter().try_for_each(|name| self.cluster.kill(name))?;
         // Reads make the masters grant chunks to the remaining server. Some chunks may have to wait for the
         // other servers.
-        tokio::time::timeout(READING_PATIENCE, converge::read_files(self.cluster)).await.ok();
+        tokio::time::timeout(READING_PATIENCE, read_files(self.cluster)).await.ok();
         tokio::time::sleep(REBOOT).await;
         self.recorder.nemesis(&format!("kill -9 {last}, losing its directory; start the others"))?;
         self.cluster.kill(last)?;

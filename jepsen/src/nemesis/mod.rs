@@ -2,6 +2,8 @@
 //! in [`FAULTS`].
 //!
 //! Each group of related faults is a file with more functions of [`Nemesis`].
+//!
+//! May use: `all_files`, `hosts`, `injected_faults`, `recorder`.
 
 mod access;
 mod clock;
@@ -20,13 +22,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use gfs_tests::{Cluster, Disks, Role};
+use gfs_tests::{Cluster, Role};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::runtime::Handle;
 
-use crate::hosts::Network;
+use crate::hosts::{Needs, Network};
 use crate::injected_faults::Inside;
 use crate::recorder::Recorder;
 
@@ -83,37 +85,6 @@ const fn small_cluster_fault(name: &'static str, strike: Strike) -> Fault {
 
 const fn beyond_promise(fault: Fault) -> Fault {
     Fault { beyond_promise: true, ..fault }
-}
-
-/// What a kind of fault requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
-    /// Nothing special.
-    Nothing,
-    /// Servers on hosts of their own.
-    Network,
-    /// Servers with disks of their own.
-    Disks,
-    /// Servers built with the feature `faults`.
-    Inside,
-    /// A workload that writes to chunks.
-    Chunks,
-}
-
-impl Needs {
-    /// All requirements.
-    pub(crate) const ALL: [Self; 5] = [Self::Nothing, Self::Network, Self::Disks, Self::Inside, Self::Chunks];
-
-    /// Says which requirement is not met, and how to meet it.
-    pub(crate) fn missing(self) -> String {
-        match self {
-            Self::Nothing => String::new(),
-            Self::Network => "servers need hosts of their own (root, apt-get install iproute2, /dev/net/tun)".into(),
-            Self::Disks => Disks::obstacle().unwrap_or_else(|| "servers need disks of their own".into()),
-            Self::Inside => "servers must be built with the feature `faults` (`make faults` builds them; set GFS_BIN to their program)".into(),
-            Self::Chunks => "the workload writes to no chunks".into(),
-        }
-    }
 }
 
 /// Every fault.

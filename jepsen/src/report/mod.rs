@@ -1,4 +1,6 @@
 //! Writes `report.html`: a run on one page that needs only a browser.
+//!
+//! May use: `outcome`, `timeline`, `verdict`.
 
 mod chart;
 

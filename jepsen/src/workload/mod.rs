@@ -1,5 +1,7 @@
 //! The workloads, which define what clients do. Each workload has a file here, a checker, and a line in
 //! [`WORKLOADS`].
+//!
+//! May use: `check`, `doors`, `flaky_network`, `hosts`, `outcome`, `recorder`, `timeline`, `verdict`.
 
 pub(crate) mod append;
 mod bank;
@@ -33,9 +35,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::doors::Doors;
-use crate::nemesis::Needs;
+use crate::hosts::Needs;
 use crate::outcome::Outcome;
 use crate::recorder::Recorder;
+use crate::timeline::Minimum;
 use crate::verdict::Verdict;
 
 /// Timeout of a call: short enough that some outcomes stay unknown.
@@ -92,15 +95,6 @@ impl Workload {
         writes_chunks: true,
         uses_doors: false,
     };
-}
-
-/// Minimum numbers of acknowledged operations per second.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Minimum {
-    /// Average over the whole run in operations per second, faults included.
-    pub(crate) all_per_second: u64,
-    /// Median over the seconds without a fault, in operations per second.
-    pub(crate) quiet_per_second: u64,
 }
 
 /// Every workload.

@@ -1,0 +1,34 @@
+//! What faults require of the hosts, the servers and the workload.
+
+use gfs_tests::Disks;
+
+/// What a kind of fault requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// Nothing special.
+    Nothing,
+    /// Servers on hosts of their own.
+    Network,
+    /// Servers with disks of their own.
+    Disks,
+    /// Servers built with the feature `faults`.
+    Inside,
+    /// A workload that writes to chunks.
+    Chunks,
+}
+
+impl Needs {
+    /// All requirements.
+    pub(crate) const ALL: [Self; 5] = [Self::Nothing, Self::Network, Self::Disks, Self::Inside, Self::Chunks];
+
+    /// Says which requirement is not met, and how to meet it.
+    pub(crate) fn missing(self) -> String {
+        match self {
+            Self::Nothing => String::new(),
+            Self::Network => "servers need hosts of their own (root, apt-get install iproute2, /dev/net/tun)".into(),
+            Self::Disks => Disks::obstacle().unwrap_or_else(|| "servers need disks of their own".into()),
+            Self::Inside => "servers must be built with the feature `faults` (`make faults` builds them; set GFS_BIN to their program)".into(),
+            Self::Chunks => "the workload writes to no chunks".into(),
+        }
+    }
+}
