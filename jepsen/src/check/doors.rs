@@ -13,6 +13,7 @@ use anyhow::Result;
 use gfs_client::is_unfinished;
 use serde::{Deserialize, Serialize};
 
+use super::tagged_files::Reply;
 use super::{History, TORN, count, doubt_without, pair};
 use crate::history::{Event, Operation};
 use crate::outcome::{Outcome, Refusal};
@@ -73,15 +74,6 @@ pub(crate) enum Action {
     Take {
         job: String,
     },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Reply {
-    Done,
-    /// `None` if the bytes are not the whole content of any tag.
-    Tag(Option<u64>),
-    Names(Vec<String>),
 }
 
 type Op = Operation<Call, Reply>;

@@ -15,6 +15,7 @@ pub(crate) mod namespace_model;
 mod namespace_search;
 pub(crate) mod shadow;
 pub(crate) mod snapshot;
+pub(crate) mod tagged_files;
 pub(crate) mod trash;
 
 use anyhow::Result;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
+use super::tagged_files::Reply;
 use super::{History, TORN, clocks_until, count, count_writes, doubt_without, pair};
 use crate::history::Operation;
 use crate::outcome::{Outcome, Refusal};
@@ -41,15 +42,6 @@ pub(crate) enum Call {
     Read { path: String },
     /// The paths of all files, after all faults.
     Names,
-}
-
-/// Answers of the cluster. A read returns the tag, or `None` if the content is no tag.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Reply {
-    Done,
-    Tag(Option<u64>),
-    Names(Vec<String>),
 }
 
 /// The state of a path, as far as its client knows.

@@ -15,7 +15,8 @@ use gfs_tests::{Cluster, eventually};
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use crate::check::doors::{Action, Door, Reply};
+use crate::check::doors::{Action, Door};
+use crate::check::tagged_files::Reply;
 use crate::hosts::{CLIENTS, Site};
 use crate::outcome::Outcome;
 use crate::verdict::Verdict;

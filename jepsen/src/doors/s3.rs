@@ -9,7 +9,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{ROOT, content, tag_of};
-use crate::check::doors::{Action, Reply};
+use crate::check::doors::Action;
+use crate::check::tagged_files::Reply;
 use crate::outcome::{Outcome, Refusal};
 
 /// Validity of a signed URL.

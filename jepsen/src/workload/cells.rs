@@ -10,7 +10,10 @@ use gfs_proto::Environment;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, Workload, demand, layout, read_replica};
+use super::{
+    LAST_PATIENCE, LAYOUTS_MAX, Minimum, PATIENCE, Scene, TAGS_PER_CLIENT, Workload, demand, layout,
+    read_replica,
+};
 use crate::check::cells::{Call, HOLE, Reply, TORN, check};
 use crate::outcome::Outcome;
 
@@ -34,8 +37,6 @@ const WRITE_PERCENT: u32 = 50;
 /// write, and stops asking the old one. Only a client that never writes keeps asking a server that was
 /// excluded but doesn't know it yet.
 const ONE_READER_IN: u64 = 3;
-/// The first tag of a client is the client's number times this.
-const TAGS_PER_CLIENT: u64 = 1 << 32;
 /// Tag of the first write after the faults; lower than all tags of clients.
 const FIRST_LAST_TAG: u64 = 1;
 

@@ -10,8 +10,9 @@ use futures::future::{BoxFuture, try_join_all};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{AGAIN, LAST_PATIENCE, Minimum, Scene, Workload, demand};
-use crate::check::doors::{Action, Call, Door, JOBS, Reply, SHELF, TAKEN, check, is_temporary};
+use super::{AGAIN, LAST_PATIENCE, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand};
+use crate::check::doors::{Action, Call, Door, JOBS, SHELF, TAKEN, check, is_temporary};
+use crate::check::tagged_files::Reply;
 use crate::doors::ROOT;
 use crate::outcome::Outcome;
 use crate::recorder::Process;
@@ -30,8 +31,6 @@ const RUN_PLACES: u64 = 6;
 const PADDING: &str = "with-a-name-as-long-as-that-of-a-mail-or-a-photo";
 /// How many of the listed jobs a program tries to take.
 const TAKEN_MAX: usize = 3;
-/// The first tag of a client is the client's number, counted from one, times this.
-const TAGS_PER_CLIENT: u64 = 1 << 32;
 /// How often an operation is tried after the faults.
 const LAST_ATTEMPTS: u32 = 3;
 

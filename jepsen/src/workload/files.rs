@@ -14,7 +14,9 @@ use gfs_proto::Environment;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{AGAIN, LAST_PATIENCE, Minimum, Scene, Workload, demand, patiently, unavailable};
+use super::{
+    AGAIN, LAST_PATIENCE, Minimum, Scene, TAGS_PER_CLIENT, Workload, demand, patiently, unavailable,
+};
 use crate::check::files::{Action, Call, Expected, Reply, Seen, check};
 use crate::outcome::Outcome;
 
@@ -28,8 +30,6 @@ const ROUND_STEPS: u64 = 400;
 const BURST_FILES: u64 = 6;
 const BURST_PERCENT: u32 = 6;
 const LENGTHS: std::ops::Range<u64> = 8..3000;
-/// The first tag of a client is the client's number times this.
-const TAGS_PER_CLIENT: u64 = 1 << 32;
 /// Timeout of a call. It outlasts most faults, because each unknown outcome doubles the work of the search.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The content of a refused write is collected after a minute, and the run waits for that. So only with one seed in

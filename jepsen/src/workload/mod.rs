@@ -52,6 +52,9 @@ const LAYOUT_READS: usize = 16;
 /// How often the layout is read. A replica may move to another server before it is read.
 const LAYOUTS_MAX: u32 = 5;
 
+/// Each client has a range of this many tags, so that no two writes have the same tag.
+const TAGS_PER_CLIENT: u64 = 1 << 32;
+
 /// Pause between two attempts after the faults.
 const AGAIN: Duration = Duration::from_millis(100);
 

@@ -13,7 +13,8 @@ use rand::Rng;
 use rand::seq::IteratorRandom;
 
 use super::{LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, patiently, unavailable};
-use crate::check::trash::{Call, Reply, TRASH, check};
+use crate::check::tagged_files::Reply;
+use crate::check::trash::{Call, TRASH, check};
 use crate::outcome::Outcome;
 
 const ROOT: &str = "/trash";
