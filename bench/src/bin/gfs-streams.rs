@@ -1,4 +1,5 @@
-//! The Rust side of `streams.py`: `gfs-streams MASTERS write|read PATH MIB` streams a file and prints the seconds.
+//! The Rust side of `python/bench/streams.py`: `gfs-streams MASTERS write|read PATH MIB` streams a file and prints the
+//! seconds.
 #![allow(clippy::print_stdout, reason = "the result is printed")]
 
 use std::time::Instant;
