@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import abc
 import contextlib
 import copy
 import io
@@ -20,12 +21,38 @@ from ._values import Attributes, Buffer, Content, parse_attributes
 if TYPE_CHECKING:
     from ._connection import Gfs
 
+
+class ClosingFile(io.BufferedIOBase):
+    """Closes a binary file after a `with` block, or when it is dropped. An exception discards a new file."""
+
+    _is_new: bool
+    _is_wrapped: bool
+    # A file whose constructor has failed needs no `close`.
+    _is_closed = True
+
+    @abc.abstractmethod
+    def discard(self) -> None: ...
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if error is not None and self._is_new:
+            self.discard()
+        self.close()
+
+    def __del__(self) -> None:
+        # The finalizer of `io` would hide a failure. A wrapper has bytes left, and closes the file itself.
+        if not self._is_closed and not self._is_wrapped:
+            self.close()
+
+
+if TYPE_CHECKING:
     # Type checkers take only its subclasses for `IO[bytes]`.
-    class _BinaryFile(io.BufferedIOBase, BinaryIO):
+    class _BinaryFile(ClosingFile, BinaryIO):
         mode: str
         name: str
 else:
-    _BinaryFile = io.BufferedIOBase
+    _BinaryFile = ClosingFile
 
 
 class File(_BinaryFile):
@@ -46,9 +73,6 @@ class File(_BinaryFile):
 
     autocommit = True
     """Whether `close` gives a new file its name. If not, `commit` or `discard` must follow."""
-
-    # A file whose constructor has failed needs no `close`.
-    _is_closed = True
 
     def __init__(self, file: _native.File | MemoryFile, mode: str, gfs: Gfs) -> None:
         self.mode = mode
@@ -76,18 +100,6 @@ class File(_BinaryFile):
 
     def __repr__(self) -> str:
         return f"<gfs.File name={self.name!r} mode={self.mode!r}>"
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if error is not None and self._is_new:
-            self.discard()
-        self.close()
-
-    def __del__(self) -> None:
-        # The finalizer of `io` would hide a failure. A wrapper has bytes left, and closes the file itself.
-        if not self._is_closed and not self._is_wrapped:
-            self.close()
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self._is_writable:

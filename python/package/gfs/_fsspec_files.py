@@ -1,12 +1,10 @@
 """The open files of `gfs.fsspec`."""
 
 import contextlib
-import io
 from collections.abc import Callable
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from ._file import File
+from ._file import ClosingFile, File
 from ._values import UNIT_BYTES, Attributes, Buffer
 
 if TYPE_CHECKING:
@@ -42,11 +40,8 @@ class FsspecFile(File):
         return self.details
 
 
-class CompressedFile(io.BufferedIOBase):
+class CompressedFile(ClosingFile):
     """Compresses what is written. Unlike most compressors, it closes the file below, and lets that fail."""
-
-    # A file whose constructor has failed needs no `close`.
-    _is_closed = True
 
     def __init__(self, file: File, compress: Callable[..., Any]) -> None:
         self._file = file
@@ -57,17 +52,6 @@ class CompressedFile(io.BufferedIOBase):
         self.mode = file.mode
         file._is_wrapped = True
         self._is_closed = False
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if error is not None and self._is_new:
-            self.discard()
-        self.close()
-
-    def __del__(self) -> None:
-        if not self._is_closed and not self._is_wrapped:
-            self.close()
 
     @property
     def closed(self) -> bool:
