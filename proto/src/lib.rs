@@ -12,6 +12,7 @@ pub mod frame;
 pub mod fuzz;
 pub mod id;
 pub mod leader;
+pub mod limits;
 pub mod link;
 mod method;
 pub mod monitor;

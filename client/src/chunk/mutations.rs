@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkIndex, DataId, ServerId};
+use gfs_proto::limits::LEASE_GRACE;
 use gfs_proto::link::{Mutation, Source};
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::pb::MutationKind;
@@ -30,8 +31,9 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long after the end of its lease a mutation's answer is still accepted. The leader reports a file as deleted
-/// no sooner than 5 s after its leases end (docs/develop/decisions/0015). So no write is acknowledged after such a report.
-const ANSWER_GRACE: Duration = Duration::from_secs(4);
+/// no sooner than [`LEASE_GRACE`] after its leases end (docs/develop/decisions/0015). So no write is acknowledged after
+/// such a report.
+const ANSWER_GRACE: Duration = LEASE_GRACE.saturating_sub(Duration::from_secs(1));
 
 /// How many times one call may resend its mutations because the chunk has a new version. The limit ends the call if
 /// replicas keep failing.

@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
 use gfs_proto::outcome::{Watch, record_last_error};
 use gfs_proto::size::ChunkBytes;
+use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
 use gfs_proto::{Error, Result};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::task::AbortOnDropHandle;
@@ -23,6 +24,7 @@ use crate::state::file_state::FileState;
 /// Number of bytes requested from a replica at once: one unit. A chunkserver can send a whole, aligned unit
 /// straight from its file, without copying it into memory.
 pub(crate) const UNIT_BYTES: u32 = 1 << 20;
+const _: () = assert!(UNIT_BYTES.is_multiple_of(BLOCK_BYTES) && UNIT_BYTES <= PAYLOAD_BYTES_MAX);
 
 /// Maximum length of one `read_at`; a reader streams more.
 const READ_BYTES_MAX: u64 = 256 << 20;

@@ -25,9 +25,8 @@ use crate::values::unfinished_names::unfinished_name;
 
 /// How long a client may take to write across a chunk border before it gives up.
 const CROSSING_MS_MAX: u64 = 10_000;
-/// How long one client may hold a [`BorderLock`] before others may break it. Its holder has given up by then: this
-/// is twice `CROSSING_MS_MAX`.
-const TURN_MAX: Duration = Duration::from_secs(20);
+/// How long one client may hold a [`BorderLock`] before others may break it. Its holder has given up by then.
+const TURN_MAX: Duration = Duration::from_millis(2 * CROSSING_MS_MAX);
 /// How many times one append may start again because other clients have moved on to the next chunk, or have
 /// truncated the file.
 const ROUNDS_MAX: u32 = 64;

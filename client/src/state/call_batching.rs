@@ -18,6 +18,7 @@ const TURNS: u8 = 2;
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// Maximum size of the requests of a group, well below the limit of the masters for one message.
 const BYTES_MAX: usize = 48 * 1024;
+const _: () = assert!(BYTES_MAX < gfs_proto::size::MESSAGE_BYTES_MAX / 2);
 
 /// Lets the next group go when it is dropped. `None` for a call that goes out of turn.
 pub(crate) type Turn = Option<OwnedSemaphorePermit>;

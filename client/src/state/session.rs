@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ClientId, ClusterId, RequestId};
 use gfs_proto::leader::{Master, MasterChannel, log_index_of_refusal};
+use gfs_proto::limits::SESSION_REQUESTS_MAX;
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::retry::Backoff;
 use gfs_proto::size::ChunkBytes;
@@ -30,7 +31,7 @@ const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
 const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of changes that one client requests from the masters at the same time. It is far below the
 /// number of replies that the masters keep for a session.
-const CHANGES_MAX: usize = 256;
+const CHANGES_MAX: usize = SESSION_REQUESTS_MAX as usize / 4;
 /// How many times one operation may open a new session because the old one has expired.
 const REOPEN_MAX: u32 = 3;
 /// The future of a call to a master.

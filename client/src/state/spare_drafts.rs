@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gfs_proto::limits::DRAFTS_MAX;
 use gfs_proto::pb;
 use gfs_proto::time::Moment;
 use parking_lot::Mutex;
@@ -13,8 +14,6 @@ use crate::state::file_state::KeyedLocks;
 /// How long a spare draft may be used after a master has chosen its servers. Short, because they may fail
 /// meanwhile.
 const LIFE: Duration = Duration::from_secs(1);
-/// Maximum number of drafts to ask for at once.
-const ASKED_MAX: u32 = 64;
 /// Maximum number of directories for which drafts are kept.
 const PLACES_MAX: usize = 64;
 
@@ -51,12 +50,12 @@ impl SpareDrafts {
     pub(crate) fn take(&self, place: &Placement, now: Moment) -> Result<pb::Draft, u32> {
         let mut all = self.kept.lock();
         let kept = all.get_mut(place).filter(|kept| now.since(kept.named) < LIFE).ok_or(1_u32)?;
-        kept.drafts.pop().ok_or((4 * kept.asked).min(ASKED_MAX))
+        kept.drafts.pop().ok_or((4 * kept.asked).min(DRAFTS_MAX))
     }
 
     /// Keeps the drafts that are left of a master's answer to a request for `asked` drafts.
     pub(crate) fn keep(&self, place: Placement, mut drafts: Vec<pb::Draft>, asked: u32, now: Moment) {
-        drafts.truncate(ASKED_MAX as usize);
+        drafts.truncate(DRAFTS_MAX as usize);
         drafts.reverse();
         let mut all = self.kept.lock();
         all.retain(|_, kept| now.since(kept.named) < LIFE);
@@ -90,10 +89,10 @@ mod tests {
         assert_eq!(spare.take(&place(1), at(1)), Err(4));
         spare.keep(place(1), drafts(3), 4, at(2));
         assert_eq!(spare.take(&place(2), at(3)), Err(1), "another directory");
-        spare.keep(place(2), drafts(1000), ASKED_MAX, at(5));
+        spare.keep(place(2), drafts(1000), DRAFTS_MAX, at(5));
         assert_eq!(spare.take(&place(1), at(6)).unwrap().handle, 0);
-        assert!((0..ASKED_MAX).all(|_| spare.take(&place(2), at(6)).is_ok()));
-        assert_eq!(spare.take(&place(2), at(6)), Err(ASKED_MAX), "the number of drafts is limited");
+        assert!((0..DRAFTS_MAX).all(|_| spare.take(&place(2), at(6)).is_ok()));
+        assert_eq!(spare.take(&place(2), at(6)), Err(DRAFTS_MAX), "the number of drafts is limited");
         assert_eq!(spare.take(&place(1), at(1002)), Err(1), "too old");
         (0..1000).for_each(|base| spare.keep(place(base), drafts(1), 2, at(1010)));
         assert!(spare.kept.lock().len() <= PLACES_MAX);

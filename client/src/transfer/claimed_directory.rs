@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use gfs_proto::id::EntryId;
 use gfs_proto::leader::Master;
+use gfs_proto::limits::RESERVED_IDS_MAX;
 use gfs_proto::path::Name;
 use gfs_proto::time::VALIDITY;
 use gfs_proto::{Error, Result, pb};
@@ -23,9 +24,9 @@ use crate::values::attributes::{Attributes, Kind};
 use crate::values::changes::{Changes, MoveOptions};
 
 /// Number of ids for new files that are reserved at once.
-const IDS: u32 = 1 << 14;
+const IDS: u32 = RESERVED_IDS_MAX / 4;
 /// When fewer reserved ids than this are left, the next claim request also reserves new ones.
-const IDS_LOW: u64 = 1 << 11;
+const IDS_LOW: u64 = IDS as u64 / 8;
 /// Pause after a failed call, before the next one.
 const PAUSE: Duration = Duration::from_millis(200);
 

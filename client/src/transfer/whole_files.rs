@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gfs_proto::Error;
 use gfs_proto::id::EntryId;
+use gfs_proto::limits::UNFINISHED_IDLE_MAX;
 use gfs_proto::outcome::{self, Watch};
 use gfs_proto::path::UNFINISHED_PREFIX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -27,8 +28,8 @@ use crate::values::unfinished_names::expiring_name;
 /// out of the client's timeout (`patience`).
 const CLEANUP_PATIENCE_MIN: Duration = Duration::from_secs(2);
 const CLEANUP_PATIENCE_MAX: Duration = Duration::from_secs(3);
-/// How often a writer shows the leader that its unfinished file is not abandoned. The leader waits 15 times as long.
-const TOUCH_PERIOD: Duration = Duration::from_secs(60);
+/// How often a writer shows the leader that its unfinished file is not abandoned. Many of these changes may fail.
+const TOUCH_PERIOD: Duration = Duration::from_secs(UNFINISHED_IDLE_MAX.as_secs() / 15);
 
 /// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]

@@ -9,6 +9,7 @@ use gfs_proto::{Error, Result, pb};
 const WINDOW_DEFAULT: usize = 8;
 /// Maximum number of 1 MiB pieces in flight for one stream.
 const WINDOW_MAX: usize = 64;
+const _: () = assert!(WINDOW_DEFAULT <= WINDOW_MAX);
 /// Default of [`Options::patience`].
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(30);
 

@@ -16,7 +16,7 @@ use crate::state::schema::reply::{Applied, Denial, Limit, Rejected, Reply};
 use crate::state::schema::table::{Overlay, Table, View};
 
 /// Maximum number of unacknowledged requests of a session. This also limits the stored replies.
-pub const WINDOW_REQUESTS: u32 = 1024;
+pub const WINDOW_REQUESTS: u32 = gfs_proto::limits::SESSION_REQUESTS_MAX;
 /// Up to this many stored replies are looked up one by one, which takes less time than a scan.
 const FEW_REPLIES: u64 = 4;
 /// Maximum number of open sessions.

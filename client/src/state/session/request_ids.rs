@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use gfs_proto::id::{ClientId, RequestId};
+use gfs_proto::limits::SESSION_REQUESTS_MAX;
 use gfs_proto::time::Moment;
 
 /// This bit marks the request ids of data mutations. Only chunkservers store them, not the masters.
 const DATA: u64 = 1 << 63;
-/// How many later changes a session may send while an earlier one is unanswered. The masters keep at most 1,024
-/// replies for a session, so this leaves a margin.
-const LATER_MAX: u64 = 768;
+/// How many later changes a session may send while an earlier one is unanswered. It leaves a margin to the
+/// number of replies that the masters keep for a session.
+const LATER_MAX: u64 = SESSION_REQUESTS_MAX as u64 / 4 * 3;
 
 /// The request ids of one session that are in use.
 #[derive(Debug, Default)]

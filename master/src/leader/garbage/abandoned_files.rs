@@ -24,7 +24,7 @@ use crate::state::{Address, Command, Condition, Entry, KindFilter, Table, View};
 /// How often the search takes a step.
 pub(crate) const ABANDONED_PERIOD: Duration = Duration::from_secs(5);
 /// A file is abandoned if it stays unchanged for this time.
-const UNCHANGED_MAX: Duration = Duration::from_secs(15 * 60);
+const UNCHANGED_MAX: Duration = gfs_proto::limits::UNFINISHED_IDLE_MAX;
 /// Number of rows that one step reads: about two for each directory.
 const STEP_ROWS: usize = 2000;
 /// Maximum number of watched files. Further ones wait until these are finished or removed.

@@ -17,7 +17,7 @@ use crate::state::lookup::read;
 use crate::state::namespace::held_files::is_held;
 
 /// A client with a slow clock may use a lease for this long after its end.
-pub(crate) const LEASE_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const LEASE_GRACE: Duration = gfs_proto::limits::LEASE_GRACE;
 /// Maximum number of chunks for which the time of the last lease is kept.
 pub(crate) const LEASE_TIMES_MAX: usize = 100_000;
 

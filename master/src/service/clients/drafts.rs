@@ -12,7 +12,7 @@ use crate::state::schema::command::ATTRIBUTES_LEVEL;
 use crate::state::{Applied, Command, Entry, Framed, SmallFile};
 
 /// Maximum number of drafts in one answer.
-const DRAFTS_MAX: u32 = 64;
+const DRAFTS_MAX: u32 = gfs_proto::limits::DRAFTS_MAX;
 /// This many drafts in a row get the same servers, so that each server stores them with one sync.
 const PLACED_TOGETHER: usize = 16;
 

@@ -13,7 +13,7 @@ use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::{Table, View};
 
 /// Maximum number of ids that one command reserves.
-pub const IDS_MAX: u32 = 1 << 16;
+pub const IDS_MAX: u32 = gfs_proto::limits::RESERVED_IDS_MAX;
 /// Number of ranges of reserved file ids that a user's session remembers. Older ranges are not needed: a client
 /// takes ids from its newest range, and tells the masters of each new file within a second.
 const RANGES_MAX: usize = 64;

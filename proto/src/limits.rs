@@ -1,0 +1,16 @@
+//! Limits that masters enforce and clients must keep. Each side derives its own constants from these.
+//!
+//! Programs of different releases work together, so none of these may get smaller.
+
+use std::time::Duration;
+
+/// How long a client with a slow clock may use a lease after its end.
+pub const LEASE_GRACE: Duration = Duration::from_secs(5);
+/// The leader removes an unfinished file that stays unchanged for this time.
+pub const UNFINISHED_IDLE_MAX: Duration = Duration::from_secs(15 * 60);
+/// Maximum number of drafts in one answer.
+pub const DRAFTS_MAX: u32 = 64;
+/// Maximum number of unacknowledged requests of a session. It decides what a command does: it can't grow either.
+pub const SESSION_REQUESTS_MAX: u32 = 1024;
+/// Maximum number of ids for new files that one command reserves. It can't grow either, for the same reason.
+pub const RESERVED_IDS_MAX: u32 = 1 << 16;
