@@ -16,7 +16,6 @@ mod values;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::Parser;
 
 use crate::args::{Cli, Command};
 use crate::output::Verbosity;
@@ -28,7 +27,7 @@ pub fn main(commit: &str) -> ExitCode {
     if let Err(error) = process::secret_input::refuse_secret_arguments(&arguments) {
         return exit::report_error(&error, Verbosity::Command);
     }
-    let cli = Cli::parse_from(arguments);
+    let cli = Cli::parse_or_exit(arguments);
     let server = matches!(
         &cli.command,
         Command::Master(args::Master { command: None, .. })

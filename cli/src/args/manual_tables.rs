@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use super::Cli;
+use super::help_groups::GROUPS;
 
 /// The other pages of `docs/reference` that may contain tables.
 const PAGES: [&str; 1] = ["configuration.md"];
@@ -113,15 +114,21 @@ fn reference() -> String {
     let mut blocks =
         vec![format!("<!-- Don't edit. Change the help, then: {RENEW} -->\n"), INTRODUCTION.to_owned()];
     let gfs = Cli::command();
-    for (name, command) in runnable_commands("gfs", &gfs) {
-        blocks.push(format!("## {name}\n"));
-        blocks.push(format!("{}.\n", command.get_about().unwrap()));
-        let marker = format!("{BEGIN}{name} --help -->");
-        blocks.push(match pages.iter().find(|(_, text)| text.contains(&marker)) {
-            Some((page, _)) => format!("Its flags are in [{page}]({page}).\n"),
-            None => table_of_flags(command),
-        });
-        blocks.extend(notes(command));
+    for group in GROUPS {
+        blocks.push(format!("## {}\n", group.heading));
+        let members = group.commands.iter().filter_map(|name| gfs.find_subcommand(name));
+        let runnable =
+            members.flat_map(|member| runnable_commands(&format!("gfs {}", member.get_name()), member));
+        for (name, command) in runnable {
+            blocks.push(format!("### {name}\n"));
+            blocks.push(format!("{}.\n", command.get_about().unwrap()));
+            let marker = format!("{BEGIN}{name} --help -->");
+            blocks.push(match pages.iter().find(|(_, text)| text.contains(&marker)) {
+                Some((page, _)) => format!("Its flags are in [{page}]({page}).\n"),
+                None => table_of_flags(command),
+            });
+            blocks.extend(notes(command));
+        }
     }
     blocks.retain(|block| !block.is_empty());
     blocks.join("\n")

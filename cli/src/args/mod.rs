@@ -9,6 +9,7 @@ mod backup;
 mod cluster;
 mod common_flags;
 mod foreign_syntax;
+mod help_groups;
 mod listing;
 #[cfg(test)]
 mod manual_tables;
@@ -17,10 +18,11 @@ mod serve;
 mod transfer;
 mod trash;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub(crate) use access::{
     Access, AccessPrepare, Invite, InvitedRole, Key, KeyCreate, KeyList, KeyRemove, Login, Logout, Plain,
@@ -61,6 +63,9 @@ pub(crate) fn set_version(commit: &str) {
     VERSION.get_or_init(|| format!("{}{commit}{faults}", env!("CARGO_PKG_VERSION")));
 }
 
+/// Help is wrapped to the width of the terminal, but longer lines than this are hard to read.
+const HELP_WIDTH_MAX: usize = 110;
+
 const ABOUT: &str =
     "A distributed file system after the GFS paper. This one program is every server and every command.";
 
@@ -92,12 +97,23 @@ Environment:
   RUST_LOG        log level on stderr, e.g. debug or gfs_client=trace";
 
 #[derive(Parser, Debug)]
-#[command(name = "gfs", version = version(), about = ABOUT, after_help = AFTER_HELP, max_term_width = 110)]
+#[command(name = "gfs", version = version(), about = ABOUT, after_help = AFTER_HELP, max_term_width = HELP_WIDTH_MAX)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) settings: TopSettings,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Parses the command line, or prints the help or the mistake and ends the process.
+    pub(crate) fn parse_or_exit(arguments: Vec<OsString>) -> Self {
+        let mut gfs = help_groups::with_grouped_help(Self::command());
+        let parsed = gfs.try_get_matches_from_mut(arguments).and_then(|mut matches| {
+            Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut gfs))
+        });
+        parsed.unwrap_or_else(|error| error.exit())
+    }
 }
 
 #[derive(Subcommand, Debug)]
@@ -239,8 +255,6 @@ pub(crate) struct Man {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

@@ -114,6 +114,18 @@ fn help_has_exit_codes_and_examples() {
     }
 }
 
+#[test]
+fn bare_gfs_lists_groups_that_fit_the_terminal() {
+    let mut gfs = Command::new(gfs_binary().unwrap());
+    let bare = gfs.env_clear().env("COLUMNS", "60").output().unwrap();
+    let text = String::from_utf8(bare.stderr).unwrap();
+    assert_eq!(bare.status.code(), Some(2), "{text}");
+    for heading in ["Files", "Cluster", "Access", "Servers"] {
+        assert!(text.contains(&format!("\n\n{heading}:\n")), "{text}");
+    }
+    assert!(text.lines().take_while(|line| *line != "Options:").all(|line| line.len() <= 60), "{text}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn server_survives_a_closed_log_pipe() {
     let mut cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
