@@ -176,7 +176,7 @@ impl DataDir {
         match self.identity.member {
             Some(old) if old == member => Ok(()),
             Some(MemberIdentity { id, cluster }) => {
-                Err(directory_error(&self.dir, format!("it belongs to {id} of cluster {cluster}")))
+                Err(directory_error(&self.dir, format!("it belongs to {} of cluster {cluster}", id.name())))
             }
             None => self.replace_identity(Identity { member: Some(member), ..self.identity.clone() }),
         }

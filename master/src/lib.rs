@@ -135,7 +135,7 @@ pub async fn run_node(
         () = stop.cancelled() => return Ok(()),
     };
     started(&node);
-    tracing::info!(id = %node.id(), cluster = %node.cluster(), "master started");
+    tracing::info!(id = %node.id().name(), cluster = %node.cluster(), "master started");
     access.warn_if_open();
     let ended =
         serve_boxed(&node, &access, &environment, listener, connections_max, invitations, &stop).await;

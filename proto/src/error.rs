@@ -9,7 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
-use crate::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, DataId, LogIndex, MasterId, ServerId, Term};
+use crate::id::{
+    ChunkHandle, ChunkVersion, ClientId, ClusterId, DataId, LogIndex, MasterId, ServerId, Term, master_names,
+    show_server_number,
+};
 use crate::path::PathError;
 
 /// Result with this crate's [`enum@Error`].
@@ -117,7 +120,11 @@ pub enum Error {
         theirs: String,
     },
     /// The message is meant for another server: an address was reused.
-    #[error("wrong server: this is {ours}, the message is for {theirs}")]
+    #[error(
+        "wrong server: this is {}, the message is for {}",
+        show_server_number(*.ours),
+        show_server_number(*.theirs)
+    )]
     WrongServer {
         /// The id of this server.
         ours: u64,
@@ -233,7 +240,8 @@ pub enum Error {
 
     /// The disks of too many masters are nearly full.
     #[error(
-        "the disks of masters {masters:?} are nearly full: free some space there, or delete files, before you create new ones"
+        "the disks of masters {:?} are nearly full: free some space there, or delete files, before you create new ones",
+        master_names(.masters)
     )]
     MastersFull { masters: Vec<MasterId> },
 

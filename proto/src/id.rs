@@ -1,10 +1,15 @@
 //! Id types. Each kind of id is a type of its own, so that a chunk handle can't be passed as a server id.
 
+mod master_name;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::pb;
+
+pub(crate) use master_name::show_server_number;
+pub use master_name::{MasterName, master_names, shorten_server_id};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($raw:ty), $letter:literal) => {
@@ -53,7 +58,7 @@ id!(
     ServerId(u64), "s"
 );
 id!(
-    /// Identifies a master or shadow; never reused.
+    /// Identifies a master or shadow; never reused. It may be long: show people [`MasterId::name`].
     MasterId(u64), "m"
 );
 id!(

@@ -74,6 +74,8 @@ pub struct ClusterDetails {
     pub waiting_drains: Vec<(ServerId, String)>,
     /// Chunkservers that the leader can't reach at the address that they advertise, and why.
     pub unreachable: Vec<(ServerId, String)>,
+    /// Masters and shadows that were removed or replaced. Empty if the leader is too old to report them.
+    pub former_masters: Vec<MasterId>,
 }
 
 /// How much data still has to move to emptier chunkservers.
@@ -230,6 +232,7 @@ impl ClusterDetails {
             servers_full: reply.servers_full,
             waiting_drains,
             unreachable,
+            former_masters: reply.former_masters.into_iter().map(MasterId::from_raw).collect(),
         })
     }
 }

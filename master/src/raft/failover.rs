@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use gfs_proto::id::MasterId;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result};
 use openraft::RaftNetworkV2;
@@ -228,7 +229,8 @@ impl Succession {
         if *self.verdict.borrow() != Some(vote) {
             return;
         }
-        tracing::info!(leader, successor, "most masters have lost the leader: starting an election");
+        let name = |id| MasterId::from_raw(id).name();
+        tracing::info!(leader = %name(leader), successor = %name(successor), "most masters have lost the leader: starting an election");
         // As in a planned change of leader, the voters need not wait for the end of the old leader's lease.
         let request = TransferLeaderRequest::new(vote, successor, None);
         let was_sent = match membership.get_node(&successor).filter(|_| successor != own_id) {
@@ -239,7 +241,7 @@ impl Succession {
             None => self.raft.handle_transfer_leader(request).await.is_ok(),
         };
         if !was_sent {
-            tracing::debug!(successor, "could not start the election: it starts after the usual time");
+            tracing::debug!(successor = %name(successor), "could not start the election: it starts after the usual time");
         }
     }
 }

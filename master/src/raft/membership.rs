@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use gfs_proto::id::{MasterId, Uuid};
+use gfs_proto::id::{MasterId, Uuid, master_names};
 use gfs_proto::{Error, Result};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -82,7 +82,7 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
         }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
             ChangeMembershipError::LearnerNotFound(error) => {
-                Error::NotFound { what: format!("m{}", error.node_id) }
+                Error::NotFound { what: MasterId::from_raw(error.node_id).name().to_string() }
             }
             ChangeMembershipError::InProgress(_) => {
                 Error::unavailable("another change of the group of masters is under way")
@@ -103,7 +103,8 @@ pub(super) fn convert_write_error(error: RaftError<TypeConfig, ClientWriteError<
 }
 
 pub(super) fn last_voter_error(id: MasterId) -> Error {
-    Error::bad_argument(format!("{id} is the only master that votes: start another one with --join first"))
+    let name = id.name();
+    Error::bad_argument(format!("{name} is the only master that votes: start another one with --join first"))
 }
 
 pub(super) fn list_members(metrics: &Metrics) -> Vec<Member> {
@@ -215,7 +216,7 @@ impl Members {
     pub(super) async fn remove(&self, id: MasterId) -> Result<()> {
         let members = list_members(&self.metrics());
         let Some(member) = members.iter().find(|member| member.id == id) else {
-            return Err(Error::NotFound { what: id.to_string() });
+            return Err(Error::NotFound { what: id.name().to_string() });
         };
         let ids = BTreeSet::from([id.raw()]);
         if !member.voter {
@@ -273,7 +274,7 @@ impl Members {
         let members = list_members(&metrics);
         // Make one change per run: the next change must start from the resulting membership.
         if let Some(id) = observations.observe_and_pick_learner(&members, &lags) {
-            tracing::info!(%id, "promoting a master that has caught up");
+            tracing::info!(id = %id.name(), "promoting a master that has caught up");
             let gone = voters_replaced_by(&members, id, &answering);
             if gone.is_empty() {
                 self.promote(id).await?;
@@ -281,7 +282,7 @@ impl Members {
                 self.replace_voters(&members, &gone, id).await?;
             }
         } else if let Some(former) = superseded_learner(&members, &answering) {
-            tracing::info!(id = %former, "removing a member without a vote: a newer member has its address");
+            tracing::info!(id = %former.name(), "removing a member without a vote: a newer member has its address");
             self.remove(former).await?;
         }
         Ok(())
@@ -289,7 +290,7 @@ impl Members {
 
     /// Promotes a learner and removes the dead voters that it replaces.
     async fn replace_voters(&self, members: &[Member], gone: &[MasterId], id: MasterId) -> Result<()> {
-        tracing::info!(%id, ?gone, "replacing dead voter at the same address");
+        tracing::info!(id = %id.name(), gone = ?master_names(gone), "replacing dead voter at the same address");
         let stays = members.iter().filter(|member| member.voter && !gone.contains(&member.id));
         let voters = stays.map(|member| member.id.raw()).chain([id.raw()]).collect();
         self.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await

@@ -40,7 +40,7 @@ impl Addresses {
         if let Some(place) = self.0.lock().get_mut(&id) {
             let moved_to = (place.listed != address).then(|| address.to_owned());
             if moved_to.is_some() && place.moved_to != moved_to {
-                tracing::info!(id = %MasterId::from_raw(id), address, before = place.listed, "another master has moved");
+                tracing::info!(id = %MasterId::from_raw(id).name(), address, before = place.listed, "another master has moved");
             }
             place.moved_to = moved_to;
         }

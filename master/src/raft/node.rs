@@ -547,7 +547,7 @@ impl Node {
         }
         let deposed = leadership.wait_for(|leadership| !leadership.leading);
         if tokio::time::timeout(HAND_OVER_TIMEOUT, deposed).await.is_err() {
-            tracing::info!(to = %nearest, "no master took over leadership in time");
+            tracing::info!(to = %nearest.name(), "no master took over leadership in time");
         }
     }
 

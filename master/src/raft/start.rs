@@ -90,6 +90,7 @@ struct Stores {
 
 /// The text that identifies the owner of a log.
 pub(super) fn log_owner(member: MemberIdentity, uuid: Uuid) -> String {
+    // This text is stored, so it has the whole id.
     format!("{} {} {uuid}", member.cluster, member.id)
 }
 

@@ -74,7 +74,8 @@ pub(super) async fn publish_leadership(
         sender.send_if_modified(|old| {
             let changed = *old != now;
             if changed {
-                tracing::info!(leader = ?now.leader, term = %now.term, leading = now.leading, "leadership changed");
+                let leader = now.leader.as_ref().map(|(id, address)| (id.name(), address));
+                tracing::info!(?leader, term = %now.term, leading = now.leading, "leadership changed");
                 *old = now;
             }
             changed

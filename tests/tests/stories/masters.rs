@@ -18,11 +18,11 @@ fn listed(cluster: &Cluster) -> (Vec<serde_json::Value>, String) {
     (masters, text.lines().last().unwrap_or_default().to_owned())
 }
 
-/// The id of a master, as commands take it.
-fn id_of(cluster: &Cluster, name: &str) -> String {
+/// The name of a master, as commands show and take it.
+fn name_of(cluster: &Cluster, name: &str) -> String {
     let address = cluster.address_of(name).unwrap();
     let masters = listed(cluster).0;
-    format!("m{}", masters.iter().find(|master| master["address"] == address).unwrap()["master"])
+    masters.iter().find(|master| master["address"] == address).unwrap()["name"].as_str().unwrap().to_owned()
 }
 
 /// Makes directories until `stop` is set. Each attempt must succeed. Returns the number of directories.
@@ -48,11 +48,11 @@ async fn three_masters_become_five_and_three_again() {
     assert_eq!(listed(&cluster).1, "5 masters vote: 2 may fail");
 
     let chosen = cluster.names(Role::Master).pop().unwrap();
-    printed(&cluster.run_gfs(&["master", "transfer-leader", &id_of(&cluster, &chosen)]).unwrap());
+    printed(&cluster.run_gfs(&["master", "transfer-leader", &name_of(&cluster, &chosen)]).unwrap());
     assert_eq!(cluster.leader().await.unwrap(), chosen);
     for name in [chosen.as_str(), "master-1", "shadow-1"] {
         cluster.excuse(name).unwrap();
-        let message = printed(&cluster.run_gfs(&["master", "remove", &id_of(&cluster, name)]).unwrap());
+        let message = printed(&cluster.run_gfs(&["master", "remove", &name_of(&cluster, name)]).unwrap());
         assert!(message.contains("is removed"), "{message}");
         let (code, log) = cluster.wait_for_end(name).await.unwrap();
         assert!(code == Some(0) && log.contains("removed from the group"), "{code:?} {log}");
@@ -63,8 +63,8 @@ async fn three_masters_become_five_and_three_again() {
     let leader = cluster.leader().await.unwrap();
     let mut others = cluster.names(Role::Master);
     others.retain(|name| cluster.process_id(name).is_some() && *name != leader);
-    let alive = id_of(&cluster, &others[0]);
-    let dead = id_of(&cluster, &others[1]);
+    let alive = name_of(&cluster, &others[0]);
+    let dead = name_of(&cluster, &others[1]);
     cluster.kill(&others[1]).unwrap();
     let refused = eventually("the leader notices the killed master", PATIENCE, async || {
         let refused = cluster.run_gfs(&["master", "remove", &alive])?;

@@ -73,7 +73,7 @@ fn parse_handle_and_version(text: &str) -> Result<(u64, u64), String> {
 
 /// Reads `s2`.
 pub(crate) fn parse_server(text: &str) -> Result<u64, String> {
-    let number = text.strip_prefix('s').unwrap_or(text);
+    let number = text.strip_prefix(['s', 'S']).unwrap_or(text);
     number.parse().map_err(|_| format!("{text:?} is not a server: write s2 or 2"))
 }
 
@@ -88,6 +88,7 @@ mod tests {
             assert!(parse_handle_and_version(bad).is_err(), "{bad}");
         }
         assert_eq!((parse_server("s2"), parse_server("2")), (Ok(2), Ok(2)));
+        assert_eq!(parse_server("S2"), Ok(2));
         assert!(parse_server("c2").is_err());
     }
 }

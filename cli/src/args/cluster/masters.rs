@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use gfs_proto::id::MasterName;
 
 use crate::args::ClientSettings;
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
@@ -72,7 +73,12 @@ pub(crate) struct MasterCreate {
     pub(crate) json: bool,
 }
 
+const LIST_HELP: &str = "\
+A master with a long id has a short name, from the last four digits: m1987924314379 is m-4379. Commands take both, and --json \
+shows both.";
+
 #[derive(Args, Debug)]
+#[command(after_help = LIST_HELP)]
 pub(crate) struct MasterList {
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
@@ -83,14 +89,14 @@ A master that joins without --shadow gets its vote by itself. An odd number of v
 one, like three.
 
 Example:
-  gfs master promote m9";
+  gfs master promote m-4379";
 
 #[derive(Args, Debug)]
 #[command(after_help = PROMOTE_HELP)]
 pub(crate) struct MasterPromote {
     /// The shadow, as `gfs master list` shows it
     #[arg(value_parser = parse_master)]
-    pub(crate) master: u64,
+    pub(crate) master: MasterName,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -102,14 +108,14 @@ If this master leads, another one takes over first.
 The command is refused if too few of the other masters answer, and says which ones to start or remove first.
 
 Example:
-  gfs master remove m2";
+  gfs master remove m-4379";
 
 #[derive(Args, Debug)]
 #[command(after_help = REMOVE_HELP)]
 pub(crate) struct MasterRemove {
     /// The master or shadow, as `gfs master list` shows it
     #[arg(value_parser = parse_master)]
-    pub(crate) master: u64,
+    pub(crate) master: MasterName,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -118,7 +124,7 @@ pub(crate) struct MasterRemove {
 pub(crate) struct MasterTransferLeader {
     /// The new leader, as `gfs master list` shows it [default: the master with the smallest lag]
     #[arg(value_parser = parse_master)]
-    pub(crate) master: Option<u64>,
+    pub(crate) master: Option<MasterName>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -149,8 +155,7 @@ pub(crate) struct MasterRecover {
     pub(crate) json: bool,
 }
 
-/// Reads `m2`.
-fn parse_master(text: &str) -> Result<u64, String> {
-    let number = text.strip_prefix('m').unwrap_or(text);
-    number.parse().map_err(|_| format!("{text:?} is not a master: write m2 or 2"))
+fn parse_master(text: &str) -> Result<MasterName, String> {
+    MasterName::parse(text)
+        .ok_or_else(|| format!("{text:?} is not a master: write m2 or m-4379, as `gfs master list` shows it"))
 }

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use gfs_client::ClusterStatusReply;
 use gfs_client::fs::{AccessChange, AccessMode, AccessStatus};
-use gfs_proto::id::{MasterId, ServerId};
+use gfs_proto::id::{MasterId, ServerId, shorten_server_id};
 use serde_json::{Value, json};
 
 use crate::args::{Access, AccessPrepare, Plain, TopSettings, Transport};
@@ -157,8 +157,10 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
 }
 
 async fn confirm_servers(status: &ClusterStatusReply) -> Result<()> {
-    let masters =
-        status.masters.iter().map(|master| (MasterId::from_raw(master.id).to_string(), &master.address));
+    let masters = status
+        .masters
+        .iter()
+        .map(|master| (MasterId::from_raw(master.id).name().to_string(), &master.address));
     let servers =
         status.servers.iter().map(|server| (ServerId::from_raw(server.id).to_string(), &server.address));
     for (name, address) in masters.chain(servers) {
@@ -243,7 +245,8 @@ fn status_as_text(status: &AccessStatus) -> String {
     lines.extend(notes.into_iter().filter(|(holds, _)| *holds).map(|(_, note)| note.to_owned()));
     lines.push("servers:".to_owned());
     let width = status.servers.iter().map(|server| server.address.len()).max().unwrap_or_default();
-    let name = status.servers.iter().map(|server| server.name.len()).max().unwrap_or_default();
+    let name =
+        status.servers.iter().map(|server| shorten_server_id(&server.name).len()).max().unwrap_or_default();
     lines.extend(status.servers.iter().map(|server| {
         let state = server.problem.as_deref().unwrap_or("ready");
         let readable = if server.readable_by_others {
@@ -251,7 +254,7 @@ fn status_as_text(status: &AccessStatus) -> String {
         } else {
             ""
         };
-        format!("  {:<name$} {:<width$}  {state}{readable}", server.name, server.address)
+        format!("  {:<name$} {:<width$}  {state}{readable}", shorten_server_id(&server.name), server.address)
     }));
     lines.push(match status.strangers.is_empty() {
         true => "no client came without a token".to_owned(),

@@ -1,11 +1,11 @@
 //! `gfs master create|list|promote|remove|transfer-leader|recover`
 
 use anyhow::Result;
-use gfs_client::fs::Error;
+use gfs_client::fs::{Cause, Error};
 use gfs_client::{ClusterDetails, MasterMember, MasterStatus};
 use gfs_master::raft::{self, StoppedMaster};
 use gfs_proto::Environment;
-use gfs_proto::id::MasterId;
+use gfs_proto::id::{MasterId, MasterName};
 use serde_json::{Value, json};
 
 use crate::args::{
@@ -63,12 +63,12 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
 
 async fn list(session: &Session, _: &MasterList) -> Result<()> {
     let details = session.fs.admin().cluster_details().await?;
-    let masters = details.status.masters.iter().map(|master| (master.id, master.address.as_str()));
-    let widths = ColumnWidths::fitting(masters);
+    let widths = ColumnWidths::fitting_masters(&details.status.masters);
     for master in &details.status.masters {
         session.print(&as_json(&details, master), || as_text(&details, master, widths))?;
     }
     if !session.json {
+        describe_shared_names(&details).iter().try_for_each(|line| print_line(line))?;
         print_line(&describe_fault_tolerance(&details))?;
     }
     Ok(())
@@ -97,7 +97,7 @@ fn as_json(details: &ClusterDetails, master: &MasterStatus) -> Value {
     json!({
         "master": master.id, "address": master.address, "role": role_name(details, master), "votes": master.voter,
         "lag": master.lag, "silent_ms": silent_ms, "free_bytes": master.free_bytes,
-        "release": details.release_of_master(master.id),
+        "release": details.release_of_master(master.id), "name": MasterId::from_raw(master.id).name().to_string(),
     })
 }
 
@@ -105,7 +105,7 @@ fn as_text(details: &ClusterDetails, master: &MasterStatus, widths: ColumnWidths
     let role = role_name(details, master);
     let state = describe_lag(details, master);
     let free = master.free_bytes.map_or_else(String::new, |bytes| format!("{} free", show_bytes(bytes)));
-    let id = MasterId::from_raw(master.id).to_string();
+    let id = MasterId::from_raw(master.id).name();
     let ColumnWidths { name, address } = widths;
     format!("{id:<name$} {:<address$} {role:<9} {state:<20} {free:>15}", master.address)
 }
@@ -130,35 +130,91 @@ fn describe_voter_count(count: usize) -> String {
 }
 
 /// Prints what was done, and how many masters vote now.
-fn print_group_change(session: &Session, what: &str, master: u64, group: &[MasterMember]) -> Result<()> {
+fn print_group_change(session: &Session, what: &str, master: MasterId, group: &[MasterMember]) -> Result<()> {
     let count = group.iter().filter(|member| member.voter).count();
     session.print(&json!({what: master, "voters": count}), || {
         let spare = count.saturating_sub(count / 2 + 1);
         let may_fail = if spare == 0 { "none may fail".to_owned() } else { format!("{spare} may fail") };
-        format!("{} is {what}; {}: {may_fail}", MasterId::from_raw(master), describe_voter_count(count))
+        format!("{} is {what}; {}: {may_fail}", master.name(), describe_voter_count(count))
     })
 }
 
-fn explain_unknown_master(error: Error) -> anyhow::Error {
-    match failed_with!(error, NotFound) {
-        true => exit::with_advice(error, "`gfs master list` shows the masters"),
-        false => error.into(),
+/// The present and former masters with this name. Former ones count, so that a name never comes to mean another master.
+fn masters_named(details: &ClusterDetails, name: MasterName) -> Vec<MasterId> {
+    let present = details.status.masters.iter().map(|master| MasterId::from_raw(master.id));
+    present.chain(details.former_masters.iter().copied()).filter(|id| id.name() == name).collect()
+}
+
+/// Tells masters with the same name apart, by their ids and addresses.
+fn describe_namesakes(details: &ClusterDetails, name: MasterName) -> String {
+    let describe = |id: MasterId| match details.status.masters.iter().find(|master| master.id == id.raw()) {
+        Some(master) => format!("{id} at {}", master.address),
+        None => format!("{id} (removed)"),
+    };
+    let masters: Vec<String> = masters_named(details, name).into_iter().map(describe).collect();
+    format!("{name} is the name of several masters: {}", masters.join(", "))
+}
+
+/// A line for each name in the list of masters that commands would refuse as ambiguous.
+pub(crate) fn describe_shared_names(details: &ClusterDetails) -> Vec<String> {
+    let present = details.status.masters.iter().map(|master| MasterId::from_raw(master.id));
+    let is_first_of_several =
+        |id: &MasterId| matches!(masters_named(details, id.name())[..], [first, _, ..] if first == *id);
+    present.filter(is_first_of_several).map(|id| describe_namesakes(details, id.name())).collect()
+}
+
+fn only_master_named(details: &ClusterDetails, name: MasterName) -> Result<MasterId> {
+    match masters_named(details, name)[..] {
+        [] => Err(unknown_master_error(name)),
+        [id] => Ok(id),
+        _ => Err(exit::error_with_advice(
+            exit::USAGE,
+            describe_namesakes(details, name),
+            "run the command again with one of these ids",
+        )),
     }
 }
 
+/// The id of the master that the user has named.
+async fn look_up_master(session: &Session, name: MasterName) -> Result<MasterId> {
+    match name {
+        MasterName::Id(id) => Ok(id),
+        MasterName::Short(_) => only_master_named(&session.fs.admin().cluster_details().await?, name),
+    }
+}
+
+fn unknown_master_error(name: MasterName) -> anyhow::Error {
+    let what = Cause::NotFound { what: format!("master {name}") };
+    exit::error_with_advice(exit::NOT_FOUND, what, "`gfs master list` shows the masters")
+}
+
+fn explain_unknown_master(error: Error, name: MasterName) -> anyhow::Error {
+    if failed_with!(error, NotFound) { unknown_master_error(name) } else { error.into() }
+}
+
 async fn promote(session: &Session, args: &MasterPromote) -> Result<()> {
-    let group = session.fs.admin().promote_master(MasterId::from_raw(args.master)).await;
-    print_group_change(session, "promoted", args.master, &group.map_err(explain_unknown_master)?)
+    let master = look_up_master(session, args.master).await?;
+    let group = session.fs.admin().promote_master(master).await;
+    let group = group.map_err(|error| explain_unknown_master(error, args.master))?;
+    print_group_change(session, "promoted", master, &group)
 }
 
 async fn remove(session: &Session, args: &MasterRemove) -> Result<()> {
-    let group = session.fs.admin().remove_master(MasterId::from_raw(args.master)).await;
-    print_group_change(session, "removed", args.master, &group.map_err(explain_unknown_master)?)
+    let master = look_up_master(session, args.master).await?;
+    let group = session.fs.admin().remove_master(master).await;
+    let group = group.map_err(|error| explain_unknown_master(error, args.master))?;
+    print_group_change(session, "removed", master, &group)
 }
 
 async fn transfer_leader(session: &Session, args: &MasterTransferLeader) -> Result<()> {
-    let leader = session.fs.admin().transfer_leader(args.master.map(MasterId::from_raw)).await;
-    let leader = leader.map_err(explain_unknown_master)?;
+    let admin = session.fs.admin();
+    let leader = match args.master {
+        Some(name) => {
+            let master = look_up_master(session, name).await?;
+            admin.transfer_leader(Some(master)).await.map_err(|error| explain_unknown_master(error, name))?
+        }
+        None => admin.transfer_leader(None).await?,
+    };
     session.print(&json!({"leader": leader}), || format!("{leader} leads"))
 }
 
@@ -193,7 +249,7 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     if !(args.json || top.json) {
         print_line(&format!(
             "this master is {} now, and the only one: start it, then the others with empty directories and --join",
-            founded.master
+            founded.master.name()
         ))?;
     }
     Ok(())
@@ -213,11 +269,57 @@ fn survivor_as_text(survivor: &StoppedMaster) -> String {
     let (term, entry) = survivor.last;
     let date = show_date_from_ms(survivor.date.raw());
     let mut lines = vec![
-        format!("{} of cluster {}", survivor.id, survivor.cluster),
+        format!("{} of cluster {}", survivor.id.name(), survivor.cluster),
         format!("knows everything up to term {term}, log entry {}, of {date}", entry.raw()),
     ];
     let others = survivor.members.iter().filter(|member| member.id != survivor.id);
-    lines.extend(others.map(|member| format!("given up: {} at {}", member.id, member.address)));
+    lines.extend(others.map(|member| format!("given up: {} at {}", member.id.name(), member.address)));
     lines.push("may be lost: changes that the other masters acknowledged after this log entry".to_owned());
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_client::ClusterStatusReply;
+
+    use super::*;
+
+    const OLDER: u64 = 1_963_621_714_379;
+    const NEWER: u64 = 1_987_924_314_379;
+    const NAME: MasterName = MasterName::Short(4379);
+
+    fn cluster(present: &[u64], former: &[u64]) -> ClusterDetails {
+        let master = |(at, id): (usize, &u64)| MasterStatus {
+            id: *id,
+            address: format!("h{at}:1"),
+            ..Default::default()
+        };
+        let masters = present.iter().enumerate().map(master).collect();
+        let mut details = ClusterDetails::from(ClusterStatusReply { masters, ..Default::default() });
+        details.former_masters = former.iter().copied().map(MasterId::from_raw).collect();
+        details
+    }
+
+    #[test]
+    fn short_name_finds_a_present_or_former_master() {
+        for details in [cluster(&[4379, NEWER, NEWER + 1], &[]), cluster(&[1], &[NEWER])] {
+            assert_eq!(only_master_named(&details, NAME).unwrap().raw(), NEWER);
+            assert_eq!(describe_shared_names(&details), Vec::<String>::new());
+        }
+        let unknown = only_master_named(&cluster(&[4379], &[]), NAME).unwrap_err();
+        assert_eq!(exit::code_of(&unknown), exit::NOT_FOUND);
+    }
+
+    #[test]
+    fn shared_name_is_refused_and_listed_with_the_ids() {
+        for (details, masters) in [
+            (cluster(&[OLDER, NEWER], &[]), "m1963621714379 at h0:1, m1987924314379 at h1:1"),
+            (cluster(&[NEWER], &[OLDER]), "m1987924314379 at h0:1, m1963621714379 (removed)"),
+        ] {
+            let text = format!("m-4379 is the name of several masters: {masters}");
+            let refused = only_master_named(&details, NAME).unwrap_err();
+            assert_eq!((exit::code_of(&refused), &refused.to_string()), (exit::USAGE, &text));
+            assert_eq!(describe_shared_names(&details), [text]);
+        }
+    }
 }

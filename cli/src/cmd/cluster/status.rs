@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::args::ClusterStatus;
 use crate::cmd::access::closing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
-use crate::cmd::cluster::masters::{describe_lag, role_name};
+use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
 use crate::cmd::cluster::{chunkservers, df};
 use crate::connection::session::Session;
 use crate::output::escape_controls;
@@ -48,7 +48,8 @@ pub(crate) fn as_json(details: &ClusterDetails) -> Value {
         json!({"id": master.id, "address": master.address, "role": if master.voter { "master" } else { "shadow" },
                "leader": master.address == status.leader, "lag": master.lag, "free_bytes": master.free_bytes,
                "silent_ms": silent_ms.and_then(|silent_ms| u64::try_from(silent_ms).ok()),
-               "release": details.release_of_master(master.id)})
+               "release": details.release_of_master(master.id),
+               "name": MasterId::from_raw(master.id).name().to_string()})
     });
     let servers = status.servers.iter().map(|server| {
         let mut json = df::as_json(server, details.disks_of(server.id));
@@ -178,8 +179,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
     }
     lines.extend(describe_balancing(details));
     lines.push("masters:".to_owned());
-    let masters = status.masters.iter().map(|master| (master.id, master.address.as_str()));
-    let ColumnWidths { name, address } = ColumnWidths::fitting(masters);
+    let ColumnWidths { name, address } = ColumnWidths::fitting_masters(&status.masters);
     lines.extend(status.masters.iter().map(|master| {
         let role = role_name(details, master);
         let lag = describe_lag(details, master);
@@ -189,9 +189,10 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
             None if lag == "not heard from" => "release unknown".to_owned(),
             known => show_release(known),
         };
-        let id = MasterId::from_raw(master.id).to_string();
+        let id = MasterId::from_raw(master.id).name();
         format!("  {id:<name$} {:<address$} {role:<9} {lag:<20} {free:>15}  {release}", master.address)
     }));
+    lines.extend(describe_shared_names(details).iter().map(|line| format!("  {line}")));
     lines.push(format!("chunkservers: {alive} of {} alive", status.servers.len()));
     let chunkservers = status.servers.iter().map(|server| (server.id, server.address.as_str()));
     let ColumnWidths { name, address } = ColumnWidths::fitting(chunkservers);
@@ -393,6 +394,9 @@ mod tests {
             .map(|role| text.lines().find_map(|line| line.find(role)))
             .collect();
         assert!(columns[0].is_some() && columns[0] == columns[1], "{text}");
+        assert!(text.contains("  m-3475 a-machine") && !text.contains("1963621713475"), "{text}");
+        let master = &as_json(&details)["masters"][1];
+        assert_eq!((&master["id"], &master["name"]), (&json!(1_963_621_713_475_u64), &json!("m-3475")));
     }
 
     #[test]

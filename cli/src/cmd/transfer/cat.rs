@@ -111,7 +111,9 @@ async fn print_from_one_server(admin: &Admin, file: &File, wanted: &str) -> Resu
     for chunk in admin.chunks(file).await? {
         let named = |server: &&Server| {
             let id = server.id;
-            [id.to_string(), id.raw().to_string(), server.address.clone()].iter().any(|name| name == wanted)
+            [id.to_string(), id.raw().to_string(), server.address.clone()]
+                .iter()
+                .any(|name| name.eq_ignore_ascii_case(wanted))
         };
         let Some(server) = chunk.replicas.iter().find(named) else {
             let what = format!("a live replica of chunk {} on {wanted}", chunk.index);

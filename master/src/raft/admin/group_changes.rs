@@ -46,7 +46,7 @@ impl GroupHealth {
         }
         let silent = others.iter().filter(|member| !self.answering.contains(&member.id));
         let silent: Vec<String> =
-            silent.map(|member| format!("{} at {}", member.id, member.address)).collect();
+            silent.map(|member| format!("{} at {}", member.id.name(), member.address)).collect();
         let all = others.len();
         let needed = others.len() / 2 + 1;
         let left = all - silent.len();
@@ -54,19 +54,21 @@ impl GroupHealth {
             return Ok(());
         }
         Err(Error::bad_argument(format!(
-            "without {id} only {left} of {all} masters would answer, and {needed} are needed: first start or remove {}",
+            "without {} only {left} of {all} masters would answer, and {needed} are needed: first start or remove {}",
+            id.name(),
             silent.join(", ")
         )))
     }
 
     /// Refuses to make a silent or lagging member a voter or leader: commits would wait for it.
     fn check_caught_up(&self, id: MasterId, lag: Option<u64>) -> Result<()> {
+        let name = id.name();
         if !self.answering.contains(&id) {
-            return Err(Error::bad_argument(format!("{id} does not answer: start it first")));
+            return Err(Error::bad_argument(format!("{name} does not answer: start it first")));
         }
         match lag {
             Some(lag) if lag >= PROMOTE_LAG_MAX => Err(Error::bad_argument(format!(
-                "{id} is {lag} entries behind: wait until `gfs master list` shows that it has caught up"
+                "{name} is {lag} entries behind: wait until `gfs master list` shows that it has caught up"
             ))),
             Some(_) | None => Ok(()),
         }
@@ -78,6 +80,7 @@ fn lag_of(metrics: &Metrics, id: MasterId) -> Option<u64> {
     replication_lags(metrics).into_iter().find(|(member, _)| *member == id).map(|(_, lag)| lag)
 }
 
+/// Names the whole id: the short name of a mistyped id may be that of a master that exists.
 fn not_found(id: MasterId) -> Error {
     Error::NotFound { what: format!("master {id}") }
 }
@@ -134,7 +137,8 @@ impl Members {
         match group.member(id) {
             None => Err(not_found(id)),
             Some(member) if !member.voter => Err(Error::bad_argument(format!(
-                "{id} has no vote, so it can't lead: `gfs master promote {id}` gives it one"
+                "{name} has no vote, so it can't lead: `gfs master promote {name}` gives it one",
+                name = id.name()
             ))),
             Some(_) => group.check_caught_up(id, lag_of(&metrics, id)),
         }
@@ -187,10 +191,9 @@ impl Node {
         }
         let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|(leader, _)| *leader == id);
         let taken = tokio::time::timeout(HAND_OVER_TIMEOUT, leadership.wait_for(leads)).await;
-        let (_, address) = taken
-            .ok()
-            .and_then(|now| now.ok()?.leader.clone())
-            .ok_or_else(|| Error::unavailable(format!("master {id} did not become the leader in time")))?;
+        let (_, address) = taken.ok().and_then(|now| now.ok()?.leader.clone()).ok_or_else(|| {
+            Error::unavailable(format!("master {} did not become the leader in time", id.name()))
+        })?;
         Ok(address)
     }
 }

@@ -136,10 +136,10 @@ impl GroupClock {
         let off = &mut self.readings.lock().off;
         if by > OFF && off.len() < MASTERS_MAX && off.insert(master) {
             let way = if wall > median { "ahead" } else { "behind" };
-            tracing::warn!(%master, ?by, way, "wall clock of a master is wrong and outvoted by the others: correct that clock");
+            tracing::warn!(master = %master.name(), ?by, way, "wall clock of a master is wrong and outvoted by the others: correct that clock");
         }
         if by < OFF / 2 && off.remove(&master) {
-            tracing::info!(%master, "wall clock of a master is right again");
+            tracing::info!(master = %master.name(), "wall clock of a master is right again");
         }
     }
 

@@ -122,7 +122,7 @@ pub(crate) fn version_too_low_error(version: u32, masters: &[(Member, Option<Ver
     let mut reasons = Vec::new();
     for (member, report) in masters {
         let role = if member.shadow { "shadow" } else { "master" };
-        let master = format!("{role} {} at {}", member.id, member.address);
+        let master = format!("{role} {} at {}", member.id.name(), member.address);
         match report {
             Some(report) if report.level >= version => {}
             Some(report) if report.holds => {

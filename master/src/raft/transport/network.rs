@@ -166,8 +166,9 @@ impl Network {
 
     /// The error for a member that has lost acknowledged entries. It is logged once for each member.
     fn log_and_make_lost_entries_error(&self, member: u64) -> Error {
+        let name = MasterId::from_raw(member).name();
         let lost = format!(
-            "m{member} has lost entries that it had acknowledged: its disk lost synced data, or its directory was replaced by \
+            "{name} has lost entries that it had acknowledged: its disk lost synced data, or its directory was replaced by \
              an older copy; start it with an empty directory and --join"
         );
         if let Some(known) = self.acknowledged.lock().get_mut(&member)
@@ -463,7 +464,8 @@ impl PeerConnection {
             *self.network.replaced.lock() = Some(self.address());
         }
         if is_replaced || matches!(error, Error::WrongCluster { .. } | Error::UnsupportedVersion { .. }) {
-            tracing::warn!(target = self.target, address = self.address(), %error, "another master refuses this master's messages");
+            let target = MasterId::from_raw(self.target).name();
+            tracing::warn!(%target, address = self.address(), %error, "another master refuses this master's messages");
         }
         error
     }
@@ -565,7 +567,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             answer = sending => answer,
         };
         let answer = answer.map_err(|error| {
-            tracing::warn!(target = self.target, %error, "sending a checkpoint failed");
+            let target = MasterId::from_raw(self.target).name();
+            tracing::warn!(%target, %error, "sending a checkpoint failed");
             self.network.drop_connection(&self.address(), self.purpose);
             unreachable_error(error)
         })?;

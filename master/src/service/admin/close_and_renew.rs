@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_proto::access::certificate::{Authority, LIFETIME};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Credential, Fingerprint, Mode, current_call, proof_path};
-use gfs_proto::id::ServerId;
+use gfs_proto::id::{ServerId, shorten_server_id};
 use gfs_proto::leader::Master;
 use gfs_proto::net::Origin;
 use gfs_proto::pb::change_access_request::Change;
@@ -87,7 +87,7 @@ impl Service {
         }
         self.require_leader_at_level(KEY_CHANGES_LEVEL).await?;
         if let Some((Member { id, address, .. }, _)) = others.iter().find(|(_, reply)| reply.is_err()) {
-            let what = format!("{id} at {address} does not answer: start it, or remove it");
+            let what = format!("{} at {address} does not answer: start it, or remove it", id.name());
             // Let the caller try again only if that master may just be busy.
             return Err(if was_slow { Error::unavailable(what) } else { Error::bad_argument(what) });
         }
@@ -233,7 +233,8 @@ impl Service {
         }
         let Status { reply: status, uninformed_user } = self.collect_access_status(Some(settings)).await?;
         let age = self.environment.clock.wall().since(settings.newest_authority_at);
-        let name = |server: &pb::ServerAccess| format!("{} at {}", server.name, server.address);
+        let name =
+            |server: &pb::ServerAccess| format!("{} at {}", shorten_server_id(&server.name), server.address);
         let refuse = |names: Vec<String>, flag: &str| {
             let Some(first) = names.first() else { return Ok(()) };
             let more = if names.len() > 1 { format!(" and {} more", names.len() - 1) } else { String::new() };

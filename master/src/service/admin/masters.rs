@@ -44,7 +44,7 @@ impl pb::masters_server::Masters for Service {
         let master = MasterId::from_raw(request.into_inner().master);
         note_change(format_args!("promote {master}"));
         self.node.promote(master).await?;
-        tracing::info!(%master, "an operator gave a master a vote");
+        tracing::info!(master = %master.name(), "an operator gave a master a vote");
         Ok(Response::new(self.members_reply()))
     }
 
@@ -53,7 +53,7 @@ impl pb::masters_server::Masters for Service {
         let master = MasterId::from_raw(request.into_inner().master);
         note_change(format_args!("remove the master {master}"));
         self.node.remove(master).await?;
-        tracing::info!(%master, "an operator removed a master");
+        tracing::info!(master = %master.name(), "an operator removed a master");
         Ok(Response::new(self.members_reply()))
     }
 
@@ -65,7 +65,7 @@ impl pb::masters_server::Masters for Service {
         let master = MasterId::from_raw(request.into_inner().master);
         note_change(format_args!("hand the leadership to {master}"));
         let leader = self.node.transfer_leadership_to(master).await?;
-        tracing::info!(%master, "an operator chose a new leader");
+        tracing::info!(master = %master.name(), "an operator chose a new leader");
         Ok(Response::new(pb::TransferLeaderReply { leader }))
     }
 

@@ -67,6 +67,9 @@ impl Service {
         let now = self.environment.clock.wall();
         let (trash_entries, trash_more) = read::count_restorable(&self.node.view(), now, TRASH_COUNTED_MAX)?;
         let masters = self.master_details(&status.masters);
+        let ever_admitted = read::masters(&self.node.view())?.into_iter().map(|row| row.master.raw());
+        let former_masters =
+            ever_admitted.filter(|id| masters.iter().all(|master| master.id != *id)).collect();
         let version_held = masters.iter().any(|master| master.holds);
         let (version, min_replicas, repair_bytes_per_second) = {
             let view = self.node.view();
@@ -124,6 +127,7 @@ impl Service {
             date_ahead_ms: to_millis(date_ahead),
             chunks_without_place: unplaceable,
             servers_full,
+            former_masters,
         })
     }
 
