@@ -14,7 +14,7 @@ use crate::record::RecordId;
 use crate::transfer::whole_files::TransferError;
 use crate::values::unfinished_names::is_unfinished;
 
-/// Result with this module's [`enum@Error`].
+/// Result with this module's [`struct@Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// What kind of error it is. Each kind asks for another reaction.
