@@ -21,8 +21,9 @@ use parking_lot::Mutex;
 
 use crate::raft::Node;
 use crate::state::View;
-use crate::state::admin::access::{self, AccessChange, AccessSettings, SecretBytes};
+use crate::state::admin::access;
 use crate::state::lookup::read;
+use crate::state::schema::access::{AccessChange, AccessSettings, SecretBytes};
 
 pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs};
 pub(crate) use start::open_gate;

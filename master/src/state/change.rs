@@ -9,11 +9,9 @@ use gfs_proto::id::{
 use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::read;
-use crate::state::metadata::quota;
-use crate::state::namespace::claimed_directories;
 use crate::state::schema::actor::Actor;
 use crate::state::schema::codec::encode;
-use crate::state::schema::command::{ATTRIBUTES_LEVEL, DATES_LEVEL};
+use crate::state::schema::command::{ACCESS_LEVEL, ATTRIBUTES_LEVEL, DATES_LEVEL};
 use crate::state::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, DraftRange, Entry, EntryKind, Master, Place, Point,
     Server, ServerDirectories, Session, Settings, SnapshotBuild, Sums, TrashRecord, UncountedEntries,
@@ -241,7 +239,7 @@ impl<'a> Change<'a> {
             None => self.remove_system_row(system::UNCOUNTED.to_vec()),
         }
     }
-    pub(crate) fn raise_directory_epoch(&mut self) {
+    fn raise_directory_epoch(&mut self) {
         self.overlay.put(Table::System, system::DIRECTORY_EPOCH.to_vec(), encode(&self.change_counter));
     }
     pub(crate) fn put_name(&mut self, parent: EntryId, name: &str, entry: EntryId) {
@@ -292,9 +290,14 @@ impl<'a> Change<'a> {
             None => self.remove_system_row(system::goal_key(file)),
         }
     }
-    /// Removes a file or directory permanently.
+    /// Call this when the mode, owner, group or place of an entry changes. It makes each `SearchCache` outdated.
+    pub(crate) fn raise_epoch_if_directory(&mut self, entry: &Entry) {
+        if entry.is_directory() && self.level() >= ACCESS_LEVEL {
+            self.raise_directory_epoch();
+        }
+    }
+    /// Removes a file or directory permanently. The caller has taken it out of the trash sums.
     pub(crate) fn remove_entry(&mut self, entry: &Entry) -> Result<(), Rejected> {
-        quota::uncount_deleted(self, entry)?;
         if entry.is_directory() {
             self.put_trash_sums(entry.id, Sums::default());
         }
@@ -309,7 +312,7 @@ impl<'a> Change<'a> {
         if entry.is_file() && self.level_allows_attributes() {
             self.put_or_remove_goal_progress(entry.id, None);
         }
-        if entry.is_directory() && claimed_directories::claiming_session(self.view(), entry.id)?.is_some() {
+        if entry.is_directory() && read::claiming_session(self.view(), entry.id)?.is_some() {
             self.put_or_remove_claim(entry.id, None);
         }
         self.update_counters(|counters| {

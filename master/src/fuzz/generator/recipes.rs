@@ -353,11 +353,11 @@ fn publish_draft(pick: &mut Pick<'_, '_>) -> Command {
     }
 }
 
-fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::admin::access::AccessChange {
+fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::schema::access::AccessChange {
     use gfs_proto::access::certificate::{Authority, PrivateKey};
     use gfs_proto::access::{Fingerprint, User, UserKind};
 
-    use crate::state::admin::access::{AccessChange, KeyProof, SecretBytes};
+    use crate::state::schema::access::{AccessChange, KeyProof, SecretBytes};
 
     let few = pick.number(4).to_le_bytes()[0];
     let hash = Fingerprint([few; 32]);

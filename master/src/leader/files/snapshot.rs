@@ -18,9 +18,10 @@ use crate::cluster::Reign;
 use crate::leader::grants::start::{Grants, REVOKE_PATIENCE};
 use crate::leader::leases::writers::{LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
+use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::lookup::read;
 use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
-use crate::state::namespace::snapshot::{is_read_only, list_snapshot_content};
+use crate::state::namespace::snapshot::list_snapshot_content;
 use crate::state::{Applied, Command, Rejected, SnapshotBuild, View};
 
 /// Maximum time that one tick spends on a snapshot.

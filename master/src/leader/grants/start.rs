@@ -16,8 +16,8 @@ use crate::leader::busy_error;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::single_flight::{OutcomeReceiver, SharedTasks, wait_for_outcome};
 use crate::state::Chunk;
+use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::lookup::read;
-use crate::state::namespace::snapshot::is_read_only;
 
 /// Maximum number of grants under way at one time.
 const RUNNING_MAX: usize = 4096;

@@ -17,8 +17,8 @@ use crate::leader::grants::start::Grants;
 use crate::leader::shared::context::Context;
 use crate::leader::shared::interfaces::Log;
 use crate::leader::shared::single_flight::{OutcomeReceiver, SharedTasks, wait_for_outcome};
+use crate::state::lookup::frozen;
 use crate::state::lookup::read;
-use crate::state::namespace::large_snapshot;
 use crate::state::schema::reply::GrantRule;
 use crate::state::{Applied, Chunk, Command, Rejected};
 
@@ -106,7 +106,7 @@ impl Copies {
         // Fail early: check that the state would accept the copy.
         {
             let view = self.context.log.view();
-            large_snapshot::check_not_frozen(&*view, position.file)
+            frozen::check_not_frozen(&*view, position.file)
                 .map_err(|rejected| explain_if_frozen(&*view, rejected))?;
         }
         wait_for_outcome(self.start_copy(reign, position)?).await?;

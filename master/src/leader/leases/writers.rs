@@ -13,8 +13,8 @@ use crate::leader::grants::driver::LEASE;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::interfaces::Log;
 use crate::state::Chunk;
+use crate::state::lookup::holders::is_held;
 use crate::state::lookup::read;
-use crate::state::namespace::held_files::is_held;
 
 /// A client with a slow clock may use a lease for this long after its end.
 pub(crate) const LEASE_GRACE: Duration = gfs_proto::limits::LEASE_GRACE;

@@ -30,8 +30,9 @@ use crate::raft::storage::types::{
     Vote,
 };
 use crate::raft::{Member, membership};
-use crate::state::admin::access::{self, AccessChange};
+use crate::state::admin::access;
 use crate::state::lookup::read;
+use crate::state::schema::access::AccessChange;
 use crate::state::schema::command::ACCESS_LEVEL;
 use crate::state::{Command, Proposal};
 

@@ -17,10 +17,9 @@ use crate::access::policy_of;
 use crate::service::audit::note_change;
 use crate::service::{Answer, Service, to_millis};
 use crate::state::Command;
-use crate::state::admin::access::{
-    self, AccessChange, AccessRefusal, AccessSettings, INVITATION_LIFETIME, KeyProof,
-};
+use crate::state::admin::access::{self, INVITATION_LIFETIME};
 use crate::state::lookup::read;
+use crate::state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
 
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.

@@ -18,7 +18,8 @@ use crate::access::{
 };
 use crate::raft::Member;
 use crate::service::{Service, to_millis};
-use crate::state::admin::access::{self, AccessChange, AccessSettings, PASS_EPOCHS, renewal};
+use crate::state::admin::access::{self, renewal};
+use crate::state::schema::access::{AccessChange, AccessSettings, PASS_EPOCHS};
 use crate::state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.

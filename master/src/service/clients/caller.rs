@@ -13,10 +13,10 @@ use crate::leader::Truncation;
 use crate::raft::ReadView;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{CommittedCommand, Service, parse_request_id};
-use crate::state::lookup::path_permissions::SearchCache;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::schema::actor::{Actor, ActorKind};
+use crate::state::schema::table::SearchCache;
 use crate::state::{Command, Proposal, Rejected, apply};
 
 /// Maximum number of entries in `SearchedDirectories`: about 3 MiB.

@@ -15,7 +15,6 @@ use crate::cluster::FENCE;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Answer, Service, parse_request_id};
 use crate::state::lookup::read;
-use crate::state::namespace::claimed_directories;
 use crate::state::{Applied, Command, Rejected};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
@@ -177,7 +176,7 @@ impl Service {
         let began = self.environment.clock.moment();
         let mut applied = self.node.watch_applied_index();
         loop {
-            if claimed_directories::claiming_session(&self.node.view(), directory)? != Some(client) {
+            if read::claiming_session(&self.node.view(), directory)? != Some(client) {
                 return Ok(());
             }
             let now = self.environment.clock.moment();

@@ -10,8 +10,9 @@ use crate::leader::explain_if_frozen;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{CommittedCommand, Service, parse_request_id};
-use crate::state::lookup::path_walk::{self, Address};
+use crate::state::lookup::path_walk;
 use crate::state::lookup::read;
+use crate::state::schema::address::Address;
 use crate::state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
 /// How long one request waits for a large snapshot before the client is told to try again.

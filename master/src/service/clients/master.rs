@@ -18,10 +18,10 @@ use crate::service::admin::fsck::read_chunk_page;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{Answer, CommittedCommand, Service, to_millis};
-use crate::state::lookup::path_walk::Address;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::{path_permissions, read};
 use crate::state::metadata::quota;
+use crate::state::schema::address::Address;
 use crate::state::{Applied, Chunk, Command};
 
 /// Default and maximum number of entries on a page.

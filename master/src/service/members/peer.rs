@@ -8,8 +8,8 @@ use tonic::{Request, Response};
 use crate::leader::busy_error;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service};
-use crate::state::admin::access::AccessRefusal;
 use crate::state::lookup::{checksum, read};
+use crate::state::schema::access::AccessRefusal;
 
 #[tonic::async_trait]
 impl pb::peer_server::Peer for Service {

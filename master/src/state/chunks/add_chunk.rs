@@ -6,11 +6,11 @@ use gfs_proto::size::CHUNKS_PER_FILE_MAX;
 use crate::state::change::Change;
 use crate::state::chunks::lease;
 use crate::state::chunks::write_tracking;
+use crate::state::lookup::frozen;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
-use crate::state::namespace::large_snapshot;
 use crate::state::schema::format::{Chunk, PendingGrant};
 use crate::state::schema::reply::{Applied, GrantRule, Limit, Rejected};
 
@@ -36,7 +36,7 @@ pub(crate) fn add_chunk(
     if expected_count > entry.chunk_count {
         return Err(Rejected::BadChunkCount { expected: expected_count, found: entry.chunk_count });
     }
-    large_snapshot::check_not_frozen(change.view(), file)?;
+    frozen::check_not_frozen(change.view(), file)?;
     Limit::Chunks {}.check_u64(u64::from(entry.chunk_count) + 1, CHUNKS_PER_FILE_MAX.into())?;
     lease::check_members(change.view(), members, |_| false)?;
     if !members.contains(&primary) {

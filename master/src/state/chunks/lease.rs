@@ -9,10 +9,10 @@ use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
+use crate::state::chunks::copy_on_write;
 use crate::state::chunks::write_tracking;
 use crate::state::id_skip;
 use crate::state::lookup::read;
-use crate::state::namespace::snapshot;
 use crate::state::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
 use crate::state::schema::reply::{Applied, GrantRule, Limit, Rejected};
 use crate::state::schema::table::View;
@@ -57,7 +57,7 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
     if grant.writer && chunk.references > 1 {
         return Err(Rejected::Shared { handle: grant.handle });
     }
-    if !snapshot::drop_origin_if_superseded(change, grant.handle)? && grant.writer {
+    if !copy_on_write::drop_origin_if_superseded(change, grant.handle)? && grant.writer {
         return Err(Rejected::StillWritable { handle: grant.handle });
     }
     // Guard current_by_version: the primary leads the reconciliation, so it must hold all acknowledged data.

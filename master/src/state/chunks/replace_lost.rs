@@ -6,14 +6,14 @@
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, ServerId};
 
 use crate::state::change::Change;
+use crate::state::chunks::copy_on_write;
 use crate::state::chunks::lease;
 use crate::state::chunks::truncate;
 use crate::state::chunks::write_tracking;
+use crate::state::lookup::frozen;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
-use crate::state::namespace::large_snapshot;
-use crate::state::namespace::snapshot;
 use crate::state::schema::format::Chunk;
 use crate::state::schema::reply::{Applied, GrantRule, Rejected};
 
@@ -35,7 +35,7 @@ pub(crate) fn replace_lost_chunk(
 ) -> Result<Applied, Rejected> {
     let &Replacement { file, index, lost, copy, members, is_last } = replacement;
     let old = read::file_by_id(change.view(), file)?;
-    large_snapshot::check_not_frozen(change.view(), file)?;
+    frozen::check_not_frozen(change.view(), file)?;
     let is_there = index.raw() < old.chunk_count && read::file_chunk(change.view(), file, index)? == lost;
     if !is_there {
         return Err(Rejected::NoSuchChunk { handle: lost });
@@ -62,7 +62,7 @@ pub(crate) fn replace_lost_chunk(
     });
     change.put_or_remove_watched_chunk(lost, file, None);
     change.put_file_chunk(file, index, copy);
-    snapshot::unreference_and_remove_if_last(change, lost)?;
+    copy_on_write::unreference_and_remove_if_last(change, lost)?;
     let mut new = old.clone();
     if is_last {
         new.chunk_count = index.raw() + 1;

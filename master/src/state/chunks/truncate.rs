@@ -6,12 +6,12 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkIndex, EntryId};
 
 use crate::state::change::Change;
+use crate::state::chunks::copy_on_write;
+use crate::state::lookup::frozen;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
-use crate::state::namespace::large_snapshot;
-use crate::state::namespace::snapshot;
 use crate::state::schema::attributes::Attributes;
 use crate::state::schema::command::TruncatedCopy;
 use crate::state::schema::format::{Entry, Place, TrashRecord};
@@ -34,7 +34,7 @@ pub(crate) fn truncate(
     if !read::has_path_or_is_held(change.view(), file)? {
         return Err(Rejected::NoSuchEntry { entry: file });
     }
-    large_snapshot::check_not_frozen(change.view(), file)?;
+    frozen::check_not_frozen(change.view(), file)?;
     let Some(present) = old.length() else {
         let last = ChunkIndex::from_raw(old.chunk_count.saturating_sub(1));
         return Err(Rejected::StillWritable { handle: read::file_chunk(change.view(), file, last)? });
@@ -77,8 +77,8 @@ fn replace_last_chunk_by_cut_copy(
     };
     let last = kept.checked_sub(1).ok_or(Rejected::BadGrant { rule: GrantRule::Copy {} })?;
     let index = ChunkIndex::from_raw(last);
-    let chunk_copy = snapshot::ChunkCopy { file: file.id, index, old, version, copy, members };
-    snapshot::replace_chunk_by_copy(change, file, &chunk_copy, 1)?;
+    let chunk_copy = copy_on_write::ChunkCopy { file: file.id, index, old, version, copy, members };
+    copy_on_write::replace_chunk_by_copy(change, file, &chunk_copy, 1)?;
     // The length of the copy is known, so no replica has to report it.
     change.put_or_remove_watched_chunk(copy, file.id, None);
     Ok(())

@@ -7,10 +7,11 @@ use gfs_proto::path::FilePath;
 use gfs_proto::pattern::{PathPattern, Pattern};
 
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::path_walk::{self, Address};
+use crate::state::lookup::path_walk;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read::{self, NameFilter};
 use crate::state::schema::actor::{READ, SEARCH};
+use crate::state::schema::address::Address;
 use crate::state::schema::format::Entry;
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Row, Table, View};

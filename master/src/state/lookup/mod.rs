@@ -2,6 +2,8 @@
 
 pub mod checksum;
 pub mod find;
+pub(crate) mod frozen;
+pub mod holders;
 pub mod path_permissions;
 pub mod path_walk;
 pub mod permissions;

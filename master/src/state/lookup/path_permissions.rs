@@ -3,11 +3,10 @@
 
 use gfs_proto::id::EntryId;
 
-use crate::state::change::Change;
+use crate::state::lookup::holders;
 use crate::state::lookup::read;
-use crate::state::namespace::held_files;
 use crate::state::schema::actor::{Actor, SEARCH, STICKY};
-use crate::state::schema::command::{ACCESS_LEVEL, USER_TRASH_LEVEL};
+use crate::state::schema::command::USER_TRASH_LEVEL;
 use crate::state::schema::format::{self, Entry, Place, TrashRecord, system};
 use crate::state::schema::reply::{Denial, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -19,24 +18,9 @@ const NAMES_TRIED: usize = 8;
 /// The mode bits of a directory like `/tmp`: sticky, and writable by others.
 const SHARED_DIRECTORY: u32 = STICKY | 0o002;
 
-/// Caches, for each login token, the directories that it can reach: it has the right `x` on them and on all
-/// their ancestors. Only lookups use the cache, not commands.
-pub trait SearchCache {
-    /// Whether the token could search the directory when [`directory_epoch`] had this value.
-    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
-    fn insert(&self, token: u64, directory: EntryId, epoch: u64);
-}
-
 /// A number that rises when the mode, owner, group or place of any directory changes.
 fn directory_epoch(view: &dyn View) -> Result<u64, Rejected> {
     Ok(read::row(view, Table::System, &system::DIRECTORY_EPOCH)?.unwrap_or_default())
-}
-
-/// Call this when the mode, owner, group or place of an entry changes. It makes each [`SearchCache`] outdated.
-pub(crate) fn raise_epoch_if_directory(change: &mut Change<'_>, entry: &Entry) {
-    if entry.is_directory() && change.level() >= ACCESS_LEVEL {
-        change.raise_directory_epoch();
-    }
 }
 
 /// Whether actors can neither see nor use this name in a directory.
@@ -80,7 +64,7 @@ pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
         }
     }
     // A user may keep using a deleted file that it holds open, even if the file belongs to another user.
-    if best == Reach::Deleted && entry.more.held && held_files::is_held_by(view, id, actor)? {
+    if best == Reach::Deleted && entry.more.held && holders::is_held_by(view, id, actor)? {
         return Ok(entry);
     }
     best.check(id).map(|()| entry)

@@ -1,14 +1,12 @@
 //! Finds the entry at a path, and follows symbolic links as POSIX does. If the view has an actor, checks that it
 //! may search each directory on the way.
 
-use std::fmt;
-
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::read;
-use crate::state::schema::codec::record;
+use crate::state::schema::address::Address;
 use crate::state::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::state::schema::reply::{Denial, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -17,45 +15,6 @@ use crate::state::schema::table::{Table, View};
 pub const LINKS_MAX: u32 = 40;
 /// Maximum number of names visited for one path, including link targets: a long walk holds up all later commands.
 const NAMES_MAX: u32 = 4096;
-
-record! {
-    /// Where an entry is, or will be.
-    pub struct Address {
-        /// The directory that the path starts from; 0 is the root.
-        base: EntryId,
-        /// The path, relative to the base. `/` is the base itself, which may be a file.
-        path: FilePath,
-        /// Whether to follow a symbolic link at the end of the path. Commands that change names ignore this,
-        /// and use the link itself.
-        follow: bool,
-    }
-}
-
-impl From<&FilePath> for Address {
-    fn from(path: &FilePath) -> Self {
-        Self { base: EntryId::default(), path: path.clone(), follow: false }
-    }
-}
-
-impl Address {
-    pub fn start_directory(&self) -> EntryId {
-        if self.base == EntryId::default() { EntryId::ROOT } else { self.base }
-    }
-    /// The same address, but a symbolic link at its end is followed.
-    #[must_use]
-    pub fn following_links(self) -> Self {
-        Self { follow: true, ..self }
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.start_directory() {
-            EntryId::ROOT => self.path.fmt(f),
-            base => write!(f, "{base}:{}", self.path),
-        }
-    }
-}
 
 /// Why a path can't be followed to its end.
 enum WalkError {

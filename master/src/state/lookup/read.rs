@@ -7,9 +7,9 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::path_walk::{self, Address};
 use crate::state::lookup::permissions;
-use crate::state::namespace::held_files;
+use crate::state::lookup::{holders, path_walk};
+use crate::state::schema::address::Address;
 use crate::state::schema::codec::{Encodable, decode};
 use crate::state::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, DraftRange, Entry, EntryKind, Master, Place, Point,
@@ -214,7 +214,7 @@ pub fn has_path(view: &dyn View, id: EntryId) -> Result<bool, Rejected> {
 
 /// Whether an entry can be changed: it has a path, or a session holds it.
 pub fn has_path_or_is_held(view: &dyn View, id: EntryId) -> Result<bool, Rejected> {
-    Ok(has_path(view, id)? || held_files::is_held(view, id)?)
+    Ok(has_path(view, id)? || holders::is_held(view, id)?)
 }
 
 /// Selects some of the names in a directory.
@@ -595,4 +595,9 @@ pub fn count_restorable(view: &dyn View, now: UnixMs, limit: usize) -> Result<(u
 
 pub fn next_trash_expiry(view: &dyn View) -> Result<Option<UnixMs>, Rejected> {
     Ok(trash(view, None, 1)?.items.first().map(|trashed| trashed.collect_at))
+}
+
+/// The session that has claimed a directory. The session may have ended since.
+pub fn claiming_session(view: &dyn View, directory: EntryId) -> Result<Option<ClientId>, Rejected> {
+    row(view, Table::Entry, &format::claim_key(directory))
 }

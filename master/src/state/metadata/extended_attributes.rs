@@ -3,10 +3,10 @@
 use gfs_proto::id::EntryId;
 
 use crate::state::change::Change;
-use crate::state::lookup::path_walk::{self, Address};
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
-use crate::state::namespace::set_attributes;
+use crate::state::lookup::{frozen, path_walk};
+use crate::state::schema::address::Address;
 use crate::state::schema::codec::decode;
 use crate::state::schema::command::OBJECT_RECORDS_LEVEL;
 use crate::state::schema::format::{self, Entry};
@@ -38,7 +38,7 @@ pub(crate) fn set_or_remove_attribute(
     check_name(new.name)?;
     let named = path_walk::look_up(change.view(), at)?;
     permissions::check_set_extended(change.view(), &named, new.name, at)?;
-    let mut entry = set_attributes::read_changeable_entry(change, &named)?;
+    let mut entry = frozen::read_changeable_entry(change.view(), &named)?;
     apply_attribute_update(change, &mut entry, new)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);

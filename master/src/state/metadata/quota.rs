@@ -8,9 +8,9 @@ use std::fmt::Display;
 use gfs_proto::id::{ChunkIndex, EntryId};
 
 use crate::state::change::Change;
+use crate::state::lookup::holders;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
-use crate::state::namespace::held_files;
 use crate::state::schema::attributes::{Changes, TRASH_INHERITED};
 use crate::state::schema::command::USER_TRASH_LEVEL;
 use crate::state::schema::format::{self, Entry, Place, Sums};
@@ -49,7 +49,7 @@ pub(crate) fn recount_deleted(change: &mut Change<'_>, entry: &Entry) -> Result<
     }
     let mut entry = read::entry(change.view(), entry.id).map_err(|_| Rejected::Damaged {})?;
     let is_restorable = matches!(entry.place, Place::Trash { collect_at } if collect_at > change.now());
-    let takes_space = is_restorable || (entry.more.held && held_files::is_held(change.view(), entry.id)?);
+    let takes_space = is_restorable || (entry.more.held && holders::is_held(change.view(), entry.id)?);
     let sums = if takes_space { directory_sums::subtree_sums(change, &entry)? } else { Sums::default() };
     let before = entry.counted_in_trash();
     (entry.more.counted_entries, entry.more.counted_bytes) = (sums.entries(), sums.bytes);

@@ -5,9 +5,9 @@
 use gfs_proto::id::EntryId;
 use gfs_proto::path::UNFINISHED_PREFIX;
 
-use crate::state::lookup::path_walk::Address;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Changes;
 use crate::state::schema::command::{BORDER_LOCKS_LEVEL, Command};
 use crate::state::schema::format::EntryKind;

@@ -6,22 +6,15 @@ use gfs_proto::id::{ClientId, EntryId};
 use crate::state::change::Change;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
-use crate::state::lookup::read;
+use crate::state::lookup::read::{self, claiming_session};
 use crate::state::schema::command::CLAIMS_LEVEL;
-use crate::state::schema::format;
 use crate::state::schema::reply::{Applied, Limit, Rejected};
-use crate::state::schema::table::{Table, View};
 
 /// Maximum number of ids that one command reserves.
 pub const IDS_MAX: u32 = gfs_proto::limits::RESERVED_IDS_MAX;
 /// Number of ranges of reserved file ids that a user's session remembers. Older ranges are not needed: a client
 /// takes ids from its newest range, and tells the masters of each new file within a second.
 const RANGES_MAX: usize = 64;
-
-/// The session that has claimed a directory. The session may have ended since.
-pub fn claiming_session(view: &dyn View, directory: EntryId) -> Result<Option<ClientId>, Rejected> {
-    read::row(view, Table::Entry, &format::claim_key(directory))
-}
 
 /// Refuses to add a name to a directory that another client has claimed, and to remove such a directory. The
 /// leader's own commands are not refused.

@@ -12,16 +12,16 @@ use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::path_walk::{self, Address};
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
+use crate::state::lookup::{frozen, path_walk};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
-use crate::state::namespace::large_snapshot;
 use crate::state::namespace::links;
 use crate::state::namespace::trash;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Attributes, Changes, Condition};
 use crate::state::schema::command::KindFilter;
 use crate::state::schema::format::{Entry, EntryKind, Place};
@@ -252,7 +252,7 @@ pub(crate) fn insert_entry(
     permissions::check_add(change.view(), directory, name)?;
     let changes = &*permissions::initial_changes(change.view(), directory, &kind, changes, name)?;
     let parent = directory.id;
-    large_snapshot::check_not_frozen(change.view(), parent)?;
+    frozen::check_not_frozen(change.view(), parent)?;
     claimed_directories::check_not_claimed(change, parent)?;
     let is_file = kind == EntryKind::File {};
     let replication = match changes.replication {
@@ -327,7 +327,7 @@ pub(crate) fn remove(
     if change.view().actor().is_some() && entry.is_directory() && !read::is_empty(change.view(), entry.id) {
         permissions::check_whole_tree(change.view(), &entry, at)?;
     }
-    large_snapshot::check_not_frozen(change.view(), slot.parent)?;
+    frozen::check_not_frozen(change.view(), slot.parent)?;
     let id = entry.id;
     let collect_at = unlink_and_trash_if_last(change, &slot, entry, options.forever)?;
     Ok(Applied::Removed { entry: id, collect_at })
@@ -344,7 +344,7 @@ pub(crate) fn unlink_and_trash_if_last(
     if entry.is_directory() {
         claimed_directories::check_not_claimed(change, entry.id)?;
     }
-    path_permissions::raise_epoch_if_directory(change, &entry);
+    change.raise_epoch_if_directory(&entry);
     directory_sums::update_ancestors_after_removal(change, &slot.ancestors, &entry)?;
     if entry.more.further_names == 0 {
         return trash::move_to_trash(change, entry, slot, forever).map(Some);
@@ -403,8 +403,8 @@ pub(crate) fn move_entry(
     if to.entry.as_ref().is_some_and(|old| old.id == entry.id) {
         return Ok(MovedEntry { slot: to, entry, replaced: None });
     }
-    large_snapshot::check_not_frozen(change.view(), from.parent)?;
-    large_snapshot::check_not_frozen(change.view(), to.parent)?;
+    frozen::check_not_frozen(change.view(), from.parent)?;
+    frozen::check_not_frozen(change.view(), to.parent)?;
     claimed_directories::check_not_claimed(change, to.parent)?;
     quota::check_move(change, &from.ancestors, &to.ancestors, &entry)?;
     let replaced = match to.entry.clone() {
@@ -415,7 +415,7 @@ pub(crate) fn move_entry(
     if change.level_allows_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
-    path_permissions::raise_epoch_if_directory(change, &entry);
+    change.raise_epoch_if_directory(&entry);
     links::move_name(change, &mut entry, &from, &to);
     directory_sums::update_ancestors_after_move(change, &from.ancestors, &to.ancestors, &entry)?;
     Ok(MovedEntry { slot: to, entry, replaced })

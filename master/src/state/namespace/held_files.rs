@@ -6,14 +6,13 @@ use std::time::Duration;
 use gfs_proto::id::{ClientId, EntryId};
 
 use crate::state::change::Change;
+use crate::state::lookup::holders::{holding_sessions, is_held};
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::quota;
-use crate::state::schema::actor::Actor;
-use crate::state::schema::format::{self, Entry, Place, Session, TrashRecord};
+use crate::state::schema::format::{Entry, Place, TrashRecord};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
-use crate::state::schema::table::{Table, View};
 
 /// Maximum number of sessions that hold one file. A lookup of a deleted file may have to check all of them.
 const HOLDERS_MAX: usize = 1000;
@@ -77,33 +76,6 @@ fn may_be_held(change: &Change<'_>, entry: &Entry) -> Result<bool, Rejected> {
     // A file with several hard links survives the collection of a deleted directory that has one of them.
     let is_due = |place: &Place| matches!(place, Place::Trash { collect_at } if *collect_at <= change.now());
     Ok(entry.more.further_names > 0 || !top.is_some_and(|top| is_due(&top.place)))
-}
-
-fn holding_sessions(view: &dyn View, file: EntryId) -> Result<Vec<ClientId>, Rejected> {
-    let (from, until) = format::holder_key_range(file);
-    let rows = view.scan(Table::Entry, &from, &until, read::PAGE_ROWS_MAX);
-    rows.iter().map(|(key, _)| format::parse_holder_key(key).ok_or(Rejected::Damaged {})).collect()
-}
-
-/// Whether an open session holds a file.
-pub fn is_held(view: &dyn View, file: EntryId) -> Result<bool, Rejected> {
-    has_holder(view, file, |_| true)
-}
-
-/// Whether an open session of this user holds a file.
-pub(crate) fn is_held_by(view: &dyn View, file: EntryId, actor: &Actor) -> Result<bool, Rejected> {
-    has_holder(view, file, |session| session.owner.actor.as_ref() == Some(actor))
-}
-
-fn has_holder(view: &dyn View, file: EntryId, counts: impl Fn(&Session) -> bool) -> Result<bool, Rejected> {
-    for client in holding_sessions(view, file)? {
-        match read::session(view, client) {
-            Ok(session) if counts(&session) => return Ok(true),
-            Ok(_) | Err(Rejected::SessionExpired { .. }) => {}
-            Err(damaged) => return Err(damaged),
-        }
-    }
-    Ok(false)
 }
 
 /// Puts off the collection of a deleted file if a session holds it. Returns whether it was put off.

@@ -13,16 +13,16 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
+use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::chunks::write_tracking;
-use crate::state::lookup::path_walk::Address;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::entries::NameSlot;
-use crate::state::namespace::snapshot::is_read_only;
 use crate::state::schema::actor::Ownership;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Attributes;
 use crate::state::schema::command::Command;
 use crate::state::schema::format::{self, Chunk, Entry, Place, SnapshotBuild, TrashRecord};
@@ -35,45 +35,6 @@ pub const BUILD_ROWS_MAX: u32 = 256;
 const NAMES_BATCH: usize = 64;
 /// A file with at most this many chunks is copied in one step, a larger one in several.
 const INLINE_CHUNKS_MAX: u32 = 64;
-
-/// Refuses to change the names in a directory, or the chunk list of a file, that a running snapshot has frozen.
-pub(crate) fn check_not_frozen(view: &dyn View, entry: EntryId) -> Result<(), Rejected> {
-    match read::running_snapshot(view)? {
-        Some(build) if is_or_has_name_below(view, entry, build.source)? => {
-            Err(Rejected::Frozen { entry: build.source })
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Whether `entry` is `above`, or has a name below the directory `above`.
-fn is_or_has_name_below(view: &dyn View, entry: EntryId, above: EntryId) -> Result<bool, Rejected> {
-    let found = read::entry(view, entry).map_err(|_| Rejected::Damaged {})?;
-    if found.more.further_names == 0 {
-        return is_at_or_below(view, entry, above);
-    }
-    for (directory, _) in read::names_of(view, &found)? {
-        if is_at_or_below(view, directory, above)? {
-            return Ok(true);
-        }
-    }
-    Ok(entry == above)
-}
-
-fn is_at_or_below(view: &dyn View, entry: EntryId, above: EntryId) -> Result<bool, Rejected> {
-    let mut at = entry;
-    for _ in 0..read::CLIMB_MAX {
-        if at == above {
-            return Ok(true);
-        }
-        match read::entry(view, at).map_err(|_| Rejected::Damaged {})?.place {
-            Place::In { parent, .. } => at = parent,
-            Place::Root {} | Place::Trash { .. } => return Ok(false),
-        }
-    }
-    // The entry is too deep to check, so assume that it is in the frozen tree.
-    Ok(true)
-}
 
 /// Begins to build the snapshot that a client has requested. A repeated command doesn't begin a second build.
 pub(crate) fn begin_snapshot(

@@ -4,14 +4,14 @@
 use gfs_proto::id::EntryId;
 
 use crate::state::change::Change;
-use crate::state::lookup::path_walk::{self, Address};
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
+use crate::state::lookup::{frozen, path_walk};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::NameSlot;
-use crate::state::namespace::large_snapshot;
+use crate::state::schema::address::Address;
 use crate::state::schema::format::{Entry, Place};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 
@@ -34,9 +34,9 @@ pub(crate) fn add_hard_link(
     let slot = NameSlot::find_free(change, target)?;
     permissions::check_hard_link(change.view(), &entry, at)?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
-    large_snapshot::check_not_frozen(change.view(), slot.parent)?;
+    frozen::check_not_frozen(change.view(), slot.parent)?;
     claimed_directories::check_not_claimed(change, slot.parent)?;
-    large_snapshot::check_not_frozen(change.view(), entry.id)?;
+    frozen::check_not_frozen(change.view(), entry.id)?;
     quota::check_addition(change.view(), &slot.ancestors, entry.own_sums())?;
     change.put_name(slot.parent, &slot.name, entry.id);
     change.put_further_name_row(entry.id, slot.parent, &slot.name);

@@ -3,8 +3,8 @@
 use crate::state::change::Change;
 use crate::state::chunks::set_replication;
 use crate::state::chunks::write_tracking;
-use crate::state::lookup::path_permissions;
-use crate::state::lookup::path_walk::{self, Address};
+use crate::state::lookup::frozen::read_changeable_entry;
+use crate::state::lookup::path_walk;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
@@ -12,7 +12,7 @@ use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::{self, MovedEntry};
-use crate::state::namespace::large_snapshot;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::format::Entry;
 use crate::state::schema::reply::{Applied, Rejected};
@@ -31,21 +31,10 @@ pub(crate) fn change_attributes(
         quota::check_trash_time(change, &above.transpose()?.unwrap_or_default(), Some(&named), changes, at)?;
     }
     condition.check(&named)?;
-    let mut entry = read_changeable_entry(change, &named)?;
+    let mut entry = read_changeable_entry(change.view(), &named)?;
     apply_changes(change, &mut entry, changes)?;
     change.put_entry(&entry);
     Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
-}
-
-/// Reads the stored row of an entry that was looked up, or refuses if the entry can't be changed.
-pub(crate) fn read_changeable_entry(change: &Change<'_>, named: &Entry) -> Result<Entry, Rejected> {
-    if !read::has_path_or_is_held(change.view(), named.id)? {
-        return Err(Rejected::NoSuchEntry { entry: named.id });
-    }
-    // While a snapshot of a tree is built, attributes in the tree are frozen: entries that are already copied
-    // would miss the change.
-    large_snapshot::check_not_frozen(change.view(), named.id)?;
-    read::entry(change.view(), named.id)
 }
 
 /// Applies attribute changes to an entry; the caller stores the entry. A new replication also applies to the
@@ -54,7 +43,7 @@ fn apply_changes(change: &mut Change<'_>, entry: &mut Entry, changes: &Changes) 
     entries::check_replication(changes)?;
     if entry.is_directory() && changes.mode.or(changes.owner).or(changes.group).is_some() {
         claimed_directories::check_not_claimed_by_actor(change, entry.id)?;
-        path_permissions::raise_epoch_if_directory(change, entry);
+        change.raise_epoch_if_directory(entry);
     }
     entry.apply_changes(changes, change.date())?;
     extended_attributes::put_attributes(change, entry, &changes.extended)?;

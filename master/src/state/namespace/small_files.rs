@@ -5,14 +5,14 @@ use gfs_proto::size::REPLICATION_MAX;
 
 use crate::state::change::Change;
 use crate::state::chunks::lease;
-use crate::state::lookup::path_walk::{self, Address};
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
+use crate::state::lookup::{frozen, path_walk};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::entries::{self, NameSlot, NewEntry};
-use crate::state::namespace::large_snapshot;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::codec::Framed;
 use crate::state::schema::command::SmallFile;
@@ -89,7 +89,7 @@ pub(crate) fn publish_file(change: &mut Change<'_>, file: &NewFile<'_>) -> Resul
         None => permissions::check_add(change.view(), slot.directory()?, file.at)?,
     }
     quota::check_trash_time(change, &slot.ancestors, slot.entry.as_ref(), file.changes, file.at)?;
-    large_snapshot::check_not_frozen(change.view(), slot.parent)?;
+    frozen::check_not_frozen(change.view(), slot.parent)?;
     let replaced = slot.entry.as_ref().map(|old| old.id);
     if let Some(old) = slot.entry.clone() {
         entries::unlink_and_trash_if_last(change, &slot, old, false)?;
@@ -153,7 +153,7 @@ pub(crate) fn publish_into_empty_file(
     if old.chunk_count > 0 {
         return Err(Rejected::Changed { entry: file });
     }
-    large_snapshot::check_not_frozen(change.view(), file)?;
+    frozen::check_not_frozen(change.view(), file)?;
     quota::check_growth(change.view(), &old, length)?;
     put_draft_as_chunk(change, &old, handle, members)?;
     let mut new = Entry { chunk_count: 1, ..old.clone() };

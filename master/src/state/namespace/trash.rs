@@ -11,8 +11,9 @@ use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
+use crate::state::chunks::copy_on_write;
+use crate::state::lookup::frozen;
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::path_walk::Address;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
@@ -20,9 +21,8 @@ use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::NameSlot;
 use crate::state::namespace::held_files;
-use crate::state::namespace::large_snapshot;
 use crate::state::namespace::links;
-use crate::state::namespace::snapshot;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::codec::{DecodeError, decode};
 use crate::state::schema::command::USER_TRASH_LEVEL;
@@ -92,7 +92,7 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
     }
     let slot = NameSlot::find_free(change, &Address::from(target))?;
     permissions::check_add(change.view(), slot.directory()?, target)?;
-    large_snapshot::check_not_frozen(change.view(), slot.parent)?;
+    frozen::check_not_frozen(change.view(), slot.parent)?;
     claimed_directories::check_not_claimed(change, slot.parent)?;
     quota::uncount_deleted(change, &entry)?;
     entry.more.forget_deletion();
@@ -165,13 +165,12 @@ fn delete_file_step(change: &mut Change<'_>, mut file: Entry, limit: u32) -> Res
         let handle = read::file_chunk(change.view(), file.id, index)?;
         change.remove_file_chunk(file.id, index);
         change.put_or_remove_watched_chunk(handle, file.id, None);
-        snapshot::unreference_and_remove_if_last(change, handle)?;
+        copy_on_write::unreference_and_remove_if_last(change, handle)?;
     }
     // The length is unknown now, because the new last chunk may have any length.
     file.more.length = None;
     if dropped < limit {
-        change.detach_entry(&file);
-        change.remove_entry(&file)?;
+        remove_for_good(change, &file)?;
         return Ok(dropped + 1);
     }
     file.chunk_count = keep;
@@ -221,8 +220,7 @@ fn delete_directory_step(
     )?;
     let moved = u32::try_from(names.len()).unwrap_or(limit);
     if moved < limit {
-        change.detach_entry(directory);
-        change.remove_entry(directory)?;
+        remove_for_good(change, directory)?;
         return Ok((moved + 1, parts));
     }
     if subdirectories > 0 {
@@ -231,6 +229,13 @@ fn delete_directory_step(
         change.put_entry(&directory);
     }
     Ok((moved, parts))
+}
+
+/// Removes a deleted entry that has no chunks or names left.
+fn remove_for_good(change: &mut Change<'_>, entry: &Entry) -> Result<(), Rejected> {
+    change.detach_entry(entry);
+    quota::uncount_deleted(change, entry)?;
+    change.remove_entry(entry)
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
 
-use crate::state::admin::access::AccessChange;
-use crate::state::lookup::path_walk::Address;
+use crate::state::schema::access::AccessChange;
 use crate::state::schema::actor::Actor;
+use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};

@@ -1,7 +1,9 @@
 //! The types of the state and their bytes: commands, replies, tables and rows. Logs and disks hold these bytes, so
 //! they may grow but never change (docs/develop/formats.md).
 
+pub mod access;
 pub mod actor;
+pub mod address;
 pub mod attributes;
 pub(crate) mod codec;
 pub mod command;

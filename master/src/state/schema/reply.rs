@@ -11,7 +11,7 @@ use gfs_proto::id::{
 use gfs_proto::path::{FilePath, PathError};
 use gfs_proto::time::UnixMs;
 
-use crate::state::admin::access::AccessRefusal;
+use crate::state::schema::access::AccessRefusal;
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::format::Entry;
 

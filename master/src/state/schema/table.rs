@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::ops::Bound::{Excluded, Included};
 
-use crate::state::lookup::path_permissions::SearchCache;
+use gfs_proto::id::EntryId;
+
 use crate::state::schema::actor::Actor;
 
 /// A key and its value.
@@ -200,6 +201,14 @@ impl View for MemoryState {
         let range = self.0.range((table, from.to_vec())..(table, until.to_vec()));
         range.take(limit).map(|((_, key), value)| (key.clone(), value.clone())).collect()
     }
+}
+
+/// Caches, for each login token, the directories that it can reach: it has the right `x` on them and on all
+/// their ancestors. Only lookups use the cache, not commands.
+pub trait SearchCache {
+    /// Whether the token could search the directory at this epoch (`lookup/path_permissions.rs`).
+    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
+    fn insert(&self, token: u64, directory: EntryId, epoch: u64);
 }
 
 #[cfg(test)]

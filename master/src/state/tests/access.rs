@@ -8,7 +8,8 @@ use gfs_proto::time::UnixMs;
 
 use super::compatibility::golden_level_1::golden_enum;
 use super::script::World;
-use crate::state::admin::access::{self, AccessChange, AccessRefusal, KeyProof, SecretBytes, renewal};
+use crate::state::admin::access::{self, renewal};
+use crate::state::schema::access::{AccessChange, AccessRefusal, KeyProof, SecretBytes};
 use crate::state::{Command, Proposal, Rejected, Table, View};
 
 const LISTED: Uuid = Uuid::from_bytes([1; 16]);

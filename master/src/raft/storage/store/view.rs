@@ -10,8 +10,8 @@ use super::{KEY_APPLIED, LiveDatabase, RAFT};
 use crate::raft::storage::codec::{self, LogIdRow};
 use crate::raft::storage::poison::Poison;
 use crate::raft::storage::types::LogId;
-use crate::state::lookup::path_permissions::SearchCache;
 use crate::state::schema::actor::Actor;
+use crate::state::schema::table::SearchCache;
 use crate::state::{Row, Table, View};
 
 struct DbSnapshot<'a>(Snapshot<'a>);

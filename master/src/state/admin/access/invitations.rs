@@ -3,9 +3,10 @@
 use gfs_proto::access::Fingerprint;
 use gfs_proto::id::Uuid;
 
-use super::{INVITATION_LIFETIME, InvitationRow, REVOKED_MAX, key_of, revoked_keys};
+use super::{INVITATION_LIFETIME, key_of, revoked_keys};
 use crate::state::change::Change;
 use crate::state::lookup::read;
+use crate::state::schema::access::{InvitationRow, REVOKED_MAX};
 use crate::state::schema::codec::decode;
 use crate::state::schema::format::system;
 use crate::state::schema::reply::Rejected;

@@ -3,9 +3,10 @@
 use gfs_proto::access::Fingerprint;
 use gfs_proto::access::certificate::Authority;
 
-use super::{AccessSettings, SecretBytes, invitations, revoked_keys, user_with_token, users};
+use super::{invitations, revoked_keys, user_with_token, users};
 use crate::state::change::Change;
 use crate::state::lookup::read;
+use crate::state::schema::access::{AccessSettings, SecretBytes};
 use crate::state::schema::command::KEY_CHANGES_LEVEL;
 use crate::state::schema::format::system;
 use crate::state::schema::reply::Rejected;

@@ -161,7 +161,9 @@ fn claims() -> Vec<Command> {
             length: None,
             changes: Changes { modified_now: true, ..Changes::default() },
         },
-        Command::ChangeAccess { change: crate::state::admin::access::AccessChange::RaisePassEpoch { by: 3 } },
+        Command::ChangeAccess {
+            change: crate::state::schema::access::AccessChange::RaisePassEpoch { by: 3 },
+        },
     ]
 }
 
@@ -219,7 +221,7 @@ fn rejected() -> Vec<Rejected> {
         Rejected::BadLength { asked: 300, limit: 5 },
         Rejected::Draining { server: ServerId::from_raw(4) },
         Rejected::Claimed { directory: FILE, client: CLIENT },
-        Rejected::Access { why: crate::state::admin::access::AccessRefusal::NoKeys {} },
+        Rejected::Access { why: crate::state::schema::access::AccessRefusal::NoKeys {} },
         Rejected::Denied { what: "/a".to_owned(), why: crate::state::schema::reply::Denial::Read {} },
     ]
 }

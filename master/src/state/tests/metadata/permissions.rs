@@ -9,7 +9,7 @@ use gfs_proto::pattern::PathPattern;
 use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::find::Search;
-use crate::state::lookup::path_permissions::{self, SearchCache};
+use crate::state::lookup::path_permissions;
 use crate::state::lookup::path_walk;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read::{self, NameFilter};
@@ -18,6 +18,7 @@ use crate::state::schema::actor::{Actor, ActorKind, Ownership};
 use crate::state::schema::codec::encode;
 use crate::state::schema::command::USER_TRASH_LEVEL;
 use crate::state::schema::reply::Denial;
+use crate::state::schema::table::SearchCache;
 use crate::state::tests::Counting;
 use crate::state::tests::script::path;
 use crate::state::tests::user_sessions::{

@@ -4,7 +4,6 @@ use gfs_proto::id::{ChunkHandle, ClientId, EntryId, RequestId};
 use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::read;
-use crate::state::namespace::claimed_directories;
 use crate::state::schema::command::CLAIMS_LEVEL;
 use crate::state::tests::script::{World, path};
 use crate::state::{
@@ -109,10 +108,7 @@ fn end_of_a_session_ends_its_claims() {
     two.run(0, Command::CloseSession { client: two.sessions[0] }).unwrap();
     two.run(1, make("/d/new")).unwrap();
     two.claim(1).unwrap();
-    assert_eq!(
-        claimed_directories::claiming_session(&two.world.memory, two.directory).unwrap(),
-        Some(two.sessions[1])
-    );
+    assert_eq!(read::claiming_session(&two.world.memory, two.directory).unwrap(), Some(two.sessions[1]));
 }
 
 #[test]
@@ -122,5 +118,5 @@ fn deleted_directory_leaves_no_claim() {
     two.run(0, remove("/d")).unwrap();
     two.world.line("now 100000");
     two.world.line("collect 10");
-    assert_eq!(claimed_directories::claiming_session(&two.world.memory, two.directory).unwrap(), None);
+    assert_eq!(read::claiming_session(&two.world.memory, two.directory).unwrap(), None);
 }
