@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use gfs_proto::access::InvitationSource;
 use gfs_proto::size::{ChunkBytes, REPLICATION_DEFAULT, REPLICATION_MAX};
 use gfs_proto::{Error, Result};
-
-use crate::access::AccessConfig;
 
 /// How long a deleted file can be restored by default (GFS §4.4).
 pub const TRASH_DEFAULT: Duration = Duration::from_secs(3 * 24 * 3600);
@@ -86,6 +85,17 @@ impl MasterConfig {
             Start::Bootstrap | Start::Join(_) => Ok(()),
         }
     }
+}
+
+/// The access control options with which a master is started.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AccessConfig {
+    /// Whether the cluster starts closed. Used only when this master creates a new cluster.
+    pub closed: bool,
+    /// Where to get the invitation for joining a cluster that has keys.
+    pub invitation: InvitationSource,
+    /// The file in which to keep a fresh invitation for chunkservers. The one for masters goes to `<file>.master`.
+    pub invite_file: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod existing_cluster;
 pub mod fuzz;
 pub mod identity;
 mod leader;
+mod new_keys;
 mod plan;
 pub mod raft;
 mod service;
@@ -32,9 +33,8 @@ use gfs_proto::task::every;
 use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
 
-pub use access::AccessConfig;
 pub use audit::AuditConfig;
-pub use config::{MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
+pub use config::{AccessConfig, MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
 
 use access::Access;
 use audit::AuditLog;

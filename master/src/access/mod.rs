@@ -10,10 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_proto::access::certificate::{self, Authority, PrivateKey};
-use gfs_proto::access::{
-    Caller, Credential, Fingerprint, Gate, InvitationSource, Mode, Role, User, UserKind, random_secret,
-};
+use gfs_proto::access::certificate::{self, PrivateKey};
+use gfs_proto::access::{Caller, Credential, Fingerprint, Gate, Mode, Role, User, UserKind};
 use gfs_proto::id::{LogIndex, ServerId, Uuid};
 use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result, pb};
@@ -23,7 +21,7 @@ use crate::raft::Node;
 use crate::state::View;
 use crate::state::admin::access;
 use crate::state::lookup::read;
-use crate::state::schema::access::{AccessChange, AccessSettings, SecretBytes};
+use crate::state::schema::access::AccessSettings;
 
 pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs};
 pub(crate) use start::open_gate;
@@ -32,17 +30,6 @@ pub(crate) use start::open_gate;
 const DATES_PERIOD: Duration = Duration::from_secs(2);
 /// The cache of users is emptied when it has this many.
 const USERS_MAX: usize = 4096;
-
-/// The access control options with which a master is started.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct AccessConfig {
-    /// Whether the cluster starts closed. Used only when this master creates a new cluster.
-    pub closed: bool,
-    /// Where to get the invitation for joining a cluster that has keys.
-    pub invitation: InvitationSource,
-    /// The file in which to keep a fresh invitation for chunkservers. The one for masters goes to `<file>.master`.
-    pub invite_file: Option<PathBuf>,
-}
 
 pub(crate) struct Access {
     node: Node,
@@ -69,26 +56,6 @@ struct Cache {
     settings: Option<Arc<AccessSettings>>,
     /// Users by token hash and, if the token's holder acts for another user, by that user's name.
     users: HashMap<(Fingerprint, Option<Arc<str>>), Arc<User>>,
-}
-
-/// The change that gives a cluster new keys.
-pub(crate) fn prepare_with_new_keys(is_closed: bool, servers: Vec<Uuid>) -> Result<AccessChange> {
-    Ok(AccessChange::Prepare {
-        authority: Authority::generate()?,
-        pass_root: new_pass_root()?,
-        is_closed,
-        servers,
-    })
-}
-
-/// The change that gives a cluster a temporary authority, which may travel to the other masters without TLS.
-pub(crate) fn prepare_with_temporary_authority(servers: Vec<Uuid>) -> Result<AccessChange> {
-    let pass_root = SecretBytes(Vec::new());
-    Ok(AccessChange::Prepare { authority: Authority::generate()?, pass_root, is_closed: false, servers })
-}
-
-pub(crate) fn new_pass_root() -> Result<SecretBytes> {
-    Ok(SecretBytes(random_secret()?.to_vec()))
 }
 
 pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb::AccessPolicy> {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::address_probe::probe_server_addresses;
 use super::garbage::abandoned_files::{ABANDONED_PERIOD, AbandonedFiles};
-use super::garbage::sweep::Sweeper;
+use super::garbage::sweep::{SWEEP_PERIOD, Sweeper};
 use super::garbage::trash_size::TrashSize;
 use super::grants::driver::LEASE;
 use super::grants::options::GrantOptions;
@@ -45,7 +45,6 @@ const RESUMED_MAX: usize = 64;
 const REACH_PERIOD: Duration = Duration::from_secs(1);
 /// How often repair and the sweep (the deletion of garbage replicas) take a step.
 const REPAIR_PERIOD: Duration = Duration::from_millis(100);
-pub(super) const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of chunks that a search for silent primaries examines.
 pub(super) const SEARCH_BATCH: usize = 2000;
 /// How often the leader looks for an unfinished snapshot.
@@ -171,7 +170,13 @@ impl Duties {
             ticking!(
                 "compare",
                 STALLED_PERIOD,
-                start_grants_for_restored(parts, reign, &duties.repairer, &duties.compared)
+                start_grants_for_restored(
+                    &parts.context,
+                    &parts.grants,
+                    reign,
+                    &duties.repairer,
+                    &duties.compared
+                )
             ),
             ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
             ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),

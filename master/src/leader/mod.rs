@@ -11,7 +11,6 @@ mod parts;
 pub(crate) mod repair;
 mod shared;
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,20 +25,15 @@ use crate::raft::{Leadership, Node};
 use background::Duties;
 
 pub(crate) use background::lease_extension_threshold;
-pub(crate) use files::snapshot::explain_if_frozen;
 pub(crate) use files::truncate::Truncation;
 pub(crate) use leases::client_leases::{ClientLease, FailureHint};
 pub(crate) use leases::copy_on_write::ChunkPosition;
 pub(crate) use parts::LeaderParts;
+pub(crate) use shared::errors::{busy_error, explain_if_frozen};
 pub(crate) use shared::interfaces::{ClientRequest, SoftState};
 
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);
-
-/// Builds the error "`reason`, so `subject` is busy: try again later". `Display` adds the words after `subject`.
-pub(crate) fn busy_error(subject: impl Display, reason: &str) -> Error {
-    Error::Busy { what: format!("{reason}, so {subject}") }
-}
 
 /// Runs the leader's work while this master leads, and keeps the soft state up to date at all times.
 pub(crate) struct Leader {

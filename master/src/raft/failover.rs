@@ -23,9 +23,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Timers;
-use super::id_skip::is_leader;
 use super::storage::log::SharedLog;
-use super::storage::types::{LogId, Membership, Raft, Vote};
+use super::storage::types::{LogId, Membership, Raft, Vote, is_leader};
 use super::transport::message::GoneReply;
 use super::transport::network::ClientFactory;
 

@@ -7,70 +7,22 @@
 //! As long as one master keeps running, restarted masters learn from the leader that their ids are safe.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use gfs_proto::id::Term;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result};
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::node::propose;
 use super::reports::clock::GroupClock;
-use super::storage::types::{Metrics, Raft};
+use super::storage::types::{Raft, is_leader};
 use super::transport::network::Network;
 use crate::state::{Command, Proposal};
 
 /// How long a new leader waits for all members to report that they know `SkipIds`. A dead member never does.
 const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// What this master knows about restored states and skipped ids.
-#[derive(Debug)]
-pub(crate) struct IdSkipState {
-    ids_are_safe: watch::Sender<bool>,
-    /// The first id after the last range of skipped ids; 0 if none were skipped. Terms sent to chunkservers are the
-    /// Raft term plus this number, so that they exceed any term that chunkservers saw before a restore.
-    first_id: AtomicU64,
-}
-
-/// Whether this node is the leader according to openraft's metrics.
-pub(super) fn is_leader(metrics: &Metrics) -> bool {
-    metrics.state.is_leader() && metrics.current_leader == Some(metrics.id)
-}
-
-impl IdSkipState {
-    /// For a master that has just started. `ids_are_safe` tells whether it can lead without skipping ids.
-    pub(super) fn new(ids_are_safe: bool) -> Self {
-        Self { ids_are_safe: watch::Sender::new(ids_are_safe), first_id: AtomicU64::new(0) }
-    }
-
-    /// Whether this master can lead without skipping ids.
-    pub(super) fn ids_are_safe(&self) -> bool {
-        *self.ids_are_safe.borrow()
-    }
-    pub(super) fn subscribe(&self) -> watch::Receiver<bool> {
-        self.ids_are_safe.subscribe()
-    }
-    pub(super) fn mark_ids_safe(&self) {
-        self.ids_are_safe.send_if_modified(|ids_are_safe| !std::mem::replace(ids_are_safe, true));
-    }
-
-    /// Converts a Raft term to the term that masters send to chunkservers. The result is higher than all terms that
-    /// were used before the state was restored from an older copy.
-    pub(super) fn term_for_chunkservers(&self, raft_term: u64) -> Term {
-        Term::from_raw(self.first_id().saturating_add(raft_term))
-    }
-    /// The first id after the last skipped ids.
-    pub(super) fn first_id(&self) -> u64 {
-        self.first_id.load(Ordering::Relaxed)
-    }
-    pub(super) fn set_first_id(&self, first: u64) {
-        self.first_id.store(first, Ordering::Relaxed);
-    }
-}
 
 /// Skips ids as soon as this master leads, unless its ids are safe. `all_know_skip_ids` tells whether all masters know
 /// the command `SkipIds`.

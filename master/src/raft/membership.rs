@@ -13,10 +13,9 @@ use openraft::{ChangeMembers, Instant as _};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::id_skip::is_leader;
 use super::node::{not_leading_error, propose, stopped_error};
 use super::reports::clock::GroupClock;
-use super::storage::types::{MasterNode, Metrics, Raft, StoredMembership, TypeConfig};
+use super::storage::types::{MasterNode, Metrics, Raft, StoredMembership, TypeConfig, is_leader};
 use super::transport::network::Network;
 use super::{Member, StartMode};
 use crate::state::{Applied, Command, Proposal};

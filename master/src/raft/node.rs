@@ -16,7 +16,6 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::failover::Succession;
-use super::id_skip;
 use super::membership::{self, Members, convert_write_error};
 use super::reports::clock::GroupClock;
 use super::reports::cluster_version::{self, VersionReport, VersionReports};
@@ -27,6 +26,7 @@ use super::storage::log;
 use super::storage::poison::Poison;
 use super::storage::state_machine::Notifiers;
 use super::storage::store::{ReadView, StateStore};
+use super::storage::types;
 use super::storage::types::{EncodedProposal, Metrics, Raft, TypeConfig};
 use super::transport::network::{self, Network};
 use super::transport::shared_rounds::{RequestCoalescer, make_round_asking_leader};
@@ -236,7 +236,7 @@ impl Node {
     /// Refuses to give out new ids until this leader has skipped those that may be in use already
     /// (docs/develop/decisions/0026).
     pub(super) fn check_ids_are_safe(&self) -> Result<()> {
-        let must_wait = !self.inner.network.restart.ids_are_safe() && id_skip::is_leader(&self.metrics());
+        let must_wait = !self.inner.network.restart.ids_are_safe() && types::is_leader(&self.metrics());
         if must_wait { Err(Error::NotLeader { leader: None }) } else { Ok(()) }
     }
 

@@ -18,13 +18,14 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::failover::Succession;
-use super::id_skip::{self, IdSkipState};
+use super::id_skip;
 use super::membership::{Members, list_members};
 use super::node::{self, NodeInner, propose};
 use super::reports::clock::{GroupClock, voter_source};
 use super::reports::cluster_version::{BEFORE_FILES, OwnReleaseAndVersionLimit, VersionReports};
 use super::reports::disk_space;
 use super::reports::disk_space::{FreeSpace, OwnDisk};
+use super::reports::safe_ids::IdSkipState;
 use super::storage::log::LogStore;
 use super::storage::state_machine::{Notifiers, StateMachine};
 use super::storage::store::{self, StateStore};
@@ -325,7 +326,7 @@ async fn make_cluster(
     propose_at_first_start(inner, command, environment).await?;
     // Close the cluster before it serves its first call.
     if config.access.closed {
-        let change = crate::access::prepare_with_new_keys(true, Vec::new())?;
+        let change = crate::new_keys::prepare_with_new_keys(true, Vec::new())?;
         propose_at_first_start(inner, Command::RaiseLevel { level: LEVEL }, environment).await?;
         propose_at_first_start(inner, Command::ChangeAccess { change }, environment).await?;
     }

@@ -11,12 +11,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Leadership;
-use super::id_skip::{IdSkipState, is_leader};
 use super::membership::{CHECK_PERIOD, Members, MembershipObservations};
 use super::reports::disk_space::FreeSpace;
+use super::reports::safe_ids::IdSkipState;
 use super::storage::log;
 use super::storage::store::StateStore;
-use super::storage::types::{Metrics, Raft, TypeConfig};
+use super::storage::types::{Metrics, Raft, TypeConfig, is_leader};
 use super::transport::network::Network;
 use crate::state::lookup::read;
 

@@ -22,27 +22,13 @@ use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::lookup::read;
 use crate::state::namespace::large_snapshot::{BUILD_ROWS_MAX, writable_chunks_ahead};
 use crate::state::namespace::snapshot::list_snapshot_content;
-use crate::state::{Applied, Command, Rejected, SnapshotBuild, View};
+use crate::state::{Applied, Command, Rejected, SnapshotBuild};
 
 /// Maximum time that one tick spends on a snapshot.
 const TURN: Duration = Duration::from_secs(1);
 /// A snapshot is abandoned if it makes no progress for this long, because a chunk's lease can't be revoked or the
 /// masters' disks are nearly full. This is long enough for the leader to replace a lost chunkserver meanwhile.
 pub(crate) const STUCK_MAX: Duration = Duration::from_secs(60);
-
-/// Converts a refusal to an error. If a running snapshot has frozen the entry, the error names that snapshot and
-/// its progress.
-pub(crate) fn explain_if_frozen(view: &dyn View, rejected: Rejected) -> Error {
-    match (&rejected, read::running_snapshot(view)) {
-        (Rejected::Frozen { .. }, Ok(Some(build))) => {
-            // Show the source path only to administrators and the snapshot's owner. Other users get the entry's id.
-            let is_known = view.actor().is_none() || view.actor() == build.owner.actor.as_ref();
-            let tree = if is_known { build.source_path.to_string() } else { build.source.to_string() };
-            Error::SnapshotRuns { tree, copied: build.rows }
-        }
-        _ => rejected.into(),
-    }
-}
 
 /// Prepares snapshots, and builds the large ones.
 pub(crate) struct Snapshots {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ServerId};
 use gfs_proto::size::DELETIONS_MAX;
@@ -10,7 +11,6 @@ use gfs_proto::{Error, Result, fault};
 use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, Reign};
-use crate::leader::background::SWEEP_PERIOD;
 use crate::leader::parts::LeaderParts;
 use crate::leader::shared::chunkserver_calls::GarbageReplica;
 use crate::leader::shared::context::Context;
@@ -22,6 +22,7 @@ use crate::state::{DraftRange, Rejected, View};
 /// Maximum number of pages that a step examines on one server. A page has up to `DELETIONS_MAX` replicas, and one order
 /// deletes its garbage. Also limits the damage of a mistake (trap T23).
 pub(crate) const PAGES_MAX: usize = 64;
+pub(crate) const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 /// A page ends when its garbage has this size, because a disk needs time to free large files.
 const PAGE_BYTES_MAX: u64 = 256 << 20;
 /// A step ends on a server after this many replicas that have to stay, so that these cost little.

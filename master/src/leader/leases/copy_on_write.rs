@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::busy_error;
-use crate::leader::files::snapshot::explain_if_frozen;
 use crate::leader::grants::options::GrantOptions;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::context::Context;
+use crate::leader::shared::errors::explain_if_frozen;
 use crate::leader::shared::interfaces::Log;
 use crate::leader::shared::single_flight::{OutcomeReceiver, SharedTasks, wait_for_outcome};
 use crate::state::lookup::frozen;

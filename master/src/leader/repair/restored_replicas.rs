@@ -4,6 +4,8 @@
 //! If the masters' own state was restored, chunks whose replicas have newer versions than the state get a new
 //! grant as well, so that readers, chunkservers and masters agree on a version.
 
+use std::sync::Arc;
+
 use gfs_proto::Result;
 use gfs_proto::id::ChunkHandle;
 use parking_lot::Mutex;
@@ -11,8 +13,9 @@ use parking_lot::Mutex;
 use super::repairer::Repairer;
 use crate::cluster::Reign;
 use crate::leader::grants::options::GrantOptions;
+use crate::leader::grants::start::Grants;
 use crate::leader::leases::writers::is_file_writable;
-use crate::leader::parts::LeaderParts;
+use crate::leader::shared::context::Context;
 
 /// No further grant for restored replicas starts while this many grants other than repairs are under way.
 const RUNNING_MAX: usize = 64;
@@ -20,12 +23,12 @@ const RUNNING_MAX: usize = 64;
 /// Starts the next grants that are needed because a member's data directory or the masters' state was restored
 /// from an older copy. Continues after the chunk in `compared`, and updates that position for the next call.
 pub(crate) fn start_grants_for_restored(
-    parts: &LeaderParts,
+    context: &Context,
+    grants: &Arc<Grants>,
     reign: &Reign,
     repairer: &Repairer,
     compared: &Mutex<ChunkHandle>,
 ) -> Result<()> {
-    let LeaderParts { context, grants, .. } = parts;
     let room = RUNNING_MAX.saturating_sub(repairer.count_other_grants());
     let from = *compared.lock();
     let next: Vec<_> =

@@ -18,8 +18,8 @@ use openraft::EntryPayload;
 use openraft::storage::RaftLogReader as _;
 
 use super::backup::BackupReader;
-use crate::access::prepare_with_new_keys;
 use crate::identity::{self, DataDir, MemberIdentity, directory_error};
+use crate::new_keys::prepare_with_new_keys;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::raft::start::{drop_superseded_tail, log_owner};
 use crate::raft::storage::log::{LogReader, LogStore, next_index};

@@ -14,8 +14,7 @@ use gfs_proto::time::{Clock, Moment, UnixMs};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::raft::id_skip::is_leader;
-use crate::raft::storage::types::Raft;
+use crate::raft::storage::types::{Raft, is_leader};
 
 /// A reported time is ignored after this long. The limit allows for requests that are delayed by seconds.
 const READING_AGE_MAX: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@
 //! is free. The leader refuses commands that make the state grow unless a majority of the voters has space.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,17 +20,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::clock::{VoterSource, store_bounded_report};
 use crate::identity::DataDir;
+use crate::raft::storage::headroom::{BOUNDLESS, free_bytes_above_headroom};
 
 /// How often this master checks the free space on its own disk.
 const MEASURE_PERIOD: Duration = Duration::from_secs(1);
 /// A report about free space is ignored after this long. The limit allows for requests that are delayed by seconds.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
-/// The headroom is at most the disk's size divided by this.
-const HEADROOM_PART: u64 = 10;
 /// While the disk is nearly full, the maximum size of the log is divided by this.
 const FULL_PART: u64 = 4;
-/// Reported as the free space of a disk whose size is unknown.
-const BOUNDLESS: u64 = u64::MAX;
 
 /// The free space that the masters have reported.
 pub(crate) struct FreeSpace {
@@ -172,18 +169,6 @@ impl OwnDisk {
     }
 }
 
-/// Free bytes on a directory's filesystem, beyond the headroom that must stay free.
-pub(crate) fn free_bytes_above_headroom(directory: &Path, headroom_bytes: u64) -> Result<u64> {
-    let disk = rustix::fs::statvfs(directory).map_err(Error::unavailable)?;
-    if disk.f_blocks == 0 {
-        // Some filesystems don't report a size.
-        return Ok(BOUNDLESS);
-    }
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    let headroom_bytes = headroom_bytes.min(bytes(disk.f_blocks) / HEADROOM_PART);
-    Ok(bytes(disk.f_bavail).saturating_sub(headroom_bytes))
-}
-
 #[cfg(test)]
 mod tests {
     use gfs_proto::Environment;
@@ -191,6 +176,7 @@ mod tests {
 
     use super::*;
     use crate::raft::reports::clock::MASTERS_MAX;
+    use crate::raft::storage::headroom::HEADROOM_PART;
 
     const FULL: Option<u64> = Some(0);
     const ROOM: Option<u64> = Some(1);

@@ -3,3 +3,4 @@
 pub(crate) mod clock;
 pub(crate) mod cluster_version;
 pub(crate) mod disk_space;
+pub(crate) mod safe_ids;

@@ -1,6 +1,7 @@
 //! What a master keeps on its disk: the log, the state and its checkpoints, behind the traits of openraft.
 
 pub(crate) mod codec;
+pub(crate) mod headroom;
 pub(crate) mod log;
 pub(crate) mod poison;
 pub(crate) mod state_machine;

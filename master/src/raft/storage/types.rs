@@ -75,6 +75,11 @@ pub(crate) struct MasterNode {
     pub(crate) shadow: bool,
 }
 
+/// Whether this node is the leader according to openraft's metrics.
+pub(crate) fn is_leader(metrics: &Metrics) -> bool {
+    metrics.state.is_leader() && metrics.current_leader == Some(metrics.id)
+}
+
 #[cfg(test)]
 mod tests {
     use openraft::vote::RaftLeaderId;

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::raft::reports::disk_space::free_bytes_above_headroom;
+use crate::raft::storage::headroom::free_bytes_above_headroom;
 use crate::raft::storage::store::{
     CheckpointFile, CheckpointHandle, DeletableDir, FILES_MAX, check_file_name, sync_dir,
 };

@@ -1,5 +1,6 @@
 //! Sends messages and checkpoints to the other masters.
 
+pub(crate) mod address_book;
 pub(crate) mod checkpoint_transfer;
 pub(crate) mod empty_appends;
 pub(crate) mod message;

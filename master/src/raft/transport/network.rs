@@ -32,6 +32,7 @@ use pb::raft_client::RaftClient;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
+use super::address_book::Addresses;
 use super::checkpoint_transfer;
 use super::empty_appends::drop_redundant_empty_messages;
 use super::message;
@@ -41,11 +42,10 @@ use super::message::{
 };
 use crate::identity::MemberIdentity;
 use crate::raft::ReadIndex;
-use crate::raft::id_skip::IdSkipState;
-use crate::raft::moved_masters::Addresses;
 use crate::raft::reports::clock::GroupClock;
 use crate::raft::reports::cluster_version::{OwnReleaseAndVersionLimit, VersionReport};
 use crate::raft::reports::disk_space::FreeSpace;
+use crate::raft::reports::safe_ids::IdSkipState;
 use crate::raft::storage::codec;
 use crate::raft::storage::store::CheckpointHandle;
 use crate::raft::storage::types::{LogId, MasterNode, TypeConfig, Vote};

@@ -13,9 +13,8 @@ use gfs_proto::net::Origin;
 use gfs_proto::pb::change_access_request::Change;
 use gfs_proto::{Error, Result, net, pb};
 
-use crate::access::{
-    LISTED_USERS_MAX, new_pass_root, prepare_with_new_keys, prepare_with_temporary_authority,
-};
+use crate::access::LISTED_USERS_MAX;
+use crate::new_keys::{new_pass_root, prepare_with_new_keys, prepare_with_temporary_authority};
 use crate::raft::Member;
 use crate::service::{Service, to_millis};
 use crate::state::admin::access::{self, renewal};

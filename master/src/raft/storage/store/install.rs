@@ -13,8 +13,8 @@ use super::{
     sync_dir,
 };
 use crate::raft::fault;
-use crate::raft::reports::disk_space::free_bytes_above_headroom;
 use crate::raft::storage::codec;
+use crate::raft::storage::headroom::free_bytes_above_headroom;
 use crate::raft::storage::types::{LogId, SnapshotMeta, StoredMembership};
 
 /// Free space that must be left after the preparation, because the final renames need some.

@@ -1,0 +1,28 @@
+//! Generates the keys of a cluster. They are random, so they are made before the command that stores them.
+
+use gfs_proto::Result;
+use gfs_proto::access::certificate::Authority;
+use gfs_proto::access::random_secret;
+use gfs_proto::id::Uuid;
+
+use crate::state::schema::access::{AccessChange, SecretBytes};
+
+/// The change that gives a cluster new keys.
+pub(crate) fn prepare_with_new_keys(is_closed: bool, servers: Vec<Uuid>) -> Result<AccessChange> {
+    Ok(AccessChange::Prepare {
+        authority: Authority::generate()?,
+        pass_root: new_pass_root()?,
+        is_closed,
+        servers,
+    })
+}
+
+/// The change that gives a cluster a temporary authority, which may travel to the other masters without TLS.
+pub(crate) fn prepare_with_temporary_authority(servers: Vec<Uuid>) -> Result<AccessChange> {
+    let pass_root = SecretBytes(Vec::new());
+    Ok(AccessChange::Prepare { authority: Authority::generate()?, pass_root, is_closed: false, servers })
+}
+
+pub(crate) fn new_pass_root() -> Result<SecretBytes> {
+    Ok(SecretBytes(random_secret()?.to_vec()))
+}
