@@ -1,7 +1,7 @@
 //! Renews this server's certificates, and stores the access policy that the leader sends (docs/run/security.md).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gfs_proto::access::{
@@ -9,8 +9,6 @@ use gfs_proto::access::{
 };
 use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result, pb};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use crate::masters::registration::RegistrationStatus;
 use crate::state::server::Chunkserver;
@@ -31,19 +29,6 @@ impl Authenticator for Chunkserver {
     fn gate(&self) -> &Gate {
         &self.gate
     }
-}
-
-/// Passes new access policies from the heartbeats to the `CredentialKeeper`, so that heartbeats don't wait for its
-/// calls to disks and masters.
-#[derive(Debug, Default)]
-pub(crate) struct PolicyInbox {
-    /// The newest policy, and the masters' addresses from the same heartbeat answer.
-    latest: Mutex<Option<(pb::AccessPolicy, Vec<String>)>>,
-    arrived: Notify,
-    /// When the leader last answered a heartbeat.
-    accepted_at: Mutex<Option<Moment>>,
-    /// Whether the masters have refused this server's certificate since the keeper last looked.
-    is_refused: AtomicBool,
 }
 
 impl Chunkserver {

@@ -4,6 +4,7 @@ pub(crate) mod change_journal;
 pub(crate) mod chunk;
 pub(crate) mod hanging_disks;
 pub(crate) mod member_timings;
+pub(crate) mod policy_inbox;
 pub(crate) mod repair_throttle;
 pub(crate) mod server;
 pub(crate) mod session_expiry;

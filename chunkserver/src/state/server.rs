@@ -51,7 +51,7 @@ pub(crate) struct Chunkserver {
     pub(crate) links: Links,
     pub(crate) environment: Environment,
     pub(crate) gate: Arc<Gate>,
-    pub(crate) policy_inbox: crate::masters::credentials::PolicyInbox,
+    pub(crate) policy_inbox: crate::state::policy_inbox::PolicyInbox,
     /// Set once, at the first registration.
     identity: RwLock<Option<(ClusterId, ServerId)>>,
     /// Decides which chunks may be read at this moment. Changed by each answer to a heartbeat.

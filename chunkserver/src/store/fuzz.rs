@@ -9,7 +9,6 @@ use std::sync::Arc;
 use gfs_fuzz::Dice;
 use gfs_proto::size::BLOCK_BYTES;
 
-use super::directories::chunk_file_names::{chunk_directory, chunk_file_name};
 use super::directories::recover::{RecoveredDisk, Recovery};
 use super::files::memory::MemoryFiles;
 use super::files::{Files, Open};
@@ -19,6 +18,7 @@ use super::formats::records::{
     PartHead, Record, TABLE_HEADER_BYTES, TableEntry, TableHeader, parse_part, put_part,
 };
 use super::log::segment::{Replay, Segment, segment_path};
+use super::paths::{chunk_directory, chunk_file_name};
 use image::{Image, images, repaired};
 
 /// Size of the simulated disk on which a damaged image is recovered.

@@ -12,6 +12,7 @@ mod formats;
 pub(crate) mod fuzz;
 mod log;
 mod parallel;
+mod paths;
 mod replicas;
 mod types;
 
@@ -167,7 +168,7 @@ impl Store {
                 continue;
             }
             identity.allows_packs = true;
-            let made = disk.files.create_directory(&disk::pack::pack_directory(&disk.directory));
+            let made = disk.files.create_directory(&paths::pack_directory(&disk.directory));
             let made = made.and_then(|()| disk.files.sync_directory(&disk.directory));
             let made =
                 made.map_err(|error| Error::failed(&disk.directory, "making the directory of packs", &error));

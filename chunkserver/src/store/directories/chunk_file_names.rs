@@ -2,21 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use gfs_proto::id::ChunkHandle;
 
 use crate::store::files::Files;
 use crate::store::formats::records::COUNT_MAX;
+use crate::store::paths::{chunk_directory, chunk_file_name};
 #[cfg(test)]
 use crate::store::tests::tally::Tally;
-
-pub(crate) fn chunk_directory(directory: &Path) -> PathBuf {
-    directory.join("chunks")
-}
-pub(crate) fn chunk_file_name(handle: ChunkHandle, generation: u64) -> String {
-    format!("{:016x}-{generation:x}", handle.raw())
-}
 
 /// The names of a disk's chunk files. There may be a million, and each is looked up, so they are sorted.
 pub(crate) struct ChunkFileNames(BTreeSet<Name>);

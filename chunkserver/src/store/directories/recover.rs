@@ -15,15 +15,16 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, Serial};
 use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 
-use super::chunk_file_names::{ChunkFileNames, chunk_directory, chunk_file_name};
+use super::chunk_file_names::ChunkFileNames;
 use crate::store::disk::chunk::{Chunk, State};
-use crate::store::disk::pack::{list_packs, pack_directory, pack_path};
+use crate::store::disk::pack::list_packs;
 use crate::store::files::{File, Files, Open};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{Change, Meta, Record, TableEntry, TableHeader};
 use crate::store::formats::table::{self, LoadedTables, TableWriter, Tables};
 use crate::store::log::segment::{Replay, Segment, segment_path};
 use crate::store::parallel::{SYNCS, for_each_in_parallel};
+use crate::store::paths::{chunk_directory, chunk_file_name, pack_directory, pack_path};
 use crate::store::types::content::Content;
 use crate::store::types::error::{Error, Result, is_disk_full};
 

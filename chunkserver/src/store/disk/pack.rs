@@ -11,39 +11,26 @@ mod usage;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use gfs_proto::size::BLOCK_BYTES;
 use parking_lot::Mutex;
 
-use super::chunk::Chunk;
 use super::free_space::Claim;
-use super::state::{Disk, SMALL_RECORD_BYTES};
+use super::state::Disk;
 use crate::store::files::{File, Files, Open};
-use crate::store::formats::records::{PackPlace, Record};
-use crate::store::log::AppendOptions;
-use crate::store::replicas::read;
-use crate::store::replicas::replacement::ReplacementFile;
-use crate::store::types::error::{Error, Result};
+use crate::store::formats::records::{CONTENT_BYTES_MAX, PackPlace};
+use crate::store::paths::{pack_directory, pack_path};
+use crate::store::types::error::Result;
 
 pub(crate) use usage::{Occupant, Usage};
 
-/// Largest content in a pack: one block, with one checksum.
-pub(crate) const CONTENT_BYTES_MAX: u32 = BLOCK_BYTES;
 /// Size of a full pack.
 pub(crate) const PACK_BYTES: u32 = 16 << 20;
 /// Contents begin at multiples of this. So each has its own blocks of the disk: they can be freed, and a torn write
 /// can't damage a neighbour.
 const ALIGN_BYTES: u32 = 4096;
-
-pub(crate) fn pack_directory(directory: &Path) -> PathBuf {
-    directory.join("packs")
-}
-pub(crate) fn pack_path(directory: &Path, pack: u64) -> PathBuf {
-    pack_directory(directory).join(format!("{pack:x}"))
-}
 
 /// The numbers of the packs on a disk.
 pub(crate) fn list_packs(files: &dyn Files, directory: &Path) -> io::Result<Vec<u64>> {
@@ -166,32 +153,5 @@ impl Disk {
         }
         let synced = self.files.sync_directory(&pack_directory(&self.directory));
         synced.map_err(|error| self.stop_disk_unless_out_of_fds("syncing a directory", &error))
-    }
-
-    /// Moves a replica from its pack to a file of its own, durably. Waits for the disk.
-    pub(crate) fn unpack(&self, chunk: &Arc<Chunk>) -> Result<()> {
-        let bytes = chunk.state.lock().meta.content.encoded_bytes() + SMALL_RECORD_BYTES;
-        let mut permit = self.log.reserve(bytes)?;
-        let mut state = chunk.state.lock();
-        let Some(place) = state.meta.packed.filter(|_| !state.removed) else { return Ok(()) };
-        let data = read::read_verified_blocks(self, chunk, &state, 0..1).inspect_err(|error| {
-            if matches!(error, Error::Corrupt { .. }) {
-                read::mark_corrupt(self, chunk, &mut state);
-            }
-        })?;
-        let length = state.length();
-        let file = ReplacementFile::create(self, chunk.handle, length)?;
-        if let Err(error) = file.write(self, 0, &data).and_then(|()| file.sync(self)) {
-            return self.remove_file(&file.path).and(Err(error));
-        }
-        state.meta.packed = None;
-        state.meta.generation = file.generation;
-        state.created = true;
-        let record = Record::Full { handle: chunk.handle, meta: state.meta.clone() };
-        let sequence = self.log_record(chunk, &mut state, &mut permit, &record, AppendOptions::with_sync());
-        drop(state);
-        // Guard hole_too_early: until this record is durable, a crash leaves the replica in the pack.
-        self.log.wait_durable(sequence)?;
-        self.free_place(place, length)
     }
 }

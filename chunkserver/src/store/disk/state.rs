@@ -17,13 +17,13 @@ use super::open_files::OpenFiles;
 use super::pack::Packs;
 use super::work_queue::WorkQueue;
 use crate::disk_calls::AdaptiveDiskCalls;
-use crate::store::directories::chunk_file_names::{chunk_directory, chunk_file_name};
 use crate::store::files::{File, Files, Lock, Open};
 use crate::store::formats::checksums;
 use crate::store::formats::records::{PackPlace, Record};
 use crate::store::formats::stamp_history::History;
 use crate::store::formats::table::Tables;
 use crate::store::log::{AppendOptions, FirstFailure, Log, LogPermit};
+use crate::store::paths::{chunk_directory, chunk_file_name};
 use crate::store::types::error::{Error, Result, is_disk_full};
 use crate::store::types::options::Options;
 

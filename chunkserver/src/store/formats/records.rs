@@ -26,7 +26,6 @@ use bytes::{Buf, BufMut};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, RequestId, Serial};
 use gfs_proto::size::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 
-use crate::store::disk::pack::CONTENT_BYTES_MAX;
 use crate::store::types::content::{Content, REQUESTS_MAX};
 use crate::store::types::request_ids::{Outcome, Requests};
 
@@ -48,6 +47,8 @@ pub(crate) const TABLE_HEADER_BYTES: usize = 128;
 pub(crate) const COUNT_MAX: u64 = u64::MAX >> 1;
 
 const TABLE_MAGIC: [u8; 8] = *b"GFSTABLE";
+/// Largest content in a pack: one block, with one checksum.
+pub(crate) const CONTENT_BYTES_MAX: u32 = BLOCK_BYTES;
 const BOOT_ID_BYTES_MAX: usize = 64;
 
 /// Metadata of a replica, as stored in tables and changed by the log.

@@ -10,3 +10,4 @@ pub(crate) mod lent_blocks;
 pub(crate) mod life_cycle;
 pub(crate) mod read;
 pub(crate) mod replacement;
+mod unpack;

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::store::directories::chunk_file_names::chunk_directory;
+use crate::store::paths::chunk_directory;
 
 /// Maximum number of files whose owners are checked.
 const FILES_MAX: usize = 10_000;
