@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gfs_memory_files::MemoryFiles;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, RequestId, ServerId};
 use gfs_proto::link::{Links, Mutation, Peer, Range, ReadOptions, ReadReply, Source};
@@ -28,7 +29,6 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use crate::store::files::memory::MemoryFiles;
 use crate::store::{Options, Store};
 use crate::{ChunkserverConfig, run_with_store};
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use gfs_fuzz::Dice;
+use gfs_memory_files::MemoryFiles;
 use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, ClusterId, RequestId, ServerId};
 use gfs_proto::net::{Connection, Listener, Net};
@@ -25,7 +26,6 @@ use crate::masters::heartbeat::fuzz::FakeMasterConnection;
 use crate::requests::reconcile::parse_collect_reply;
 use crate::state::server::Chunkserver;
 use crate::state::session_expiry;
-use crate::store::files::memory::MemoryFiles;
 use crate::store::{Content, Options, Store};
 
 /// Size of the simulated disk.

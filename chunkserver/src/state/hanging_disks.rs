@@ -198,13 +198,13 @@ impl Chunkserver {
 mod tests {
     use std::sync::mpsc;
 
+    use gfs_memory_files::{BlockedOperations, FileOperation, MemoryFiles};
     use gfs_proto::Environment;
     use gfs_proto::id::ServerId;
     use gfs_proto::time::ManualClock;
 
     use super::*;
     use crate::state::change_journal::Change;
-    use crate::store::files::memory::{BlockedOperations, FileOperation, MemoryFiles};
     use crate::tests::upkeep::{append_to, delete, lead, server_in};
 
     #[test]

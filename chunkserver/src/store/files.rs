@@ -1,9 +1,7 @@
-//! All disk access of the store goes through these traits. One implementation is the real filesystem, the
-//! other one lives in memory and can lose power ([`memory`]).
+//! All disk access of the store goes through these traits. Tests and the simulation replace the real file system
+//! with one in memory that can lose power (`gfs-memory-files`).
 
-pub mod memory;
-
-pub use gfs_proto::files::{File, Files, Lock, Open, RealFiles, Space};
+pub(crate) use gfs_proto::files::{File, Files, Lock, Open, RealFiles, Space};
 
 /// The whole content of a file.
 pub(super) fn read_all(file: &dyn File) -> std::io::Result<Vec<u8>> {

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gfs_fuzz::Dice;
+use gfs_memory_files::MemoryFiles;
 use gfs_proto::size::BLOCK_BYTES;
 
 use super::directories::recover::{RecoveredDisk, Recovery};
-use super::files::memory::MemoryFiles;
 use super::files::{Files, Open};
 use super::formats::checksums;
 use super::formats::identity::IdentityFile;

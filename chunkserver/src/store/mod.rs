@@ -6,7 +6,7 @@
 mod background;
 mod directories;
 mod disk;
-pub mod files;
+pub(crate) mod files;
 mod formats;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gfs_memory_files::MemoryFiles;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, RequestId, Serial};
 use gfs_proto::pb::MutationKind;
 use gfs_proto::size::{BLOCK_BYTES, ChunkBytes};
 
-use super::files::memory::MemoryFiles;
 use super::files::{Files, RealFiles};
 use super::*;
 use gfs_proto::random::SeededRandom;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gfs_memory_files::MemoryFiles;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
 use gfs_proto::pb::MutationKind;
 use gfs_proto::random::SystemRandom;
@@ -13,7 +14,6 @@ use gfs_proto::{Environment, pb};
 use super::{CHUNK_BYTES, CLUSTER, Cluster};
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
-use crate::store::files::memory::MemoryFiles;
 use crate::store::{Durability, Mutation, Options, Store};
 
 const US: ServerId = ServerId::from_raw(1);

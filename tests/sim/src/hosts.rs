@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use gfs_chunkserver::ChunkserverConfig;
-use gfs_chunkserver::store::files::{Files, memory::MemoryFiles};
 use gfs_chunkserver::store::{Options, Store};
 use gfs_master::raft::{BootstrapConfig, Node, NodeConfig, StartMode, Timers};
+use gfs_memory_files::MemoryFiles;
+use gfs_proto::files::Files;
 use gfs_proto::random::SeededRandom;
 use gfs_proto::size::{CHUNK_BYTES_MAX, ChunkBytes};
 use gfs_proto::{Environment, Error};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_chunkserver::store::Store;
-use gfs_chunkserver::store::files::Files;
 use gfs_master::raft::ReadView;
 use gfs_master::state::lookup::read;
 use gfs_master::state::schema::format::Chunk;
 use gfs_proto::fault;
+use gfs_proto::files::Files;
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::random::SeededRandom;
 use rand::rngs::StdRng;

@@ -277,10 +277,10 @@ impl File for TrackedFile {
 
 #[cfg(test)]
 mod tests {
+    use gfs_memory_files::MemoryFiles;
     use rustix::io::Errno;
 
     use super::*;
-    use crate::store::files::memory::MemoryFiles;
 
     #[test]
     fn running_out_of_descriptors_closes_chunk_files() {

@@ -122,10 +122,10 @@ impl IdentityFile {
 
 #[cfg(test)]
 mod tests {
+    use gfs_memory_files::MemoryFiles;
     use gfs_proto::random::SeededRandom;
 
     use super::*;
-    use crate::store::files::memory::MemoryFiles;
 
     /// A power cut during a rename can leave both names on one file. Writing the next identity must not
     /// damage this file.

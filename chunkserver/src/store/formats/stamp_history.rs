@@ -126,8 +126,9 @@ pub(crate) fn fuzz_history(data: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use gfs_memory_files::MemoryFiles;
+
     use super::*;
-    use crate::store::files::memory::MemoryFiles;
 
     #[test]
     fn history_has_golden_bytes_and_is_empty_if_damaged() {

@@ -164,10 +164,10 @@ fn damaged_table_error(path: &Path) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use gfs_memory_files::MemoryFiles;
     use gfs_proto::random::SeededRandom;
 
     use super::*;
-    use crate::store::files::memory::MemoryFiles;
 
     /// A power cut during a rename may leave both names on one file. Writing the next table must not damage
     /// this file.

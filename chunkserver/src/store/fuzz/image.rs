@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use gfs_memory_files::MemoryFiles;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, RequestId, Serial};
 use gfs_proto::pb::MutationKind;
 use gfs_proto::random::{Random, SeededRandom};
 use gfs_proto::size::{CHUNK_BYTES_MIN, ChunkBytes};
 
 use crate::store::files::Files;
-use crate::store::files::memory::MemoryFiles;
 use crate::store::formats::records::{ALIGN, HEAD_BYTES, TABLE_HEADER_BYTES, part_bytes};
 use crate::store::{Durability, Mutation, Options, Result, Store};
 

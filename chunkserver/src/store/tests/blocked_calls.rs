@@ -1,8 +1,9 @@
 //! Some tests block one operation, and check that other operations don't wait for it. Others count
 //! operations, and check that no work is repeated.
 
+use gfs_memory_files::FileOperation;
+
 use super::background::checkpoint;
-use super::files::memory::FileOperation;
 use super::tally::Tally;
 use super::*;
 

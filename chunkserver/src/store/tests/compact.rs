@@ -1,6 +1,7 @@
 //! Tests of how the space in packs is freed. Holes in memory are zeros and free nothing, as on Btrfs.
 
-use super::files::memory::FileOperation;
+use gfs_memory_files::FileOperation;
+
 use super::packs::{extend, files_in, open_with_packs, put, regrant};
 use super::*;
 

@@ -3,21 +3,21 @@
 
 mod file;
 mod gate;
-mod node;
+mod inode;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use gfs_proto::files::{File, Files, Lock, Open, Space};
 use gfs_proto::random::Random;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::{File, Files, Lock, Open, Space};
 use file::MemoryFile;
 use gate::Gate;
-use node::Inode;
+use inode::Inode;
 
 pub use gate::{BlockedOperations, FileOperation};
 

@@ -4,11 +4,11 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
+use gfs_proto::files::File;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use super::super::File;
-use super::node::{Change, Inode};
+use super::inode::{Change, Inode};
 use super::{FileOperation, Machine};
 
 pub(super) struct MemoryFile {
