@@ -8,7 +8,7 @@
 //! ```
 
 mod config;
-pub mod data;
+mod data;
 mod detach;
 mod disk_calls;
 #[cfg(any(test, fuzzing))]

@@ -68,11 +68,11 @@ const OLD_CLIENT_PUSH_WAIT: Duration = Duration::from_secs(2);
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct DataPlaneSettings {
-    pub buffer_bytes: usize,
+pub(crate) struct DataPlaneSettings {
+    pub(crate) buffer_bytes: usize,
 }
 
-pub struct DataPlane<H> {
+pub(crate) struct DataPlane<H> {
     handler: Arc<H>,
     links: Links,
     random: Arc<dyn Random>,
@@ -102,7 +102,7 @@ struct PeerState {
 }
 
 impl<H: Handler> DataPlane<H> {
-    pub fn new(
+    pub(crate) fn new(
         environment: &Environment,
         handler: Arc<H>,
         links: Links,
@@ -125,12 +125,12 @@ impl<H: Handler> DataPlane<H> {
     }
 
     /// The buffer for pushed data. Call [`PushBuffer::drop_expired`] periodically.
-    pub fn buffer(&self) -> &Arc<PushBuffer> {
+    pub(crate) fn buffer(&self) -> &Arc<PushBuffer> {
         &self.buffer
     }
 
     /// Serves one connection that began with [`frame::MAGIC`], until it closes or `stop` is cancelled.
-    pub async fn serve(self: Arc<Self>, mut connection: Connection, stop: CancellationToken) {
+    pub(crate) async fn serve(self: Arc<Self>, mut connection: Connection, stop: CancellationToken) {
         let peer = connection.peer();
         let Ok(_one_of_many) = self.connections.try_acquire() else {
             tracing::warn!(?peer, "too many data connections: closing a new one");

@@ -16,7 +16,7 @@ use super::request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
 /// A mutation's `payload` is [`gfs_proto::Error::DataUnknown`] if its pushed data has left the buffer, as it does
 /// once the mutation is applied. A repeated mutation must still succeed, so look up the request id or serial
 /// first, and use `payload?` only for a new mutation.
-pub trait Handler: Send + Sync + 'static {
+pub(crate) trait Handler: Send + Sync + 'static {
     /// The cluster and this server's id. Fails with [`gfs_proto::Error::Unavailable`] before the first registration.
     fn identity(&self) -> Result<(ClusterId, ServerId)>;
 

@@ -20,18 +20,17 @@ mod handler;
 mod push;
 mod push_buffer;
 mod push_limit;
-pub mod read;
+pub(crate) mod read;
 mod request;
 mod send;
 mod signs_of_life;
 #[cfg(test)]
 mod tests;
 
-pub use connection::{DataPlane, DataPlaneSettings};
-pub use handler::Handler;
-pub use push_buffer::PushBuffer;
-pub use read::{FileRange, ReadPart, ReadPlan};
-pub use request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
+pub(crate) use connection::{DataPlane, DataPlaneSettings};
+pub(crate) use handler::Handler;
+pub(crate) use read::ReadPlan;
+pub(crate) use request::{ApplyRequest, DraftRequest, ReadRequest, WriteRequest};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use request::fuzz_parse;

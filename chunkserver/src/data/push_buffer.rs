@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Limit on the number of entries, however small they are.
 const ENTRIES_MAX: usize = 64 * 1024;
 
-pub struct PushBuffer {
+pub(crate) struct PushBuffer {
     clock: Arc<dyn Clock>,
     bytes_max: usize,
     /// Behind a lock because all connections share it; every access is short.
@@ -47,19 +47,19 @@ struct Entry {
 }
 
 /// Room reserved for data that is being received; released on drop.
-pub struct Reservation {
+pub(crate) struct Reservation {
     buffer: Arc<PushBuffer>,
     bytes: usize,
 }
 
 impl PushBuffer {
-    pub fn new(clock: Arc<dyn Clock>, bytes_max: usize) -> Arc<Self> {
+    pub(crate) fn new(clock: Arc<dyn Clock>, bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { clock, bytes_max, inner: Mutex::default() })
     }
 
     /// Reserves room for data before it is received.
     /// Fails with [`Error::Busy`] if no room can be made; [`Error::TooLarge`] if the data can never fit.
-    pub fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation> {
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation> {
         if bytes > self.bytes_max {
             let size = bytes as u64;
             let limit = self.bytes_max as u64;
@@ -79,7 +79,11 @@ impl PushBuffer {
 
     /// Like [`PushBuffer::reserve`], but if the buffer is full, waits for room until the timeout `patience` has
     /// passed.
-    pub async fn reserve_within(self: &Arc<Self>, bytes: usize, patience: Duration) -> Result<Reservation> {
+    pub(crate) async fn reserve_within(
+        self: &Arc<Self>,
+        bytes: usize,
+        patience: Duration,
+    ) -> Result<Reservation> {
         let began = self.clock.moment();
         loop {
             match self.reserve(bytes) {
@@ -93,7 +97,7 @@ impl PushBuffer {
 
     /// The data with this id; marks it as used now.
     /// Fails with [`Error::DataUnknown`] if the buffer never had the data, or has dropped it.
-    pub fn find(&self, handle: ChunkHandle, data: DataId) -> Result<Payload> {
+    pub(crate) fn find(&self, handle: ChunkHandle, data: DataId) -> Result<Payload> {
         let now = self.clock.moment();
         let mut inner = self.inner.lock();
         let order = inner.next_use;
@@ -108,18 +112,18 @@ impl PushBuffer {
     }
 
     /// Drops data whose mutation has been applied.
-    pub fn remove(&self, handle: ChunkHandle, data: DataId) {
+    pub(crate) fn remove(&self, handle: ChunkHandle, data: DataId) {
         self.inner.lock().remove((handle, data));
     }
 
     /// Drops data that was unused for `AGE_MAX`. Called periodically, so that an idle server frees this memory
     /// too.
-    pub fn drop_expired(&self) {
+    pub(crate) fn drop_expired(&self) {
         self.inner.lock().drop_older_than(self.clock.moment(), AGE_MAX, |_| true);
     }
 
     /// Bytes held and reserved.
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.inner.lock().bytes
     }
 }
@@ -152,7 +156,7 @@ impl Inner {
 
 impl Reservation {
     /// Stores the received data in the reserved room, replacing data with the same id.
-    pub fn fill(mut self, handle: ChunkHandle, data: DataId, payload: Payload) {
+    pub(crate) fn fill(mut self, handle: ChunkHandle, data: DataId, payload: Payload) {
         debug_assert!(payload.bytes.len() <= self.bytes);
         let now = self.buffer.clock.moment();
         let mut inner = self.buffer.inner.lock();

@@ -12,15 +12,15 @@ use crate::store::files::File;
 use crate::store::{self, Store};
 
 #[derive(Clone, Debug)]
-pub struct ReadPlan {
-    pub committed_length: u32,
-    pub sealed: bool,
+pub(crate) struct ReadPlan {
+    pub(crate) committed_length: u32,
+    pub(crate) sealed: bool,
     /// The parts to send, in order.
-    pub parts: Vec<ReadPart>,
+    pub(crate) parts: Vec<ReadPart>,
 }
 
 #[derive(Clone)]
-pub enum ReadPart {
+pub(crate) enum ReadPart {
     /// Verified bytes with the checksums of their pieces.
     Bytes(Bytes, Vec<u32>),
     /// Whole blocks of a file, to be sent without reading them.
@@ -29,17 +29,17 @@ pub enum ReadPart {
 
 /// Whole blocks of a chunk file with their stored checksums.
 #[derive(Clone)]
-pub struct FileRange {
-    pub file: Arc<dyn File>,
-    pub offset: u64,
+pub(crate) struct FileRange {
+    pub(crate) file: Arc<dyn File>,
+    pub(crate) offset: u64,
     /// Number of bytes, a multiple of a block.
-    pub length: u32,
+    pub(crate) length: u32,
     /// The stored checksums, one for each block.
-    pub crcs: Vec<u32>,
+    pub(crate) crcs: Vec<u32>,
 }
 
 /// The chunk from which [`plan_parts_and_read_edges`] reads.
-pub trait ChunkSource {
+pub(crate) trait ChunkSource {
     /// Reads and verifies bytes, and waits for the disk. The checksums are those of
     /// `size::block_pieces(offset, length)`.
     fn read_verified(&self, offset: u32, length: u32) -> Result<(Bytes, Vec<u32>)>;
@@ -73,7 +73,7 @@ impl ChunkSource for StoredChunk<'_> {
 /// Plans how to send `offset..offset + length`, which the chunk must hold. Whole blocks go straight from the file.
 /// Partial blocks at both ends are read and verified now; with `verify`, all blocks are. Returns `None` if some data is
 /// not in the file yet: call again with `verify`. Waits for the disk.
-pub fn plan_parts_and_read_edges(
+pub(crate) fn plan_parts_and_read_edges(
     source: &impl ChunkSource,
     offset: u32,
     length: u32,
@@ -115,13 +115,13 @@ fn position_to_u32(bytes: u64) -> u32 {
 }
 
 impl ReadPart {
-    pub fn length(&self) -> u32 {
+    pub(crate) fn length(&self) -> u32 {
         match self {
             Self::Bytes(bytes, _) => position_to_u32(bytes.len() as u64),
             Self::File(range) => range.length,
         }
     }
-    pub fn crcs(&self) -> &[u32] {
+    pub(crate) fn crcs(&self) -> &[u32] {
         match self {
             Self::Bytes(_, crcs) => crcs,
             Self::File(range) => &range.crcs,
@@ -137,7 +137,7 @@ impl std::fmt::Debug for ReadPart {
     }
 }
 impl ReadPlan {
-    pub fn length(&self) -> u32 {
+    pub(crate) fn length(&self) -> u32 {
         self.parts.iter().map(ReadPart::length).sum()
     }
 }

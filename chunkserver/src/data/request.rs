@@ -15,74 +15,74 @@ use super::push::Push;
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WriteRequest {
-    pub handle: ChunkHandle,
+pub(crate) struct WriteRequest {
+    pub(crate) handle: ChunkHandle,
     /// The version of the client's lease.
-    pub version: ChunkVersion,
+    pub(crate) version: ChunkVersion,
     /// `Write`, `Append` or `Sync` (a client sends a sync as an empty write).
-    pub kind: pb::MutationKind,
-    pub offset: u32,
-    pub length: u32,
-    pub request: RequestId,
+    pub(crate) kind: pb::MutationKind,
+    pub(crate) offset: u32,
+    pub(crate) length: u32,
+    pub(crate) request: RequestId,
     /// The client will not repeat its requests below this number.
-    pub first_unacked: u64,
+    pub(crate) first_unacked: u64,
     /// How durable the mutation is when it is acknowledged.
-    pub durability: pb::Durability,
+    pub(crate) durability: pb::Durability,
     /// Id under which the bytes were pushed to all members; `None` if they came with the request.
-    pub data: Option<DataId>,
+    pub(crate) data: Option<DataId>,
     /// How long the client waits for the answer.
-    pub patience: Duration,
+    pub(crate) patience: Duration,
 }
 
 /// A mutation that the primary has ordered.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ApplyRequest {
-    pub handle: ChunkHandle,
+pub(crate) struct ApplyRequest {
+    pub(crate) handle: ChunkHandle,
     /// The primary's version.
-    pub version: ChunkVersion,
+    pub(crate) version: ChunkVersion,
     /// The mutation's number within the version.
-    pub serial: Serial,
+    pub(crate) serial: Serial,
     /// All mutations up to this number are committed.
-    pub committed: Serial,
-    pub kind: pb::MutationKind,
+    pub(crate) committed: Serial,
+    pub(crate) kind: pb::MutationKind,
     /// Offset in the chunk, also of an append.
-    pub offset: u32,
-    pub length: u32,
-    pub request: Option<RequestId>,
+    pub(crate) offset: u32,
+    pub(crate) length: u32,
+    pub(crate) request: Option<RequestId>,
     /// The client will not repeat its requests below this number.
-    pub first_unacked: u64,
+    pub(crate) first_unacked: u64,
     /// How durable the mutation is when it is acknowledged.
-    pub durability: pb::Durability,
+    pub(crate) durability: pb::Durability,
     /// Id under which the bytes were pushed; `None` if they came with the request.
-    pub data: Option<DataId>,
+    pub(crate) data: Option<DataId>,
     /// How long the primary waits for the answer.
-    pub patience: Duration,
+    pub(crate) patience: Duration,
 }
 
 /// The content of a new file (docs/develop/protocol.md, Small files).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DraftRequest {
+pub(crate) struct DraftRequest {
     /// The new chunk, which is not part of any file yet.
-    pub handle: ChunkHandle,
+    pub(crate) handle: ChunkHandle,
     /// The other servers that must store the content.
-    pub others: Vec<Peer>,
+    pub(crate) others: Vec<Peer>,
     /// How long the sender waits for the answer.
-    pub patience: Duration,
+    pub(crate) patience: Duration,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ReadRequest {
-    pub handle: ChunkHandle,
+pub(crate) struct ReadRequest {
+    pub(crate) handle: ChunkHandle,
     /// The version that the reader knows.
-    pub version: ChunkVersion,
-    pub offset: u32,
-    pub length: u32,
+    pub(crate) version: ChunkVersion,
+    pub(crate) offset: u32,
+    pub(crate) length: u32,
     /// Whether this server reads every byte into memory and checks it.
-    pub verify: bool,
+    pub(crate) verify: bool,
     /// The replica may serve the read if a leader has validated it within this time.
-    pub max_age: Duration,
+    pub(crate) max_age: Duration,
     /// How long the reader waits for the answer.
-    pub patience: Duration,
+    pub(crate) patience: Duration,
 }
 
 fn timeout_of(head: &Head) -> Duration {

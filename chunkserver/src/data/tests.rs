@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 mod closed;
 mod garbage;
 
+use super::read::FileRange;
 use super::*;
 use crate::store::files::{File, Files, Open, RealFiles};
 

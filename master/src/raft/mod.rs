@@ -35,7 +35,7 @@ use gfs_proto::size::ChunkBytes;
 
 pub use admin::backup::backup_read_error;
 pub use admin::new_group::{
-    FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory, restore_backup,
+    FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory,
     restore_with_access,
 };
 pub use node::Node;

@@ -505,7 +505,8 @@ impl Node {
     }
 
     /// Requests a checkpoint outside of the schedule.
-    pub async fn request_checkpoint(&self) -> Result<()> {
+    #[cfg(test)]
+    pub(super) async fn request_checkpoint(&self) -> Result<()> {
         self.inner.raft.trigger().snapshot().await.map_err(Error::unavailable)
     }
 

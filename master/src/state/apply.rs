@@ -25,23 +25,23 @@ use super::{
 
 /// Result of a command: the changes to the state, and the answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// The changes, to be written atomically.
-    pub writes: Writes,
+    pub(crate) writes: Writes,
     /// Log index at which the answer was decided; for a repeated request, the index of its first execution.
-    pub decided_at: LogIndex,
-    pub reply: Result<Applied, Rejected>,
+    pub(crate) decided_at: LogIndex,
+    pub(crate) reply: Result<Applied, Rejected>,
     /// Chunks that were added or removed, or whose members, version or lease changed.
-    pub touched: Vec<ChunkHandle>,
+    pub(crate) touched: Vec<ChunkHandle>,
 }
 
 impl Outcome {
     /// Whether the state could not be read. If so, this master must stop, and must not use the outcome.
-    pub fn is_damaged(&self) -> bool {
+    pub(crate) fn is_damaged(&self) -> bool {
         self.reply == Err(Rejected::Damaged {})
     }
     /// The answer in the form that raft returns to the proposer.
-    pub fn into_reply(self) -> Reply {
+    pub(crate) fn into_reply(self) -> Reply {
         Reply { decided_at: self.decided_at, result: self.reply }
     }
 }
@@ -49,7 +49,7 @@ impl Outcome {
 /// Applies one committed command. The state changes in no other way.
 ///
 /// A refused command changes only the clock and the stored reply of its session.
-pub fn apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Outcome {
+pub(crate) fn apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Outcome {
     try_apply(view, index, proposal).unwrap_or_else(|rejected| Outcome {
         writes: Writes::default(),
         decided_at: index,

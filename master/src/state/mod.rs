@@ -4,22 +4,22 @@
 //! [`apply`] is the only way to change the state. Lookups are in [`lookup`], keys and values in [`schema`].
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub mod admin;
+pub(crate) mod admin;
 mod apply;
 mod change;
-pub mod chunks;
+pub(crate) mod chunks;
 mod id_skip;
 pub mod invariant;
 pub mod lookup;
-pub mod metadata;
-pub mod namespace;
+pub(crate) mod metadata;
+pub(crate) mod namespace;
 pub mod schema;
-pub mod session;
+pub(crate) mod session;
 
 #[cfg(test)]
 mod tests;
 
-pub use apply::{Outcome, apply};
+pub(crate) use apply::{Outcome, apply};
 pub(crate) use metadata::directory_sums::replication_and_quota_left;
 pub use schema::address::Address;
 pub use schema::attributes::{Attributes, Changes, Condition, Sums};
@@ -31,4 +31,6 @@ pub use schema::format::{
     TrashRecord, UncountedEntries, WatchedChunk,
 };
 pub use schema::reply::{Applied, Rejected, Reply};
-pub use schema::table::{MemoryState, Overlay, Row, Table, View, Writes};
+#[cfg(any(test, fuzzing))]
+pub(crate) use schema::table::MemoryState;
+pub use schema::table::{Overlay, Row, Table, View, Writes};

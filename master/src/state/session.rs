@@ -16,11 +16,11 @@ use crate::state::schema::reply::{Applied, Denial, Limit, Rejected, Reply};
 use crate::state::schema::table::{Overlay, Table, View};
 
 /// Maximum number of unacknowledged requests of a session. This also limits the stored replies.
-pub const WINDOW_REQUESTS: u32 = gfs_proto::limits::SESSION_REQUESTS_MAX;
+pub(crate) const WINDOW_REQUESTS: u32 = gfs_proto::limits::SESSION_REQUESTS_MAX;
 /// Up to this many stored replies are looked up one by one, which takes less time than a scan.
 const FEW_REPLIES: u64 = 4;
 /// Maximum number of open sessions.
-pub const SESSIONS_MAX: u64 = 100_000;
+pub(crate) const SESSIONS_MAX: u64 = 100_000;
 /// Maximum number of sessions that one command removes.
 const EXPIRE_MAX: u32 = 64;
 /// One `ExpireSessions` command stops removing sessions once it has deleted this many of their stored replies.

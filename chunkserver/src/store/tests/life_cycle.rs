@@ -236,12 +236,10 @@ fn losing_the_page_cache_makes_a_replica_partial() {
 }
 
 #[test]
-fn a_ticket_calls_back_and_can_be_awaited() {
+fn a_thread_or_a_future_can_wait_for_a_ticket() {
     let (_memory, store) = one();
-    let (sender, receiver) = std::sync::mpsc::channel();
     let ticket = store.apply(handle(1), &append(1, pattern(10, 1))).unwrap();
-    ticket.on_durable(Box::new(move |result| sender.send(result).unwrap()));
-    receiver.recv().unwrap().unwrap();
+    ticket.wait().unwrap();
     let ticket = store.apply(handle(1), &append(2, pattern(100_000, 1))).unwrap();
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(ticket).unwrap();
     store.close().unwrap();

@@ -1,4 +1,4 @@
-//! Tickets, with which a thread, a future or a callback waits until a mutation is durable.
+//! Tickets, with which a thread or a future waits until a mutation is durable.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,8 +8,6 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::{Condvar, Mutex};
 
 use super::error::Result;
-
-type Callback = Box<dyn FnOnce(Result<()>) + Send>;
 
 /// Completes when an applied mutation is durable. Dropping the ticket does not undo the mutation.
 #[derive(Debug)]
@@ -42,14 +40,6 @@ impl Ticket {
             self.completion.0.done.wait(&mut state);
         }
     }
-    /// Calls `callback` when the mutation is durable or has failed. If the result is known already, calls
-    /// `callback` at once. The callback runs on a thread of the store: it must not block or call the store.
-    pub fn on_durable(self, callback: Callback) {
-        let mut state = self.completion.0.state.lock();
-        let Some(result) = state.result.clone() else { return state.callbacks.push(callback) };
-        drop(state);
-        callback(result);
-    }
 }
 
 impl Future for Ticket {
@@ -69,13 +59,11 @@ impl Future for Ticket {
 struct State {
     /// `None` while the mutation is not durable.
     result: Option<Result<()>>,
-    callbacks: Vec<Callback>,
     waker: Option<Waker>,
 }
 
 #[derive(Default)]
 struct Inner {
-    /// Never held while a callback runs.
     state: Mutex<State>,
     done: Condvar,
 }
@@ -87,12 +75,10 @@ pub(crate) struct Completion(Arc<Inner>);
 impl Completion {
     pub(crate) fn finish(&self, result: Result<()>) {
         let mut state = self.0.state.lock();
-        let result = state.result.get_or_insert(result).clone();
-        let callbacks = std::mem::take(&mut state.callbacks);
+        state.result.get_or_insert(result);
         let waker = state.waker.take();
         drop(state);
         self.0.done.notify_all();
-        callbacks.into_iter().for_each(|callback| callback(result.clone()));
         waker.into_iter().for_each(Waker::wake);
     }
 }

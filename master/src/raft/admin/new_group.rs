@@ -68,17 +68,6 @@ pub struct StoppedMaster {
     pub date: UnixMs,
 }
 
-/// Creates the data directory of a new group's first master from a backup. Refuses a damaged backup and a directory in
-/// use. After an error, the same directory can be used for another attempt.
-pub async fn restore_backup(
-    backup: impl Read + Send + 'static,
-    dir: &Path,
-    address: &str,
-    environment: &Environment,
-) -> Result<FoundedGroup> {
-    restore_with_access(backup, dir, address, RestoredAccess::AsInBackup, environment).await
-}
-
 /// Who may use a restored cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RestoredAccess {
@@ -87,7 +76,8 @@ pub enum RestoredAccess {
     Closed,
 }
 
-/// Like [`restore_backup`], and can close the cluster.
+/// Creates the data directory of a new group's first master from a backup. Refuses a damaged backup and a directory in
+/// use. After an error, the same directory can be used for another attempt.
 pub async fn restore_with_access(
     backup: impl Read + Send + 'static,
     dir: &Path,

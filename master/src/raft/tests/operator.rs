@@ -115,7 +115,14 @@ async fn back_up(node: &Node) -> Vec<u8> {
 
 async fn restore(bytes: Vec<u8>, dir: &TempDir) -> gfs_proto::Result<new_group::FoundedGroup> {
     let source = std::io::Cursor::new(bytes);
-    new_group::restore_backup(source, dir.path(), "127.0.0.1:1", &Environment::real()).await
+    new_group::restore_with_access(
+        source,
+        dir.path(),
+        "127.0.0.1:1",
+        new_group::RestoredAccess::AsInBackup,
+        &Environment::real(),
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! The keys of the cluster, its users, and the servers that it trusts (docs/run/security.md).
 
 mod invitations;
-pub mod renewal;
+pub(crate) mod renewal;
 
 use gfs_proto::access::certificate::AUTHORITIES_MAX;
 use gfs_proto::access::{Fingerprint, User, UserKind};
@@ -19,7 +19,7 @@ use crate::state::schema::reply::{Applied, Rejected};
 use crate::state::schema::table::{Table, View};
 
 /// How long an invitation is valid.
-pub const INVITATION_LIFETIME: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
+pub(crate) const INVITATION_LIFETIME: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
 /// Maximum number of keys of a chunkserver. It has several only if the masters were restored from a backup that lacks
 /// its latest key.
 const KEYS_MAX: usize = 4;
@@ -28,35 +28,35 @@ fn key_of(kind: u8, name: &[u8]) -> Vec<u8> {
     [&[kind], name].concat()
 }
 
-pub fn settings(view: &dyn View) -> Result<Option<AccessSettings>, Rejected> {
+pub(crate) fn settings(view: &dyn View) -> Result<Option<AccessSettings>, Rejected> {
     read::row(view, Table::System, &system::ACCESS)
 }
-pub fn revoked_keys(view: &dyn View) -> Result<Vec<Fingerprint>, Rejected> {
+pub(crate) fn revoked_keys(view: &dyn View) -> Result<Vec<Fingerprint>, Rejected> {
     Ok(read::row(view, Table::System, &system::REVOKED)?.unwrap_or_default())
 }
-pub fn monitor_tokens(view: &dyn View) -> Result<Vec<Fingerprint>, Rejected> {
+pub(crate) fn monitor_tokens(view: &dyn View) -> Result<Vec<Fingerprint>, Rejected> {
     Ok(read::row(view, Table::System, &system::MONITORS)?.unwrap_or_default())
 }
-pub fn user(view: &dyn View, name: &str) -> Result<Option<UserRow>, Rejected> {
+pub(crate) fn user(view: &dyn View, name: &str) -> Result<Option<UserRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::USERS, name.as_bytes()))
 }
-pub fn user_with_token(view: &dyn View, token: Fingerprint) -> Result<Option<User>, Rejected> {
+pub(crate) fn user_with_token(view: &dyn View, token: Fingerprint) -> Result<Option<User>, Rejected> {
     let name: Option<String> = read::row(view, Table::System, &key_of(system::TOKENS, &token.0))?;
     Ok(name.map_or(Ok(None), |name| user(view, &name))?.map(|row| row.user))
 }
 /// At most `limit` users whose names come after `after`.
-pub fn users(view: &dyn View, after: &str, limit: usize) -> Result<Vec<User>, Rejected> {
+pub(crate) fn users(view: &dyn View, after: &str, limit: usize) -> Result<Vec<User>, Rejected> {
     let from = [&key_of(system::USERS, after.as_bytes())[..], &[0]].concat();
     let rows = view.scan(Table::System, &from, &[system::USERS + 1], limit);
     rows.iter()
         .map(|(_, row)| decode(row).map(|row: UserRow| row.user).map_err(|_| Rejected::Damaged {}))
         .collect()
 }
-pub fn invitation(view: &dyn View, secret: Fingerprint) -> Result<Option<InvitationRow>, Rejected> {
+pub(crate) fn invitation(view: &dyn View, secret: Fingerprint) -> Result<Option<InvitationRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::INVITATIONS, &secret.0))
 }
 /// A chunkserver's unrevoked keys. `Some` but empty: until the cluster is closed, it may enroll uninvited.
-pub fn server_keys(view: &dyn View, uuid: Uuid) -> Result<Option<Vec<Fingerprint>>, Rejected> {
+pub(crate) fn server_keys(view: &dyn View, uuid: Uuid) -> Result<Option<Vec<Fingerprint>>, Rejected> {
     read::row(view, Table::System, &key_of(system::SERVER_KEYS, &uuid.bytes()))
 }
 
@@ -203,7 +203,7 @@ fn note_key(
 }
 
 /// Checks that a chunkserver with the keys `known` may get a certificate for `key`.
-pub fn check_key(
+pub(crate) fn check_key(
     view: &dyn View,
     known: Option<&[Fingerprint]>,
     key: Fingerprint,

@@ -1,5 +1,5 @@
 //! Commands about the cluster itself: its servers, its keys and users, and its version.
 
-pub mod access;
+pub(crate) mod access;
 pub(crate) mod registration;
-pub mod version_upgrade;
+pub(crate) mod version_upgrade;

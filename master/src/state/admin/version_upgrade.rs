@@ -13,7 +13,7 @@ use crate::state::schema::reply::{Applied, Rejected};
 use crate::state::schema::table::Table;
 
 /// Maximum number of rows that one command reads, so that no command holds up the log.
-pub const FILL_ROWS_MAX: u32 = 1000;
+pub(crate) const FILL_ROWS_MAX: u32 = 1000;
 
 /// Raises the cluster's level. On reaching level 2, marks all existing entries as missing in the directory totals.
 pub(crate) fn raise_level(change: &mut Change<'_>, level: u32) -> Result<Applied, Rejected> {

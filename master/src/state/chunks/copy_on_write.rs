@@ -18,7 +18,7 @@ use crate::state::schema::reply::{Applied, GrantRule, Rejected};
 use crate::state::schema::table::View;
 
 /// Whether a chunk can't be written at the moment: it has no lease, no pending grant and no [`CopyOrigin`].
-pub fn is_read_only(view: &dyn View, chunk: &Chunk) -> Result<bool, Rejected> {
+pub(crate) fn is_read_only(view: &dyn View, chunk: &Chunk) -> Result<bool, Rejected> {
     Ok(chunk.lease.is_none() && chunk.pending.is_none() && read::copy_origin(view, chunk.handle)?.is_none())
 }
 

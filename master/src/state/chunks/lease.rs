@@ -19,10 +19,10 @@ use crate::state::schema::table::View;
 
 /// Maximum number of points (version and mutation count) kept to recognise up-to-date replicas of former members.
 /// Each grant since the last write adds one, so this is enough unless the chunk's servers come and go many times.
-pub const POINTS_MAX: usize = 16;
+pub(crate) const POINTS_MAX: usize = 16;
 
 /// Maximum number of leases that one command extends.
-pub const LEASES_PER_COMMAND_MAX: usize = 4096;
+pub(crate) const LEASES_PER_COMMAND_MAX: usize = 4096;
 
 pub(crate) struct GrantRequest<'a> {
     pub(crate) handle: ChunkHandle,

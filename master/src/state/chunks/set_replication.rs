@@ -61,7 +61,9 @@ fn set_chunk_goals(
 }
 
 /// The first file whose new replication is not yet applied to all chunks.
-pub fn next_file_with_pending_goal(view: &dyn crate::state::View) -> Result<Option<EntryId>, Rejected> {
+pub(crate) fn next_file_with_pending_goal(
+    view: &dyn crate::state::View,
+) -> Result<Option<EntryId>, Rejected> {
     let rows = view.scan(Table::System, &[system::GOALS], &[system::GOALS + 1], 1);
     rows.first().map(|(key, _)| system::parse_goal_key(key).ok_or(Rejected::Damaged {})).transpose()
 }

@@ -19,7 +19,7 @@ use crate::state::schema::reply::{Applied, GrantRule, Limit, Rejected};
 
 /// Maximum number of chunks that one command cuts off, so that no command holds up the log. The leader
 /// truncates a larger file in steps.
-pub const TAIL_CHUNKS_MAX: u32 = 1024;
+pub(crate) const TAIL_CHUNKS_MAX: u32 = 1024;
 /// How long the hidden file with the removed chunks is kept. The leader needs much less time to raise the
 /// versions of these chunks.
 const TAIL_KEPT: Duration = Duration::from_secs(60);
@@ -118,11 +118,4 @@ pub(crate) fn move_chunks_to_hidden_tail(
     let trashed = TrashRecord { entry: id, path: String::new(), deleted_at: now, collect_at };
     change.put_in_trash(&mut tail, &trashed);
     Ok(Some(id))
-}
-
-/// The length for the next command of a truncation to `length`. It may be greater than `length`, because one
-/// command cuts off only a limited number of chunks.
-pub fn length_after_next_step(file: &Entry, length: u64, chunk_bytes: u32) -> u64 {
-    let least = u64::from(file.chunk_count.saturating_sub(TAIL_CHUNKS_MAX)) * u64::from(chunk_bytes);
-    length.max(least).min(file.length().unwrap_or(u64::MAX))
 }

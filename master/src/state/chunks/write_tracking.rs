@@ -24,7 +24,7 @@ use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::{Table, View};
 
 /// Maximum number of chunks in one `NoteWrites` command.
-pub const WRITES_MAX: usize = 4096;
+pub(crate) const WRITES_MAX: usize = 4096;
 /// Maximum number of files that one report about a chunk updates: the written file, and its snapshots that share
 /// the chunk. The remaining files get their lengths from later reports.
 const FILES_MAX: usize = 64;
@@ -38,7 +38,7 @@ const UNKNOWN: Point = Point { version: ChunkVersion::NONE, serial: 0 };
 /// client gets a lease: [`ExpectWrites`] puts it there.
 ///
 /// [`ExpectWrites`]: crate::state::Command::ExpectWrites
-pub fn expects_writes(view: &dyn View, handle: ChunkHandle, file: EntryId) -> Result<bool, Rejected> {
+pub(crate) fn expects_writes(view: &dyn View, handle: ChunkHandle, file: EntryId) -> Result<bool, Rejected> {
     let watched: Option<WatchedChunk> =
         read::row(view, Table::System, &system::watched_chunk_key(handle, file))?;
     Ok(watched.is_some_and(|watched| watched.point != UNKNOWN))
@@ -46,7 +46,7 @@ pub fn expects_writes(view: &dyn View, handle: ChunkHandle, file: EntryId) -> Re
 
 /// One page of the watched chunks, from handle `from` on. When the lease of such a chunk has ended, the
 /// leader asks one of its replicas for a last report.
-pub fn watched_chunks(
+pub(crate) fn watched_chunks(
     view: &dyn View,
     from: ChunkHandle,
     limit: usize,
@@ -63,7 +63,10 @@ pub fn watched_chunks(
 }
 
 /// The chunks of a file that are on the list of watched chunks, each with its last known point.
-pub fn watched_chunks_of(view: &dyn View, file: EntryId) -> Result<Vec<(ChunkHandle, Point)>, Rejected> {
+pub(crate) fn watched_chunks_of(
+    view: &dyn View,
+    file: EntryId,
+) -> Result<Vec<(ChunkHandle, Point)>, Rejected> {
     let until = format::file_chunks_end_key(file);
     let mut found = Vec::new();
     let mut from = format::file_chunk_key(file, ChunkIndex::default());

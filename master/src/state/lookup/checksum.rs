@@ -8,7 +8,7 @@ const PAGE_ROWS: usize = 1000;
 const LAST: [u8; 32] = [0xff; 32];
 
 /// How many rows there are, and a checksum of all keys and values in order.
-pub fn hash(view: &dyn View) -> (u64, u32) {
+pub(crate) fn hash(view: &dyn View) -> (u64, u32) {
     let mut hasher = crc32fast::Hasher::new();
     let mut rows = 0;
     for (number, table) in (0_u8..).zip(Table::ALL) {

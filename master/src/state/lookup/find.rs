@@ -17,44 +17,44 @@ use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Row, Table, View};
 
 /// Maximum number of entries that one page visits, so that a search with few matches can't tie up a master.
-pub const VISITED_MAX: usize = 10_000;
+pub(crate) const VISITED_MAX: usize = 10_000;
 /// Number of names read from a directory at one time. Unvisited ones are kept while a subdirectory is searched.
 const BATCH: usize = 256;
 
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     /// The entry where the search starts. The search also visits this entry.
-    pub at: Address,
+    pub(crate) at: Address,
     /// A pattern for the entry's own name.
-    pub name: Option<Pattern>,
+    pub(crate) name: Option<Pattern>,
     /// A pattern for the whole path of the entry, relative to the start.
-    pub path: Option<PathPattern>,
+    pub(crate) path: Option<PathPattern>,
     /// Maximum depth below the start; `u32::MAX` for no limit.
-    pub depth_max: u32,
+    pub(crate) depth_max: u32,
     /// An additional condition on the entry.
-    pub matches: &'a dyn Fn(&Entry) -> bool,
+    pub(crate) matches: &'a dyn Fn(&Entry) -> bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SearchPage {
+pub(crate) struct SearchPage {
     /// The entries that were found, with their paths. The path of the start is `/`.
-    pub items: Vec<(String, Entry)>,
+    pub(crate) items: Vec<(String, Entry)>,
     /// The directories that were not entered because the actor may not list them, in the order of the search.
-    pub closed: Vec<ClosedDirectory>,
+    pub(crate) closed: Vec<ClosedDirectory>,
     /// The path after which the next page begins; `None` on the last page.
-    pub next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClosedDirectory {
-    pub items_before: usize,
-    pub path: String,
-    pub entry: Entry,
+pub(crate) struct ClosedDirectory {
+    pub(crate) items_before: usize,
+    pub(crate) path: String,
+    pub(crate) entry: Entry,
 }
 
 impl Search<'_> {
     /// Returns the page after the path `after`, or the first page if `after` is `None`. Entries that move between two
     /// pages may be missed, or found twice.
-    pub fn page(
+    pub(crate) fn page(
         &self,
         view: &dyn View,
         after: Option<&FilePath>,

@@ -15,7 +15,7 @@ pub(crate) fn holding_sessions(view: &dyn View, file: EntryId) -> Result<Vec<Cli
 }
 
 /// Whether an open session holds a file.
-pub fn is_held(view: &dyn View, file: EntryId) -> Result<bool, Rejected> {
+pub(crate) fn is_held(view: &dyn View, file: EntryId) -> Result<bool, Rejected> {
     has_holder(view, file, |_| true)
 }
 

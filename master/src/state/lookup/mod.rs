@@ -1,10 +1,10 @@
 //! Reads the state, and decides what a user may see and do. Nothing here changes a row.
 
-pub mod checksum;
-pub mod find;
+pub(crate) mod checksum;
+pub(crate) mod find;
 pub(crate) mod frozen;
-pub mod holders;
-pub mod path_permissions;
-pub mod path_walk;
-pub mod permissions;
+pub(crate) mod holders;
+pub(crate) mod path_permissions;
+pub(crate) mod path_walk;
+pub(crate) mod permissions;
 pub mod read;

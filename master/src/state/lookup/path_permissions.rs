@@ -46,7 +46,7 @@ pub(crate) fn check_link(view: &dyn View, directory: &Entry, link: &Entry) -> Re
 
 /// Looks up an entry by its id, if the actor can reach it. A file with several names is returned under a name that the
 /// actor can reach.
-pub fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
+pub(crate) fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
     let entry = read::entry(view, id)?;
     let Some(actor) = view.actor() else { return Ok(entry) };
     let mut best = match &entry.place {

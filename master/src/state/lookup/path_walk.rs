@@ -12,7 +12,7 @@ use crate::state::schema::reply::{Denial, Rejected};
 use crate::state::schema::table::{Table, View};
 
 /// Maximum number of symbolic links followed for one path, as on Linux. A path with more links counts as a loop.
-pub const LINKS_MAX: u32 = 40;
+pub(crate) const LINKS_MAX: u32 = 40;
 /// Maximum number of names visited for one path, including link targets: a long walk holds up all later commands.
 const NAMES_MAX: u32 = 4096;
 
@@ -151,7 +151,7 @@ impl<'a> PathWalk<'a> {
 
 /// The entries on the way to an address, from the base or the root down to the entry itself. If a file has
 /// several names, the returned entry has the name in this path.
-pub fn resolve(view: &dyn View, at: &Address) -> Result<Vec<Entry>, Rejected> {
+pub(crate) fn resolve(view: &dyn View, at: &Address) -> Result<Vec<Entry>, Rejected> {
     let mut walk = PathWalk::starting_at(view, at.start_directory())?;
     walk.follow_names(at.path.names(), at.follow).map_err(|error| error.to_refusal(&at.path))?;
     Ok(walk.ancestors)
@@ -172,13 +172,13 @@ pub(crate) fn resolve_existing_prefix(
     Ok((walk.ancestors, reached))
 }
 
-pub fn look_up(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
+pub(crate) fn look_up(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
     resolve(view, at)?.pop().ok_or(Rejected::Damaged {})
 }
 
 /// The path from the root that an address means, without symbolic links. Names that lead to nothing stay as they are.
 /// A deleted entry has the path from which it was deleted. `None` if the address starts at an id without a path.
-pub fn real_path(view: &dyn View, at: &Address) -> Option<String> {
+pub(crate) fn real_path(view: &dyn View, at: &Address) -> Option<String> {
     let mut walk = PathWalk::starting_at(view, at.start_directory()).ok()?;
     let mut reached = 0;
     let count = at.path.names().count();

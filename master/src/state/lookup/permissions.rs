@@ -77,7 +77,7 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
 
 /// What a caller wants to do with the content of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DataUse {
+pub(crate) enum DataUse {
     Read,
     Write,
     /// To keep the file usable after its deletion. Needs read or write permission.
@@ -86,7 +86,7 @@ pub enum DataUse {
 
 /// Whether the actor may use the content of a file that it has reached. The owner always may: programs create a
 /// read-only file and then write it through the open descriptor, and the masters don't know about descriptors.
-pub fn check_data(view: &dyn View, file: &Entry, wanted: DataUse) -> Result<(), Rejected> {
+pub(crate) fn check_data(view: &dyn View, file: &Entry, wanted: DataUse) -> Result<(), Rejected> {
     let Some(actor) = view.actor().filter(|actor| !actor.owns(file)) else { return Ok(()) };
     let denial = match wanted {
         DataUse::Read if !actor.may(file, READ) => Denial::Read {},
@@ -100,7 +100,7 @@ pub fn check_data(view: &dyn View, file: &Entry, wanted: DataUse) -> Result<(), 
 }
 
 /// A file by its id, if the actor can reach it and may use its content.
-pub fn file_for(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<Entry, Rejected> {
+pub(crate) fn file_for(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<Entry, Rejected> {
     let file = path_permissions::entry_by_id(view, id)?;
     if !file.is_file() {
         return Err(Rejected::NotAFile { entry: id });
@@ -111,13 +111,13 @@ pub fn file_for(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<Entry, 
 }
 
 /// Like [`file_for`], but reads nothing if there is no actor.
-pub fn check_file(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<(), Rejected> {
+pub(crate) fn check_file(view: &dyn View, id: EntryId, wanted: DataUse) -> Result<(), Rejected> {
     if view.actor().is_some() { file_for(view, id, wanted).map(drop) } else { Ok(()) }
 }
 
 // Names.
 
-pub fn check_list(view: &dyn View, directory: &Entry, what: impl Display) -> Result<(), Rejected> {
+pub(crate) fn check_list(view: &dyn View, directory: &Entry, what: impl Display) -> Result<(), Rejected> {
     require(view, what, Denial::List {}, |actor| actor.may(directory, READ | SEARCH))
 }
 
@@ -330,11 +330,15 @@ fn is_reserved_attribute(actor: &Actor, name: &str) -> bool {
 }
 
 /// Whether the actor may know that an extended attribute with this name exists.
-pub fn is_attribute_visible(view: &dyn View, name: &str) -> bool {
+pub(crate) fn is_attribute_visible(view: &dyn View, name: &str) -> bool {
     view.actor().is_none_or(|actor| !is_reserved_attribute(actor, name))
 }
 
-pub fn check_read_extended(view: &dyn View, entry: &Entry, what: impl Display) -> Result<(), Rejected> {
+pub(crate) fn check_read_extended(
+    view: &dyn View,
+    entry: &Entry,
+    what: impl Display,
+) -> Result<(), Rejected> {
     require(view, what, Denial::Read {}, |actor| actor.may(entry, READ))
 }
 

@@ -14,11 +14,11 @@ use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::{Table, View};
 
 /// Maximum total size of an entry's values in bytes, as on Linux.
-pub const EXTENDED_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const EXTENDED_BYTES_MAX: usize = 64 * 1024;
 /// Longest name in bytes, as on Linux.
-pub const EXTENDED_NAME_MAX: usize = 255;
+pub(crate) const EXTENDED_NAME_MAX: usize = 255;
 /// Maximum number of attributes of an entry. All names then fit into 64 KiB, the longest list of names on Linux.
-pub const EXTENDED_COUNT_MAX: u32 = 256;
+pub(crate) const EXTENDED_COUNT_MAX: u32 = 256;
 /// The attributes in which S3 gateways describe the content of a file (`gateway/src/record.rs`).
 const S3_CONTENT_ATTRIBUTES: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.headers", "trusted.gfs.s3.parts"];
 
@@ -113,7 +113,7 @@ fn check_name(name: &str) -> Result<(), Rejected> {
 }
 
 /// The attributes of an entry, by name.
-pub fn list(view: &dyn View, entry: EntryId) -> Result<Vec<(String, Vec<u8>)>, Rejected> {
+pub(crate) fn list(view: &dyn View, entry: EntryId) -> Result<Vec<(String, Vec<u8>)>, Rejected> {
     let from = format::extended_key(entry, "");
     let rows = view.scan(Table::Entry, &from, &format::extended_end_key(entry), EXTENDED_COUNT_MAX as usize);
     let one = |(key, value): &(Vec<u8>, Vec<u8>)| {
@@ -124,7 +124,11 @@ pub fn list(view: &dyn View, entry: EntryId) -> Result<Vec<(String, Vec<u8>)>, R
 }
 
 /// The attributes of an entry that the view's actor may read: the one with this name, or all if the name is empty.
-pub fn read_visible(view: &dyn View, at: &Address, name: &str) -> Result<Vec<(String, Vec<u8>)>, Rejected> {
+pub(crate) fn read_visible(
+    view: &dyn View,
+    at: &Address,
+    name: &str,
+) -> Result<Vec<(String, Vec<u8>)>, Rejected> {
     let entry = path_walk::look_up(view, at)?;
     let mut found = if name.is_empty() {
         list(view, entry.id)?
@@ -138,7 +142,7 @@ pub fn read_visible(view: &dyn View, at: &Address, name: &str) -> Result<Vec<(St
     Ok(found)
 }
 
-pub fn find(view: &dyn View, entry: EntryId, name: &str) -> Result<Option<Vec<u8>>, Rejected> {
+pub(crate) fn find(view: &dyn View, entry: EntryId, name: &str) -> Result<Option<Vec<u8>>, Rejected> {
     read::row(view, Table::Entry, &format::extended_key(entry, name))
 }
 

@@ -2,5 +2,5 @@
 //! attributes.
 
 pub(crate) mod directory_sums;
-pub mod extended_attributes;
-pub mod quota;
+pub(crate) mod extended_attributes;
+pub(crate) mod quota;

@@ -32,7 +32,7 @@ impl Entry {
 }
 
 /// What was deleted below a directory while it had a quota, and still takes space.
-pub fn trash_sums(view: &dyn View, directory: EntryId) -> Result<Sums, Rejected> {
+pub(crate) fn trash_sums(view: &dyn View, directory: EntryId) -> Result<Sums, Rejected> {
     Ok(read::row(view, Table::Entry, &format::trash_sums_key(directory))?.unwrap_or_default())
 }
 

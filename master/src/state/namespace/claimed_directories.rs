@@ -11,7 +11,7 @@ use crate::state::schema::command::CLAIMS_LEVEL;
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 
 /// Maximum number of ids that one command reserves.
-pub const IDS_MAX: u32 = gfs_proto::limits::RESERVED_IDS_MAX;
+pub(crate) const IDS_MAX: u32 = gfs_proto::limits::RESERVED_IDS_MAX;
 /// Number of ranges of reserved file ids that a user's session remembers. Older ranges are not needed: a client
 /// takes ids from its newest range, and tells the masters of each new file within a second.
 const RANGES_MAX: usize = 64;

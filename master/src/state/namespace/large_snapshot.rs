@@ -30,7 +30,7 @@ use crate::state::schema::reply::{Applied, Rejected};
 use crate::state::schema::table::{Overlay, Table, View};
 
 /// Maximum number of names and chunks that one step copies, so that no command holds up the log.
-pub const BUILD_ROWS_MAX: u32 = 256;
+pub(crate) const BUILD_ROWS_MAX: u32 = 256;
 /// Number of names read at a time. Small, because the rest of a batch is read again after each subdirectory.
 const NAMES_BATCH: usize = 64;
 /// A file with at most this many chunks is copied in one step, a larger one in several.
@@ -384,7 +384,7 @@ fn share_chunks(
 
 /// The chunks that the next step can't copy yet, because clients may still write them; each with its file.
 /// The leader revokes their leases together.
-pub fn writable_chunks_ahead(
+pub(crate) fn writable_chunks_ahead(
     view: &dyn View,
     build: &SnapshotBuild,
 ) -> Result<Vec<(EntryId, ChunkHandle)>, Rejected> {

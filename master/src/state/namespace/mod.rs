@@ -1,12 +1,12 @@
 //! Commands that make, change, move, copy and delete files and directories.
 
 pub(crate) mod append_lock;
-pub mod claimed_directories;
+pub(crate) mod claimed_directories;
 pub(crate) mod entries;
-pub mod held_files;
-pub mod large_snapshot;
+pub(crate) mod held_files;
+pub(crate) mod large_snapshot;
 pub(crate) mod links;
 pub(crate) mod set_attributes;
-pub mod small_files;
-pub mod snapshot;
+pub(crate) mod small_files;
+pub(crate) mod snapshot;
 pub(crate) mod trash;

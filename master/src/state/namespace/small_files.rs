@@ -22,9 +22,9 @@ use crate::state::schema::table::View;
 
 /// Maximum number of ranges of handles that are reserved for drafts at one time. The leader gives up each
 /// range after a minute.
-pub const OPEN_MAX: usize = 256;
+pub(crate) const OPEN_MAX: usize = 256;
 /// Maximum number of handles that one command reserves for drafts.
-pub const HANDLES_MAX: u32 = 1 << 16;
+pub(crate) const HANDLES_MAX: u32 = 1 << 16;
 
 /// Reserves handles for drafts, and ends the reservation of the ranges in `given_up`. Drafts in these ranges that
 /// have not become a file's chunk are garbage from then on.
@@ -166,7 +166,7 @@ pub(crate) fn publish_into_empty_file(
 
 /// How many replicas a new file at this address gets. If the directory does not exist yet, this is a guess.
 /// The address may also be that of an existing empty file.
-pub fn replication_at(view: &dyn View, at: &Address, replication: u32) -> Result<u32, Rejected> {
+pub(crate) fn replication_at(view: &dyn View, at: &Address, replication: u32) -> Result<u32, Rejected> {
     if replication > 0 {
         return Ok(replication.min(REPLICATION_MAX));
     }

@@ -22,21 +22,21 @@ use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::{Table, View};
 
 /// Maximum number of files, directories and chunks of one snapshot, so that no command holds up the log.
-pub const SNAPSHOT_ROWS_MAX: u64 = 512;
+pub(crate) const SNAPSHOT_ROWS_MAX: u64 = 512;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SnapshotContent {
+pub(crate) struct SnapshotContent {
     /// Files and directories; each comes after the directory that contains it. The source is the first.
-    pub entries: Vec<Entry>,
+    pub(crate) entries: Vec<Entry>,
     /// The chunks of each file, file by file in the order of the entries.
-    pub chunks: Vec<(EntryId, Chunk)>,
+    pub(crate) chunks: Vec<(EntryId, Chunk)>,
 }
 
 /// The entries and chunks that a snapshot of `source` would contain.
 ///
 /// # Errors
 /// [`Rejected::TooLarge`] if one command can't copy them all.
-pub fn list_snapshot_content(view: &dyn View, source: Entry) -> Result<SnapshotContent, Rejected> {
+pub(crate) fn list_snapshot_content(view: &dyn View, source: Entry) -> Result<SnapshotContent, Rejected> {
     let mut content = SnapshotContent { entries: vec![source], chunks: Vec::new() };
     let mut at = 0;
     let mut extended = 0;

@@ -1,4 +1,4 @@
-//! The ordered key-value store of the state: RocksDB in production, a `BTreeMap` in tests and simulation.
+//! The ordered key-value store of the state: RocksDB in production, a `BTreeMap` in tests.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map;
@@ -172,12 +172,22 @@ impl View for Overlay<'_> {
     }
 }
 
-/// A state in memory, for tests and simulation.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct MemoryState(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
+/// Caches, for each login token, the directories that it can reach: it has the right `x` on them and on all
+/// their ancestors. Only lookups use the cache, not commands.
+pub trait SearchCache {
+    /// Whether the token could search the directory at this epoch (`lookup/path_permissions.rs`).
+    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
+    fn insert(&self, token: u64, directory: EntryId, epoch: u64);
+}
 
+/// A state in memory.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[cfg(any(test, fuzzing))]
+pub(crate) struct MemoryState(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
+
+#[cfg(any(test, fuzzing))]
 impl MemoryState {
-    pub fn write(&mut self, writes: Writes) {
+    pub(crate) fn write(&mut self, writes: Writes) {
         for (table, rows) in Table::ALL.into_iter().zip(writes.0) {
             for (key, change) in rows {
                 match change {
@@ -189,6 +199,7 @@ impl MemoryState {
     }
 }
 
+#[cfg(any(test, fuzzing))]
 impl View for MemoryState {
     fn get(&self, table: Table, key: &[u8]) -> Option<Vec<u8>> {
         self.0.get(&(table, key.to_vec())).cloned()
@@ -201,14 +212,6 @@ impl View for MemoryState {
         let range = self.0.range((table, from.to_vec())..(table, until.to_vec()));
         range.take(limit).map(|((_, key), value)| (key.clone(), value.clone())).collect()
     }
-}
-
-/// Caches, for each login token, the directories that it can reach: it has the right `x` on them and on all
-/// their ancestors. Only lookups use the cache, not commands.
-pub trait SearchCache {
-    /// Whether the token could search the directory at this epoch (`lookup/path_permissions.rs`).
-    fn contains(&self, token: u64, directory: EntryId, epoch: u64) -> bool;
-    fn insert(&self, token: u64, directory: EntryId, epoch: u64);
 }
 
 #[cfg(test)]

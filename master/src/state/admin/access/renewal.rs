@@ -74,13 +74,17 @@ pub(super) fn forget_confirmation(change: &mut Change<'_>, user: &str) {
 }
 
 /// Whether the user has yet to confirm this authority. False below the level that stores confirmations.
-pub fn lacks_confirmation(view: &dyn View, user: &str, authority: Fingerprint) -> Result<bool, Rejected> {
+pub(crate) fn lacks_confirmation(
+    view: &dyn View,
+    user: &str,
+    authority: Fingerprint,
+) -> Result<bool, Rejected> {
     let confirmed: Option<Fingerprint> = read::row(view, Table::System, &confirmation_key(user))?;
     Ok(confirmed != Some(authority) && read::cluster_level(view)? >= KEY_CHANGES_LEVEL)
 }
 
 /// The first `limit` users who have yet to confirm this authority.
-pub fn unconfirmed_users(
+pub(crate) fn unconfirmed_users(
     view: &dyn View,
     authority: Fingerprint,
     limit: usize,
