@@ -4,11 +4,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use gfs_proto::access::InvitationSource;
+use gfs_proto::size::{PAYLOAD_BYTES_MAX, RACK_BYTES_MAX};
 use gfs_proto::{Error, Result};
 
 /// Memory for pushed data whose write has not arrived yet (GFS §3.1 step 3).
 pub const BUFFER_BYTES_DEFAULT: u64 = 128 * 1024 * 1024;
-const RACK_BYTES_MAX: usize = 255;
+const _: () = assert!(BUFFER_BYTES_DEFAULT >= PAYLOAD_BYTES_MAX as u64);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkserverConfig {

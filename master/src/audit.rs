@@ -11,6 +11,7 @@ use gfs_proto::Error;
 use gfs_proto::Retry;
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Caller};
+use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -23,6 +24,7 @@ const STRANGER_LINES_MAX: u32 = 20;
 const STRANGER_PERIOD: Duration = Duration::from_secs(60);
 /// Each text in an audit line is cut after this many characters. Two paths of maximum length fit.
 const TEXT_CHARS_MAX: usize = 9000;
+const _: () = assert!(TEXT_CHARS_MAX > 2 * PATH_BYTES_MAX);
 /// A lower limit for unauthenticated callers, because they control parts of the error texts.
 const STRANGER_TEXT_CHARS_MAX: usize = 200;
 /// How long a master that stops waits for its last lines.

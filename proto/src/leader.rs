@@ -19,6 +19,7 @@ use crate::fault;
 use crate::id::ClusterId;
 use crate::net::{self, Net};
 use crate::retry::Backoff;
+use crate::size::ADDRESS_BYTES_MAX;
 use crate::time::Moment;
 use crate::{Environment, pb};
 
@@ -27,8 +28,11 @@ pub use master::{
     log_index_of_refusal,
 };
 
-/// How long a master may take to answer a call before the next master is asked.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a master may take to answer a call before the next master is asked. A master that waits for something
+/// gives up earlier, so that it can say why.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a master holds the question for the next leader while it knows none.
+pub const NEXT_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 /// After this long without an answer, other masters are asked whether the leader has changed.
 const DOUBT_AFTER: Duration = Duration::from_millis(250);
 /// How long one master may take to answer a lookup that any master can answer.
@@ -45,8 +49,6 @@ const FULL_PATIENCE: Duration = Duration::from_secs(1);
 const LOGIN_PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of masters that are remembered.
 const MASTERS_MAX: usize = 64;
-/// Longest address of a master that is remembered.
-const ADDRESS_BYTES_MAX: usize = 300;
 
 /// Access to all masters: every call goes to the current leader.
 #[derive(Clone)]

@@ -28,6 +28,7 @@ use crate::time::Moment;
 use crate::{Environment, pb};
 
 pub use calls::{Mutation, Range, ReadOptions, ReadReply, Source};
+pub use connection::{CALLS_MAX, SIGN_OF_LIFE_PERIOD};
 pub use forward::Forward;
 
 use connection::{Body, Call, Link, SendError};

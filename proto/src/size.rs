@@ -33,6 +33,23 @@ pub const REPLICATION_DEFAULT: u32 = 3;
 pub const REPLICATION_MAX: u32 = 16;
 /// Largest gRPC message that servers and clients accept.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Longest address of a server: a host name and a port. The replicated state refuses longer ones.
+pub const ADDRESS_BYTES_MAX: usize = 300;
+/// Longest name of a rack. The replicated state refuses longer ones.
+pub const RACK_BYTES_MAX: usize = 255;
+/// Maximum number of leases, and of failures, in one heartbeat. If there are more, successive heartbeats take turns.
+pub const HEARTBEAT_ENTRIES_MAX: usize = 1024;
+/// Maximum number of servers whose times for mutations one heartbeat reports. In a larger cluster, other chunkservers
+/// compare the rest.
+pub const TIMED_SERVERS_MAX: usize = 64;
+/// Maximum number of clients in a chunkserver's question which sessions have expired.
+pub const ASKED_SESSIONS_MAX: usize = 8192;
+
+// A chunk consists of whole blocks, and a draft travels in one frame.
+const _: () = assert!(CHUNK_BYTES_DEFAULT.is_multiple_of(BLOCK_BYTES));
+const _: () = assert!(CHUNK_BYTES_MIN <= CHUNK_BYTES_DEFAULT && CHUNK_BYTES_DEFAULT <= CHUNK_BYTES_MAX);
+const _: () = assert!(DRAFT_BYTES_MAX <= PAYLOAD_BYTES_MAX);
+const _: () = assert!(REPLICATION_DEFAULT <= REPLICATION_MAX);
 
 /// A byte position in a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]

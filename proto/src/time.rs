@@ -10,6 +10,13 @@ use serde::{Deserialize, Serialize};
 /// the chunkserver sent the heartbeat. The leader uses the same time to decide when a silent server has
 /// stopped serving (docs/develop/protocol.md, Fence).
 pub const VALIDITY: Duration = Duration::from_secs(3);
+/// How often a chunkserver sends a heartbeat to each master.
+pub const HEARTBEAT_PERIOD: Duration = Duration::from_millis(500);
+/// For this long primaries add up the time that each member takes for mutations. Masters compare the members as often.
+pub const MEMBER_TIMINGS_PERIOD: Duration = Duration::from_secs(10);
+/// Timeout of the leader's orders that copy a whole chunk, long enough for slow disks. The leader doesn't wait this
+/// long for a dead primary: it notices the missing heartbeats much earlier.
+pub const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Wall-clock time in milliseconds since 1970. It can jump: use it only for display, and for dates in the
 /// masters' commands, such as the end of a lease.

@@ -44,11 +44,16 @@ const ANSWERS_MAX: usize = REQUESTS_MAX;
 const CLIENT_PAYLOAD_BYTES: usize = 64 << 20;
 /// Memory for payloads of mutations from primaries.
 const MEMBER_PAYLOAD_BYTES: usize = 64 << 20;
+// Otherwise the largest frame would wait for memory for ever.
+const _: () = assert!(
+    CLIENT_PAYLOAD_BYTES >= PAYLOAD_BYTES_MAX as usize && MEMBER_PAYLOAD_BYTES >= PAYLOAD_BYTES_MAX as usize
+);
 /// Memory for answers to all clients together. The same amount again is reserved for chunkservers, so that
 /// slow clients never delay them.
 const ANSWER_BYTES: usize = 64 << 20;
 /// Memory for answers on one connection, so that a few slow readers can't hold all of it.
 const CONNECTION_ANSWER_BYTES: usize = PAYLOAD_BYTES_MAX as usize;
+const _: () = assert!(CONNECTION_ANSWER_BYTES <= ANSWER_BYTES);
 /// The memory semaphores count pages of this size, not bytes, so that the limits fit their counters.
 const PAGE_BYTES: usize = 4096;
 /// A connection without requests is closed after this long; our own clients close it much earlier.

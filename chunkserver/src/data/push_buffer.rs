@@ -15,6 +15,7 @@ const AGE_MAX: Duration = Duration::from_secs(90);
 /// If the buffer is full, unused data may be dropped after this time. A client sends the write request for its
 /// pushed data sooner, even with slow disks, so this mostly evicts abandoned data.
 const PRESSED_AGE_MAX: Duration = Duration::from_secs(20);
+const _: () = assert!(PRESSED_AGE_MAX.as_millis() < AGE_MAX.as_millis());
 /// Pause between the attempts of a push that waits for room.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Limit on the number of entries, however small they are.

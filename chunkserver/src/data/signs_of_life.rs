@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use gfs_proto::frame::Head;
 use gfs_proto::id::ChunkHandle;
+use gfs_proto::link::{CALLS_MAX, SIGN_OF_LIFE_PERIOD};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -19,9 +20,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 /// Concurrent requests of one connection.
-pub(super) const REQUESTS_MAX: usize = 256;
-/// How often a sign of life is sent: peers give up after three seconds of silence.
-pub(super) const PERIOD: Duration = Duration::from_secs(1);
+pub(super) const REQUESTS_MAX: usize = CALLS_MAX;
+/// How often a sign of life is sent.
+pub(super) const PERIOD: Duration = SIGN_OF_LIFE_PERIOD;
 /// A connection is closed if the next bytes of a payload don't arrive for this long.
 const STALL_MAX: Duration = Duration::from_secs(20);
 

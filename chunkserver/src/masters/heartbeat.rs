@@ -14,7 +14,7 @@ use gfs_proto::leader::MasterChannel;
 use gfs_proto::net;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
-use gfs_proto::time::Moment;
+use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, VALIDITY};
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
@@ -30,13 +30,13 @@ use crate::replica::{ChangeNumber, HeartbeatAnswer};
 use crate::state::change_journal::Change;
 use crate::state::server::Chunkserver;
 
-/// How often each master gets a heartbeat.
-const PERIOD: Duration = Duration::from_millis(500);
 /// How long an urgent heartbeat or report is delayed, so that one covers many events.
 const HURRY_PAUSE: Duration = Duration::from_millis(10);
 /// How long one heartbeat may take: less than a third of the time for which its answer is valid, so that one
 /// lost answer does no harm.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(900);
+const _: () = assert!(HEARTBEAT_PERIOD.as_millis() < HEARTBEAT_TIMEOUT.as_millis());
+const _: () = assert!(3 * HEARTBEAT_TIMEOUT.as_millis() < VALIDITY.as_millis());
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one batch of a report may take.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -197,7 +197,7 @@ impl MasterConnection {
     /// after it has answered a report: a newly reported chunk is readable only once a later heartbeat is answered.
     async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
         let mut urgent = self.server.urgent.subscribe();
-        let mut interval = tokio::time::interval(PERIOD);
+        let mut interval = tokio::time::interval(HEARTBEAT_PERIOD);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut sequence = 0;
         loop {
@@ -394,7 +394,7 @@ impl MasterConnection {
     /// Sends a full report after each registration, then the changes.
     async fn run_reports(self: Arc<Self>, stop: CancellationToken) {
         let mut urgent = self.server.urgent.subscribe();
-        let mut interval = tokio::time::interval(PERIOD);
+        let mut interval = tokio::time::interval(HEARTBEAT_PERIOD);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {

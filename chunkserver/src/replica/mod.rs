@@ -23,7 +23,9 @@ use gfs_proto::time::{Moment, VALIDITY};
 pub(crate) use commit_progress::{AppliedMutation, ChunkPosition, CommitProgress, CommitState};
 pub(crate) use fence::{ChangeNumber, ChunkValidation, Fence, HeartbeatAnswer};
 pub(crate) use grant::{Candidate, Grant, Participation, ReplicaSummary, Step, most_advanced_member};
-pub(crate) use primary::{Decision, FailedMember, OrderedMutation, Outcome, Primary, Request, StoredRequest};
+pub(crate) use primary::{
+    Decision, FailedMember, OrderedMutation, Outcome, Primary, REQUESTS_MAX, Request, StoredRequest,
+};
 
 /// Maximum number of mutations that wait at a member for earlier ones. A member also applies at most this
 /// many mutations before it learns that some of them are committed.

@@ -6,7 +6,7 @@ use crate::state::chunk::summary_of;
 use futures::future::{join, join_all};
 use gfs_proto::frame::Payload;
 use gfs_proto::id::ChunkHandle;
-use gfs_proto::link::Peer;
+use gfs_proto::link::{Peer, SIGN_OF_LIFE_PERIOD};
 use gfs_proto::{Error, Result, fault};
 
 use crate::data::DraftRequest;
@@ -16,7 +16,7 @@ use crate::store::Ticket;
 
 /// How long another member may be silent while it stores a draft. A member of an older release gives no signs of
 /// life, and has to store the draft within this time.
-const MEMBER_PATIENCE: Duration = Duration::from_secs(3);
+const MEMBER_PATIENCE: Duration = SIGN_OF_LIFE_PERIOD.saturating_mul(3);
 
 impl Chunkserver {
     /// Stores the content of a new chunk, and sends it to the other members. Returns when all have it on their disks.

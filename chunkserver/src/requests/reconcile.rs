@@ -12,6 +12,7 @@ use gfs_proto::access::{Caller, Mode, closed_error, current_call};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial, ServerId};
 use gfs_proto::link::{Peer, Range};
 use gfs_proto::net::blocking;
+use gfs_proto::size::PAYLOAD_BYTES_MAX;
 use gfs_proto::{Error, Result, Retry, fault, pb};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -22,18 +23,20 @@ use crate::replica::{
 };
 use crate::state::change_journal::Change;
 use crate::state::chunk::{Chunk, State, summary_of};
-use crate::state::server::Chunkserver;
+use crate::state::server::{Chunkserver, PEER_TIMEOUT};
 use crate::store::{Adoption, Content, Origin};
 
 /// Timeout for a member's answer about what it holds.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for adoption by one member, which may copy a whole chunk over a slow link.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(100);
+const _: () = assert!(ADOPT_TIMEOUT.as_millis() < PEER_TIMEOUT.as_millis());
 /// How many times a busy or unreachable member is asked again, and the pause before each time.
 const REPEATS_MAX: u32 = 3;
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 /// Size of the pieces in which content is fetched, in bytes, and how many pieces are fetched at once.
 const FETCH_BYTES: u32 = 1 << 20;
+const _: () = assert!(FETCH_BYTES <= PAYLOAD_BYTES_MAX);
 const FETCHES: usize = 4;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::{Shared, join, join_all};
 use gfs_proto::frame::{Head, Kind as FrameKind, Payload};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, RequestId, Serial, ServerId};
-use gfs_proto::link::Peer;
+use gfs_proto::link::{Peer, SIGN_OF_LIFE_PERIOD};
 use gfs_proto::pb::MutationKind;
 use gfs_proto::{Error, Result, Retry, fault, pb};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use crate::store::{Durability, FILE_POSITION_CLIENT, Mutation, RequestStatus, Ti
 
 /// How long a member may be silent during a mutation before it counts as failed. A member of an older release
 /// gives no signs of life, and has to apply the mutation within this time.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
+const FORWARD_TIMEOUT: Duration = SIGN_OF_LIFE_PERIOD.saturating_mul(3);
 /// A member that keeps answering "busy" for this long counts as failed.
 const BUSY_MAX: Duration = Duration::from_secs(30);
 /// How many times a mutation is sent to a member again after an error that may be due to the connection, and
@@ -32,6 +32,8 @@ const REPEATS_MAX: u32 = 2;
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a request waits for a wake-up before it checks again whether it can still be committed.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+// A secondary that forgets expired sessions later than the primary must still have room for request ids.
+const _: () = assert!(2 * crate::replica::REQUESTS_MAX < crate::store::REQUESTS_MAX);
 
 /// A mutation that this primary has ordered and applied locally.
 struct OutgoingMutation {

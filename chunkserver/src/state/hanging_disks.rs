@@ -28,6 +28,9 @@ const CROWDED_PART: u32 = 5;
 /// A disk that hangs for this long counts as failed. By then, the kernel has given up its own attempts to reach
 /// a broken disk.
 const LOST_AFTER: Duration = Duration::from_secs(180);
+const _: () = assert!(
+    HANGS_AFTER.as_millis() < UNKNOWN_AFTER.as_millis() && UNKNOWN_AFTER.as_millis() < LOST_AFTER.as_millis()
+);
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The progress of a disk at the last check.

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use gfs_proto::id::ServerId;
 use gfs_proto::pb;
-use gfs_proto::time::Moment;
+use gfs_proto::size::TIMED_SERVERS_MAX;
+use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
 use parking_lot::Mutex;
 
 /// Durations are added up for this long, and then reported.
-const PERIOD: Duration = Duration::from_secs(10);
-/// Maximum number of servers that this server compares in a period. In a larger cluster, other chunkservers
-/// compare the rest.
-const SERVERS_MAX: usize = 64;
+const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
 /// Fewest members that can be compared: with two, it is unclear which of them is unusually slow or fast.
 const MEMBERS_MIN: usize = 3;
 
@@ -63,7 +61,7 @@ impl MemberTimings {
         for (server, own) in took {
             let others = took.iter().filter(|(other, _)| other != server).map(|(_, time)| *time);
             let others = others.max().unwrap_or_default();
-            if inner.running.len() < SERVERS_MAX || inner.running.contains_key(server) {
+            if inner.running.len() < TIMED_SERVERS_MAX || inner.running.contains_key(server) {
                 let sum = inner.running.entry(*server).or_default();
                 sum.mutations += 1;
                 sum.own += *own;

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
-use gfs_proto::time::Moment;
+use gfs_proto::time::{Moment, RECONCILE_TIMEOUT};
 use parking_lot::Mutex;
 
 /// A copy may exceed the set rate in order to finish within this time. The masters would give up on a slower copy.
 const COPY_TIME_MAX: Duration = Duration::from_secs(30);
+const _: () = assert!(COPY_TIME_MAX.as_millis() < RECONCILE_TIMEOUT.as_millis());
 
 /// Limits the rate of all copies that this server receives.
 #[derive(Debug, Default)]

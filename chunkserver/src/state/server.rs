@@ -28,7 +28,7 @@ use crate::state::session_expiry::ExpiredSessions;
 use crate::store::{self, Store};
 
 /// Timeout of gRPC calls between chunkservers: an adoption copies a whole chunk.
-const PEER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+pub(crate) const PEER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 /// Limit on open gRPC channels to peers.
 const CHANNELS_MAX: usize = 1024;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::id::ClientId;
+use gfs_proto::size::ASKED_SESSIONS_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, fault, pb};
 use tokio::time::timeout;
@@ -21,6 +22,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(60);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of clients in one round.
 const CLIENTS_MAX: usize = 4096;
+const _: () = assert!(CLIENTS_MAX <= ASKED_SESSIONS_MAX);
 /// Pause after a round that did not get to all clients. The next round continues with the others.
 const NEXT_CLIENTS_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of expired sessions that are remembered, in order to refuse their late requests until their

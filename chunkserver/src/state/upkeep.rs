@@ -8,6 +8,7 @@ use futures::future::join_all;
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, Serial, ServerId};
 use gfs_proto::link::Peer;
 use gfs_proto::net::blocking;
+use gfs_proto::size::HEARTBEAT_ENTRIES_MAX;
 use gfs_proto::{Result, pb};
 
 use crate::replica::{ChunkPosition, Grant, Replica};
@@ -20,8 +21,6 @@ use crate::store::DiskSpaceReport;
 const USE_PERIOD: Duration = Duration::from_secs(2);
 /// After a read has failed because a chunk's committed length is unknown, heartbeats report that for this long.
 const DOUBT_AGE: Duration = Duration::from_secs(2);
-/// Maximum number of entries of one kind in a heartbeat. If there are more, successive heartbeats take turns.
-const ENTRIES_MAX: usize = 1024;
 /// Maximum number of idle chunks whose primaries are asked at a time for the committed serial, and how long
 /// each answer may take.
 const ASKED_MAX: usize = 32;
@@ -67,7 +66,7 @@ impl Chunkserver {
     ) {
         let asked_at = self.now();
         let mut doubts = self.failed_reads.lock();
-        if doubts.len() < ENTRIES_MAX || doubts.contains_key(&handle) {
+        if doubts.len() < HEARTBEAT_ENTRIES_MAX || doubts.contains_key(&handle) {
             doubts.insert(handle, (MemberFailure { version, server: primary }, asked_at));
         }
         drop(doubts);
@@ -170,15 +169,16 @@ impl Chunkserver {
         let used: Vec<_> = in_use.map(|(handle, used)| (*handle, used.version)).collect();
         drop(uses);
         // `lease_uses` must be unlocked here: the code below locks chunks, which come first in the lock order.
-        let extend = rotating_subset(used, ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
-            let committed = self.try_committed_as_primary(handle, version);
-            pb::LeaseUse {
-                handle: handle.raw(),
-                version: version.raw(),
-                length: committed.map(|position| position.length),
-                serial: committed.map_or(0, |position| position.serial.raw()),
-            }
-        });
+        let extend =
+            rotating_subset(used, HEARTBEAT_ENTRIES_MAX, sequence).into_iter().map(|(handle, version)| {
+                let committed = self.try_committed_as_primary(handle, version);
+                pb::LeaseUse {
+                    handle: handle.raw(),
+                    version: version.raw(),
+                    length: committed.map(|position| position.length),
+                    serial: committed.map_or(0, |position| position.serial.raw()),
+                }
+            });
         let extend = extend.collect();
         let failures = {
             let (failures, doubts) = (self.failures.lock(), self.failed_reads.lock());
@@ -188,7 +188,7 @@ impl Chunkserver {
                 version: failure.version.raw(),
                 server: failure.server.raw(),
             });
-            rotating_subset(failed.collect(), ENTRIES_MAX, sequence)
+            rotating_subset(failed.collect(), HEARTBEAT_ENTRIES_MAX, sequence)
         };
         let (pace_period, paces) = self.paces.report(now);
         Ok(pb::HeartbeatRequest {

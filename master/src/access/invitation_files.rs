@@ -10,10 +10,11 @@ use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb};
 
 use super::Access;
-use crate::state::admin::access;
+use crate::state::admin::access::{self, INVITATION_LIFETIME};
 
 /// Age at which the invitations are rewritten, so that one in a file is always valid for at least 18 more hours.
 const RENEW_AFTER: Duration = Duration::from_secs(6 * 3600);
+const _: () = assert!(RENEW_AFTER.as_millis() < INVITATION_LIFETIME.as_millis());
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause after a failure to write the invitations, so that the warning does not flood the log.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 /// Maximum number of users that a report or a status lists.
 pub(crate) const LISTED_USERS_MAX: usize = 4096;
 /// The longest time between two questions of a running program. Those of release 5e3f40ee take so long.
-const PERIOD_MAX: Duration = Duration::from_secs(60);
+pub(crate) const QUESTION_PERIOD_MAX: Duration = Duration::from_secs(60);
 /// A program whose question is this late is stopped, or asks another master.
 const LATE_MAX: Duration = Duration::from_secs(10);
 
@@ -62,8 +62,8 @@ impl Programs {
             self.clean_at = 2 * self.by_address.len() + 1;
         }
         let period = match request.period_ms {
-            0 => PERIOD_MAX,
-            period_ms => Duration::from_millis(period_ms).min(PERIOD_MAX),
+            0 => QUESTION_PERIOD_MAX,
+            period_ms => Duration::from_millis(period_ms).min(QUESTION_PERIOD_MAX),
         };
         let before = self.by_address.get(&address).filter(|program| program.is_running(now));
         let program = Program {
@@ -133,6 +133,8 @@ mod tests {
         }
         assert!(programs.by_address.len() < 3 && programs.tokens_without(NEW, Moment::default()).is_empty());
         ask(&mut programs, &connection(1), OLD, OLD);
-        assert!(programs.tokens_without(NEW, Moment::default().plus(PERIOD_MAX + LATE_MAX)).is_empty());
+        assert!(
+            programs.tokens_without(NEW, Moment::default().plus(QUESTION_PERIOD_MAX + LATE_MAX)).is_empty()
+        );
     }
 }

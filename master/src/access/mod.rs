@@ -23,7 +23,7 @@ use crate::state::admin::access;
 use crate::state::lookup::read;
 use crate::state::schema::access::AccessSettings;
 
-pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs};
+pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs, QUESTION_PERIOD_MAX};
 pub(crate) use start::open_gate;
 
 /// How often this master checks the validity dates of its certificates.

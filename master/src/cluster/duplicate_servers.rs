@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_proto::id::ServerId;
 use gfs_proto::time::Moment;
 
-use super::Cluster;
+use super::{Cluster, SILENCE};
 
 /// Random bytes that a chunkserver draws when its process starts.
 pub(crate) type BootId = [u8; 16];
@@ -15,6 +15,7 @@ pub(crate) type BootId = [u8; 16];
 /// If a registered process still sends messages this long after another process asked to run as the same server, the
 /// registered process is alive. Messages that arrive sooner may have been sent before the process died.
 const PROOF: Duration = Duration::from_secs(1);
+const _: () = assert!(PROOF.as_millis() < SILENCE.as_millis());
 /// Maximum number of other processes that are remembered for one server.
 const OTHERS_MAX: usize = 16;
 

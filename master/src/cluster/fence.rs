@@ -14,6 +14,7 @@ use crate::state::Chunk;
 // Guard slow_clock: this is a tenth longer than [`VALIDITY`], in case the server's clock runs slower than
 // ours.
 pub(crate) const FENCE: Duration = VALIDITY.saturating_add(Duration::from_millis(300));
+const _: () = assert!(10 * FENCE.as_millis() >= 11 * VALIDITY.as_millis());
 
 /// A reign: one Raft term in which this master is the leader.
 #[derive(Clone, Debug)]

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
-use gfs_proto::time::{Moment, UnixMs};
+use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
 
 use crate::plan::garbage::Membership;
 use crate::plan::placement::Candidate;
@@ -34,10 +34,12 @@ pub(crate) use slow_servers::Pace;
 pub(crate) use weak_chunks::is_only_in_trash;
 
 /// A server without a heartbeat for this long is silent.
-pub(crate) const SILENCE: Duration = Duration::from_secs(3);
+pub(crate) const SILENCE: Duration = HEARTBEAT_PERIOD.saturating_mul(6);
 /// If this master's own process was paused for longer than this, the pause does not count as silence of the
 /// chunkservers (trap T46).
 const OWN_PAUSE: Duration = Duration::from_millis(1500);
+// A shorter pause can't make a live server look silent.
+const _: () = assert!(OWN_PAUSE.as_millis() + HEARTBEAT_PERIOD.as_millis() < SILENCE.as_millis());
 /// Maximum number of chunks that one heartbeat answer may deny to a server, that is, forbid it to serve. If there
 /// are more, the heartbeat is not answered.
 const DENIED_MAX: usize = 1 << 20;
@@ -46,6 +48,7 @@ const DELETION_BACKLOG_LONG: usize = 100_000;
 /// While a server has more replicas than this to delete, the leader removes no expired trash. At `DENIED_MAX` the
 /// server would stop serving reads.
 const DELETION_BACKLOG_MAX: usize = DENIED_MAX / 2;
+const _: () = assert!(DELETION_BACKLOG_LONG < DELETION_BACKLOG_MAX);
 /// If a server's deletions have failed for this long, its backlog no longer delays the removal of expired trash.
 /// An operator has to look at that server.
 pub(crate) const DELETION_PATIENCE: Duration = Duration::from_secs(60);

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ServerId;
-use gfs_proto::time::Moment;
+use gfs_proto::time::{MEMBER_TIMINGS_PERIOD, Moment};
 
 use super::Cluster;
 
 /// How often the reports are evaluated.
-const PERIOD: Duration = Duration::from_secs(10);
+const PERIOD: Duration = MEMBER_TIMINGS_PERIOD;
 /// A server is not judged by a period with fewer mutations than this.
 const MUTATIONS_MIN: u64 = 10;
 /// A server counts as slow after this many bad periods in a row. `SLOW_TIMES` and `SLOW_MIN` define a bad period.

@@ -27,14 +27,18 @@ use super::shared::interfaces::{Log, SoftState};
 use crate::cluster::{DeletionBacklog, Reign};
 use crate::raft::Node;
 use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
+use crate::state::chunks::lease::LEASES_PER_COMMAND_MAX;
 use crate::state::chunks::set_replication;
 use crate::state::lookup::read;
 use crate::state::{Applied, Command, Rejected, Server};
 
 /// How often leases are extended and reported failures are checked.
 const LEASES_PERIOD: Duration = Duration::from_millis(100);
+/// A lease in use is extended when a third of it has passed.
+const EXTEND_BELOW_MS: u64 = LEASE.as_secs() * 1000 * 2 / 3;
 /// Maximum number of leases that one command extends, and maximum number of requests that wait for the next command.
 const EXTENSIONS_MAX: usize = 1024;
+const _: () = assert!(EXTENSIONS_MAX <= LEASES_PER_COMMAND_MAX);
 /// Maximum number of reported failures that wait to be checked.
 const FAILURES_MAX: usize = 1024;
 /// How often the leader looks for abandoned grants and silent primaries.
@@ -71,7 +75,7 @@ const EXPIRY_ROUNDS_MAX: usize = 32;
 
 /// A lease in use is extended when less time than this is left of it (GFS §3.1).
 pub(crate) fn lease_extension_threshold() -> Duration {
-    Duration::from_millis(fault::tunable_value("extend_below_ms", 40_000))
+    Duration::from_millis(fault::tunable_value("extend_below_ms", EXTEND_BELOW_MS))
 }
 
 type FailureReports = BTreeMap<(ChunkHandle, ChunkVersion, ServerId), BTreeSet<ServerId>>;

@@ -113,10 +113,12 @@ pub struct Timers {
     pub election_max: Duration,
 }
 
+const HEARTBEAT_DEFAULT: Duration = Duration::from_millis(100);
+
 impl Default for Timers {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(100),
+            heartbeat: HEARTBEAT_DEFAULT,
             election_min: Duration::from_millis(400),
             election_max: Duration::from_millis(700),
         }

@@ -37,6 +37,7 @@ use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Maximum size of an encoded proposal: a larger log entry would delay all others (GFS §2.6.3).
 const PROPOSAL_BYTES_MAX: usize = 1 << 20;
+const _: () = assert!(2 * PROPOSAL_BYTES_MAX < MESSAGE_BYTES_MAX);
 /// Maximum number of concurrent proposals; further ones are refused at once.
 pub(super) const PROPOSALS_MAX: usize = 8192;
 /// Timeout of a proposal. After a timeout, the proposal may or may not be committed.

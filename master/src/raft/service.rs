@@ -10,6 +10,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
+use super::HEARTBEAT_DEFAULT;
 use super::failover::Succession;
 use super::membership::Members;
 use super::node::NodeInner;
@@ -28,6 +29,7 @@ const RECEIVE_MAX: usize = 2;
 /// How long the answer to a heartbeat waits for earlier entries to be synced. It must be shorter than
 /// [`Timers::heartbeat`](super::Timers): leaders wait that long for an answer.
 const SYNC_PATIENCE: Duration = Duration::from_millis(20);
+const _: () = assert!(SYNC_PATIENCE.as_millis() < HEARTBEAT_DEFAULT.as_millis());
 
 pub struct RaftService {
     raft: Raft,

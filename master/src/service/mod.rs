@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use gfs_proto::access::{Gate, with_access_check};
 use gfs_proto::id::{ClusterId, LogIndex, RequestId};
-use gfs_proto::leader::CLUSTER_KEY;
+use gfs_proto::leader::{CLUSTER_KEY, REQUEST_TIMEOUT};
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Listener, WINDOW_BYTES};
+use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::pb::access_server::AccessServer;
 use gfs_proto::pb::claims_server::ClaimsServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
@@ -44,18 +45,21 @@ use messages::refusal::Refusal;
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
 use crate::raft::{Node, ReadView};
+use crate::state::metadata::extended_attributes::{EXTENDED_BYTES_MAX, EXTENDED_NAME_MAX};
 use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Maximum number of client calls that are being answered at one time.
 const CALLS_MAX: usize = 8192;
 /// Largest request of a client: two paths with some numbers, or an extended attribute of 64 KiB with its name.
 const REQUEST_BYTES_MAX: usize = 80 * 1024;
+const _: () = assert!(REQUEST_BYTES_MAX > EXTENDED_BYTES_MAX + EXTENDED_NAME_MAX + 2 * PATH_BYTES_MAX);
 /// Maximum number of concurrent HTTP/2 streams on one connection.
 const STREAMS_MAX: u32 = 4096;
 /// Maximum number of claimed directories that one call takes back from other clients. Then the caller must retry.
 const RECALLS_MAX: usize = 4;
 /// How long a lookup waits until this master has applied the log up to the index that the client has seen.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(1);
+const _: () = assert!(CATCH_UP_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// How long open calls may continue after the master was told to stop.
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 

@@ -28,6 +28,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 pub const LIFETIME: Duration = DAY.saturating_mul(30);
 /// A certificate is renewed when it has less than this time left, so that operators have time to notice a failure.
 pub const RENEW_BEFORE: Duration = DAY.saturating_mul(20);
+const _: () = assert!(RENEW_BEFORE.as_millis() < LIFETIME.as_millis());
 /// Maximum number of authorities: the old one and the new one, during a renewal.
 pub const AUTHORITIES_MAX: usize = 2;
 /// Size of a public key: an uncompressed P-256 point.

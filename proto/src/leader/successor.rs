@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{Master, MasterChannel};
 use crate::pb;
 
-/// Time limit of one question. A master holds it for up to half a second while it knows no other leader.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit of one question.
+const QUESTION_TIMEOUT: Duration = super::NEXT_LEADER_PATIENCE.saturating_mul(2);
 /// Pause after a failed question. Masters of older releases refuse it at once.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Number of masters that are asked at once. One of them answers even if two more are silent.

@@ -24,9 +24,12 @@ use crate::net::{Connection, ReadHalf};
 use crate::{Environment, pb};
 
 /// Maximum number of calls in flight on one connection. Further calls wait.
-pub(super) const CALLS_MAX: usize = 256;
+pub const CALLS_MAX: usize = 256;
 /// If a call times out and the peer has sent nothing for this long, the connection is closed as dead.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// How often a chunkserver sends a sign of life while it works on a call.
+pub const SIGN_OF_LIFE_PERIOD: Duration = Duration::from_secs(1);
+const _: () = assert!(3 * SIGN_OF_LIFE_PERIOD.as_millis() <= SILENCE_MAX.as_millis());
 /// Frames up to this size are combined into one write.
 const GATHER_BYTES: usize = 64 * 1024;
 /// Size of the read buffer: large enough for several small answers. It is not larger, because buffered bytes

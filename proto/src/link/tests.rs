@@ -252,7 +252,7 @@ async fn connection_without_a_greeting_fails_after_2_seconds() {
 #[tokio::test(start_paused = true)]
 async fn calls_in_flight_are_bounded() {
     let mut test = test_with(1 << 20);
-    let calls_max = connection::CALLS_MAX;
+    let calls_max = CALLS_MAX;
     let (links, peer) = (test.links.clone(), seven());
     let calls =
         tokio::spawn(
@@ -290,7 +290,7 @@ async fn call_that_finds_no_slot_in_time_sends_nothing() {
     let connection = test.accept().await;
     let answers = calls.await.unwrap();
     let busy = answers.iter().filter(|answer| matches!(answer, Err(Error::Busy { .. }))).count();
-    assert_eq!(busy, 300 - connection::CALLS_MAX);
+    assert_eq!(busy, 300 - CALLS_MAX);
     drop(connection);
 }
 

@@ -31,6 +31,7 @@ pub(crate) const PACK_BYTES: u32 = 16 << 20;
 /// Contents begin at multiples of this. So each has its own blocks of the disk: they can be freed, and a torn write
 /// can't damage a neighbour.
 const ALIGN_BYTES: u32 = 4096;
+const _: () = assert!(CONTENT_BYTES_MAX <= PACK_BYTES && PACK_BYTES.is_multiple_of(ALIGN_BYTES));
 
 /// The numbers of the packs on a disk.
 pub(crate) fn list_packs(files: &dyn Files, directory: &Path) -> io::Result<Vec<u64>> {

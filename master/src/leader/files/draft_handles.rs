@@ -16,10 +16,12 @@ use parking_lot::Mutex;
 use crate::cluster::Reign;
 use crate::leader::shared::context::Context;
 use crate::state::lookup::read;
+use crate::state::namespace::small_files::HANDLES_MAX;
 use crate::state::{Applied, Command, DraftRange};
 
 /// Number of handles that one commit makes available for drafts.
 const OPENED: u32 = 4096;
+const _: () = assert!(OPENED <= HANDLES_MAX);
 /// How long a client has to publish a draft, that is, to make it a file. After that, it has to start again.
 const LIFE: Duration = Duration::from_secs(60);
 /// A range of handles is given up after this long without use, if all its drafts have become files. Until then,

@@ -27,6 +27,7 @@ use crate::state::{Applied, Command, Entry};
 /// Maximum number of chunks cut off by one command. They are unreadable until the command is committed, so a file
 /// with more chunks gets shorter in steps.
 const STEP_CHUNKS_MAX: u32 = 256;
+const _: () = assert!(STEP_CHUNKS_MAX <= TAIL_CHUNKS_MAX);
 /// Maximum number of truncations under way at one time.
 const TRUNCATIONS_MAX: usize = 256;
 

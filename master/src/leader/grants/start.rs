@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use gfs_proto::id::{ChunkHandle, ServerId};
+use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::{Error, Result};
 
 use super::driver::GrantDriver;
@@ -24,10 +25,12 @@ const RUNNING_MAX: usize = 4096;
 /// How long a caller waits for a grant before the caller is told to try again. This is shorter than the
 /// timeout of the caller's request.
 pub(crate) const GRANT_PATIENCE: Duration = Duration::from_millis(1500);
+const _: () = assert!(GRANT_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Maximum number of grants that one call waits for.
 pub(crate) const GRANTS_MAX: usize = 3;
 /// How long a request waits for revocations before the client is told to try again.
 pub(crate) const REVOKE_PATIENCE: Duration = Duration::from_millis(1500);
+const _: () = assert!(REVOKE_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Maximum number of leases that one call revokes at the same time.
 const REVOCATIONS_MAX: usize = 64;
 /// Maximum number of attempts to revoke a chunk's lease. Several may be needed if other grants of the chunk

@@ -24,6 +24,7 @@ use crate::state::{Applied, Chunk, Command, Rejected, View};
 
 /// A lease with less time left than this is renewed before a client gets it.
 const LEASE_LEFT_MIN: Duration = Duration::from_secs(2);
+const _: () = assert!(LEASE_LEFT_MIN.as_millis() < LEASE.as_millis());
 /// If clients report a primary as unreachable for this long although the leader reaches it, another member
 /// becomes the primary.
 const COMPLAINT_MIN: Duration = Duration::from_secs(4);

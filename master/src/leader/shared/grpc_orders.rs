@@ -9,6 +9,7 @@ use gfs_proto::id::ServerId;
 use gfs_proto::net::{self, Net};
 use gfs_proto::pb::chunkserver_client::ChunkserverClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::time::RECONCILE_TIMEOUT;
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
@@ -17,9 +18,6 @@ use super::interfaces::{Orders, Reply, ServerAddress};
 
 /// Timeout of orders for which a chunkserver syncs at most one file.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout of orders that copy a whole chunk, long enough for slow disks. The leader doesn't wait this long for a
-/// dead primary: it notices the missing heartbeats much earlier.
-const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of requests for which a chunkserver syncs no file.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 

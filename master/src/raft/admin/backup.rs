@@ -28,10 +28,13 @@ const MAGIC: &[u8] = b"gfs-backup\n";
 const VERSION: u8 = 1;
 /// Maximum size of a message: 1 MiB of data, and the other fields of a frame.
 const RECORD_BYTES_MAX: usize = (1 << 20) + 64;
+// Not derived from the size of frames: backups with records of this size exist.
+const _: () = assert!(checkpoint_transfer::FRAME_BYTES + 64 <= RECORD_BYTES_MAX);
 /// Size of the head of a record: the length and the checksum of its message.
 const RECORD_HEAD_BYTES: usize = 8;
 /// While the checkpoint is built, an empty part is sent this often, so that the receiver doesn't time out.
 const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(1);
+const _: () = assert!(KEEP_ALIVE_PERIOD.as_millis() < checkpoint_transfer::IDLE_TIMEOUT.as_millis());
 /// A backup is aborted if its receiver accepts no data for this long, because the checkpoint uses space on
 /// the master's disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

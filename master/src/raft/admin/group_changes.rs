@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gfs_proto::id::MasterId;
+use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::{Error, Result};
 
 use crate::raft::membership::{
@@ -21,6 +22,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(50);
 /// How long the other members may take to answer. This allows for slow disks, and is less than the two
 /// seconds for which clients wait for the leader.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const _: () = assert!(ANSWER_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
 
 /// The members and which of them answer, this leader included.
 #[derive(Debug)]

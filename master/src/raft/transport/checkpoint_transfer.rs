@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use gfs_proto::net::blocking;
+use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::{Error, Result, fault, pb};
 use pb::raft_client::RaftClient;
 use pb::snapshot_frame::Part;
@@ -20,11 +21,12 @@ use crate::raft::storage::store::{
 };
 use crate::raft::storage::types::SnapshotMeta;
 
-const FRAME_BYTES: usize = 1 << 20;
+pub(crate) const FRAME_BYTES: usize = 1 << 20;
+const _: () = assert!(2 * FRAME_BYTES < MESSAGE_BYTES_MAX);
 /// Maximum number of frames queued for the connection.
 const FRAMES_MAX: usize = 4;
 /// A transfer without a frame for this long is aborted.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Space that must stay free on the receiver's disk, because RocksDB needs some to open a database.
 const ROOM_BYTES_MIN: u64 = 64 << 20;
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);

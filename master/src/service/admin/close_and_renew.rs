@@ -8,12 +8,12 @@ use gfs_proto::access::certificate::{Authority, LIFETIME};
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Credential, Fingerprint, Mode, current_call, proof_path};
 use gfs_proto::id::{ServerId, shorten_server_id};
-use gfs_proto::leader::Master;
+use gfs_proto::leader::{Master, REQUEST_TIMEOUT};
 use gfs_proto::net::Origin;
 use gfs_proto::pb::change_access_request::Change;
 use gfs_proto::{Error, Result, net, pb};
 
-use crate::access::LISTED_USERS_MAX;
+use crate::access::{LISTED_USERS_MAX, QUESTION_PERIOD_MAX};
 use crate::new_keys::{new_pass_root, prepare_with_new_keys, prepare_with_temporary_authority};
 use crate::raft::Member;
 use crate::service::{Service, to_millis};
@@ -23,6 +23,7 @@ use crate::state::schema::command::{ACCESS_LEVEL, KEY_CHANGES_LEVEL};
 
 /// How long the other masters may take to answer: well below the time that a client waits for the leader.
 const ASK_TIMEOUT: Duration = Duration::from_millis(1200);
+const _: () = assert!(ASK_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// How often the pass epoch, a counter in the state, rises. A pass is valid for two to three of these epochs.
 const PASS_EPOCH: Duration = Duration::from_secs(120);
 /// Maximum number of strangers (callers without credentials) that a status lists.
@@ -32,6 +33,7 @@ const PROOF_BYTES_MIN: usize = 16;
 const SERVERS_PATIENCE: Duration = Duration::from_secs(15);
 /// Likewise for running programs to ask for it. Those of older releases ask once a minute.
 const PROGRAMS_PATIENCE: Duration = Duration::from_secs(75);
+const _: () = assert!(PROGRAMS_PATIENCE.as_millis() > QUESTION_PERIOD_MAX.as_millis());
 /// A program that has just connected again is known only after its next question, which comes within this time.
 const RECONNECTED_PATIENCE: Duration = Duration::from_secs(7);
 const NOT_FETCHED: &str = "it has not fetched its certificate yet: see its log";

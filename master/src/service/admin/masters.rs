@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use gfs_proto::id::MasterId;
+use gfs_proto::leader::NEXT_LEADER_PATIENCE;
 use gfs_proto::{Error, pb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -19,8 +20,6 @@ use crate::service::{Answer, Service};
 const PARTS_MAX: usize = 4;
 /// How long the master waits for a slow client to receive the error of a failed backup.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a master holds the question for the next leader. Clients wait twice as long.
-const NEXT_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 
 #[tonic::async_trait]
 impl pb::masters_server::Masters for Service {

@@ -8,7 +8,7 @@ use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Error, Result, pb};
 use tonic::{Request, Response};
 
-use crate::cluster::{Cluster, DrainProgress};
+use crate::cluster::{Cluster, DrainProgress, SILENCE};
 use crate::leader::busy_error;
 use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
@@ -21,6 +21,7 @@ const STEP_CHUNKS: usize = 2048;
 const MAINTENANCE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Shortest time after which a silent chunkserver may count as lost: a restart takes some seconds.
 const LOST_AFTER_MIN: Duration = Duration::from_secs(5);
+const _: () = assert!(LOST_AFTER_MIN.as_millis() > SILENCE.as_millis());
 /// Lowest repair rate, in bytes per second. Below it, the grant that adds a clone of a large chunk would time out.
 const REPAIR_RATE_MIN: u64 = 1_000_000;
 /// Maximum number of files that the answer to `gfs ok-to-stop` names.

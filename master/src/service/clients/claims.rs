@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::{ClientId, EntryId};
-use gfs_proto::time::Moment;
+use gfs_proto::leader::REQUEST_TIMEOUT;
+use gfs_proto::time::{Moment, VALIDITY};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,11 +20,15 @@ use crate::state::{Applied, Command, Rejected};
 
 /// How long a call to `Watch` waits for another client that wants a directory.
 const WATCH: Duration = Duration::from_secs(1);
+const _: () = assert!(WATCH.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// A client has certainly stopped using its claims after this time without an answer to `Watch`. It trusts an answer
 /// for as long as a chunkserver trusts a validation, so the same margin for slow clocks applies.
 const SILENCE: Duration = FENCE;
+// A client gets the next answer while it still trusts the last one.
+const _: () = assert!(2 * WATCH.as_millis() < VALIDITY.as_millis());
 /// How long a call waits for a live client to give a directory back. After that, the caller has to try again.
 const PATIENCE: Duration = Duration::from_millis(1500);
+const _: () = assert!(PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// If more clients than this are tracked, the silent ones are forgotten.
 const CLIENTS: usize = 1000;
 
@@ -200,8 +205,6 @@ impl Service {
 
 #[cfg(test)]
 mod tests {
-    use gfs_proto::time::VALIDITY;
-
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gfs_proto::id::{EntryId, RequestId};
+use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
 
@@ -17,6 +18,7 @@ use crate::state::{Applied, Command, Condition, Entry, Proposal, Rejected};
 
 /// How long one request waits for a large snapshot before the client is told to try again.
 const BUILD_PATIENCE: Duration = Duration::from_millis(1500);
+const _: () = assert!(BUILD_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
 /// Maximum number of attempts for one snapshot request. After a failed attempt, the master ends leases or
 /// builds a large snapshot, so that the next attempt can succeed.
 const TURNS_MAX: usize = 4;

@@ -3,6 +3,7 @@
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{current_call, with_own_notes};
 use gfs_proto::id::ChunkIndex;
+use gfs_proto::size::{GROUP_MAX, MESSAGE_BYTES_MAX};
 use gfs_proto::{Result, Retry, pb};
 use prost::Message;
 
@@ -17,6 +18,7 @@ use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
 
 /// Larger answers are left out of a group, so that all of them fit into one message.
 const GROUPED_BYTES_MAX: usize = 16 * 1024;
+const _: () = assert!(GROUP_MAX * GROUPED_BYTES_MAX < MESSAGE_BYTES_MAX);
 
 /// Whether the call has already made sure that this master's state is the newest.
 #[derive(Clone, Copy, Debug)]

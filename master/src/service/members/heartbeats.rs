@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, Epoch, ServerId};
+use gfs_proto::size::{ASKED_SESSIONS_MAX, HEARTBEAT_ENTRIES_MAX};
 use gfs_proto::{Error, Result, fault, pb};
 use tonic::{Request, Response};
 
@@ -18,11 +19,6 @@ use crate::state::lookup::read;
 use crate::state::schema::command::{GROUPS_LEVEL, WriteReport};
 use crate::state::{Applied, Command, Point, Rejected, Server};
 
-/// Maximum number of leases, and of failures, in one heartbeat. The chunkserver sends the rest with its next
-/// heartbeats.
-const NAMED_MAX: usize = 1024;
-/// Maximum number of clients in one request that asks which sessions have expired.
-const CLIENTS_MAX: usize = 8192;
 /// How long a client's request may be under way in the network. Chunkservers keep the request ids of an ended
 /// session at least this long, because its last requests may still arrive (decision 0012).
 const REQUEST_TRAVEL_MAX: Duration = Duration::from_secs(60);
@@ -130,7 +126,7 @@ impl pb::registry_server::Registry for Service {
     ) -> Answer<pb::ExpiredClientsReply> {
         let request = request.into_inner();
         self.check_cluster(&request.cluster)?;
-        if request.clients.len() > CLIENTS_MAX {
+        if request.clients.len() > ASKED_SESSIONS_MAX {
             return Err(Error::bad_argument("the request names too many clients").into());
         }
         // Read a state that is newer than this request. All sessions in the request were opened before it was sent, so
@@ -363,7 +359,7 @@ impl Service {
         reply: &mut pb::HeartbeatReply,
     ) {
         let view = self.node.view();
-        for lease in request.extend.iter().take(NAMED_MAX) {
+        for lease in request.extend.iter().take(HEARTBEAT_ENTRIES_MAX) {
             let handle = ChunkHandle::from_raw(lease.handle);
             let version = ChunkVersion::from_raw(lease.version);
             let remaining = self.parts.leases.remaining_lease_time(&view, server, handle, version);
@@ -381,7 +377,7 @@ impl Service {
                 remaining_ms: to_millis(remaining),
             });
         }
-        for failure in request.failures.iter().take(NAMED_MAX) {
+        for failure in request.failures.iter().take(HEARTBEAT_ENTRIES_MAX) {
             let handle = ChunkHandle::from_raw(failure.handle);
             let version = ChunkVersion::from_raw(failure.version);
             self.leader.duties().add_failure_report(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, Epoch, ServerId, Uuid};
 use gfs_proto::path::FilePath;
-use gfs_proto::size::GROUP_MAX;
+use gfs_proto::size::{GROUP_MAX, TIMED_SERVERS_MAX};
 use gfs_proto::{Error, Result, pb};
 
 use crate::cluster::{Disk, DiskSpace, Pace, Report, ReportPart, ReportedReplica};
@@ -17,8 +17,6 @@ use crate::state::{Applied, Entry};
 const TEXT_BYTES_MAX: usize = 256;
 /// Maximum number of data directories that are read from one heartbeat.
 const DISKS_MAX: usize = 64;
-/// Maximum number of servers whose mutation latencies are read from one heartbeat.
-const PACES_MAX: usize = 64;
 /// Maximum number of replicas in one batch of a report.
 const REPORT_MAX: usize = 200_000;
 
@@ -188,7 +186,7 @@ pub(crate) fn parse_paces(request: &pb::HeartbeatRequest) -> Vec<(ServerId, Pace
         let others = Duration::from_micros(pace.others_us);
         (ServerId::from_raw(pace.server), Pace { mutations: pace.mutations, own, others })
     };
-    request.paces.iter().take(PACES_MAX).map(pace).collect()
+    request.paces.iter().take(TIMED_SERVERS_MAX).map(pace).collect()
 }
 
 pub(crate) fn truncate_text(text: &str) -> String {

@@ -2,7 +2,7 @@
 //! identified by the uuid of its data directory, and keeps its id when its address changes.
 
 use gfs_proto::id::{ChunkHandle, EntryId, MasterId, ServerId, Uuid};
-use gfs_proto::size::REPLICATION_MAX;
+use gfs_proto::size::{ADDRESS_BYTES_MAX, RACK_BYTES_MAX, REPLICATION_MAX};
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
@@ -14,10 +14,6 @@ use crate::state::schema::format::{
 };
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::Table;
-
-/// Longest address, in bytes: a host name and a port.
-const ADDRESS_BYTES_MAX: usize = 300;
-const RACK_BYTES_MAX: usize = 255;
 
 /// Maximum number of chunkservers ever registered, so that a list of all of them stays short.
 const SERVERS_MAX: u64 = 100_000;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::Stream;
 use gfs_proto::net::blocking;
+use gfs_proto::size::MESSAGE_BYTES_MAX;
 use openraft::storage::RaftLogReader;
 use rocksdb::{DBRawIterator, ReadOptions};
 
@@ -17,6 +18,7 @@ use crate::raft::storage::types::{Entry, TypeConfig, Vote};
 
 /// Maximum size of the entries in one message, or in one piece of a long read. A single entry may be larger.
 const PIECE_BYTES_MAX: usize = 2 << 20;
+const _: () = assert!(2 * PIECE_BYTES_MAX < MESSAGE_BYTES_MAX);
 
 #[derive(Clone, Debug)]
 pub(crate) struct LogReader {
