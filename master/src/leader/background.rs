@@ -22,7 +22,6 @@ use super::parts::LeaderParts;
 use super::repair::lost_chunks::replace_lost_chunks;
 use super::repair::repairer::Repairer;
 use super::repair::restored_replicas::start_grants_for_restored;
-use super::shared::cluster_version::raise_level;
 use super::shared::interfaces::{Log, SoftState};
 use crate::cluster::{DeletionBacklog, Reign};
 use crate::raft::Node;
@@ -195,7 +194,7 @@ impl Duties {
             ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
             ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
             ticking!("copies", COPIES_PERIOD, parts.copies.detach_remaining_copies(reign)),
-            ticking!("level", EXPIRY_PERIOD, raise_level(&*duties.log).await),
+            ticking!("level", EXPIRY_PERIOD, node.raise_to_common_level().await.map(drop)),
         );
     }
 

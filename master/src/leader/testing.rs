@@ -89,9 +89,6 @@ impl Log for PlainLog {
         let masters = self.full.lock().clone();
         if masters.is_empty() { Ok(()) } else { Err(gfs_proto::Error::MastersFull { masters }) }
     }
-    fn common_level(&self) -> u32 {
-        state::schema::command::LEVEL
-    }
     fn version_too_low_error(&self, version: u32) -> gfs_proto::Error {
         gfs_proto::Error::NotUpgraded { what: format!("version {version}") }
     }

@@ -225,13 +225,22 @@ impl Node {
             return Err(Error::NotLeader { leader: leadership.leader.map(|(_, address)| address) });
         }
         self.read_index().await?;
+        if read::cluster_level(&self.view())? >= level || self.raise_to_common_level().await? >= level {
+            return Ok(());
+        }
+        Err(self.version_too_low_error(level))
+    }
+
+    /// Raises the cluster version to the highest one that every master allows, as after an upgrade. Returns the
+    /// cluster version afterwards.
+    pub(crate) async fn raise_to_common_level(&self) -> Result<u32> {
         let (present, common) = (read::cluster_level(&self.view())?, self.common_level());
-        if present < level && common > present {
+        if common > present {
             let raise = Proposal::internal(self.date().await, Command::RaiseLevel { level: common });
             propose(&self.inner.raft, &raise).await?.1?;
             tracing::info!(version = common, "raised the cluster version: all masters support it");
         }
-        if present.max(common) >= level { Ok(()) } else { Err(self.version_too_low_error(level)) }
+        Ok(present.max(common))
     }
 
     /// Refuses to give out new ids until this leader has skipped those that may be in use already

@@ -1,9 +1,8 @@
-//! Checks and raises the cluster version, which decides which commands the leader may propose.
+//! Checks the cluster version, which decides which commands the leader may propose.
 
 use gfs_proto::Result;
 
 use super::interfaces::Log;
-use crate::state::Command;
 use crate::state::lookup::read;
 
 /// Checks that the cluster version is at least `version`. The error names what keeps it lower: a master with an
@@ -14,14 +13,4 @@ pub(crate) fn check_level(log: &dyn Log, version: u32) -> Result<()> {
     } else {
         Err(log.version_too_low_error(version))
     }
-}
-
-/// Raises the cluster version to the highest one that every master allows, as after an upgrade.
-pub(crate) async fn raise_level(log: &dyn Log) -> Result<()> {
-    let level = log.common_level();
-    if level > read::cluster_level(&*log.view())? {
-        log.propose(Command::RaiseLevel { level }).await??;
-        tracing::info!(version = level, "raised the cluster version: all masters support it");
-    }
-    Ok(())
 }

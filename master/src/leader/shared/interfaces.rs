@@ -36,8 +36,6 @@ pub(crate) trait Log: Send + Sync {
     fn propose_request(&self, request: ClientRequest, command: Command) -> Reply<'_, CommandOutcome>;
     /// Fails with [`Error::MastersFull`] if the masters' disks are nearly full.
     fn check_room_to_grow(&self) -> Result<()>;
-    /// The highest cluster version that every master allows.
-    fn common_level(&self) -> u32;
     /// The reason why the cluster version is below `version`.
     fn version_too_low_error(&self, version: u32) -> Error;
     /// The replicated state as this master has applied it.
@@ -67,9 +65,6 @@ impl Log for RaftLog {
     }
     fn check_room_to_grow(&self) -> Result<()> {
         self.node.check_room_to_grow()
-    }
-    fn common_level(&self) -> u32 {
-        self.node.common_level()
     }
     fn version_too_low_error(&self, version: u32) -> Error {
         self.node.version_too_low_error(version)
