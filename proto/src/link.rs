@@ -300,9 +300,9 @@ impl Links {
     async fn connect(&self, peer: &Peer, pool: &LinkPool) -> Result<Arc<Link>> {
         let identity = *self.shared.identity.lock();
         let greeting = Link::connect(&self.shared.environment, peer, identity, self.route_to(peer));
-        let link = tokio::time::timeout(GREETING_TIMEOUT, greeting)
-            .await
-            .map_err(|_| Error::unavailable(format!("{peer} does not answer the greeting")))??;
+        let link = tokio::time::timeout(GREETING_TIMEOUT, greeting).await.map_err(|_| {
+            Error::unavailable(format!("{peer} does not answer the greeting: is this a gfs chunkserver?"))
+        })??;
         pool.links.lock().push(link.clone());
         tracing::debug!(%peer, "connected to a chunkserver");
         Ok(link)

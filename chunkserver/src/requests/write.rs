@@ -114,7 +114,10 @@ impl Chunkserver {
         };
         let payload = if order.length == 0 { Payload::default() } else { payload? };
         if payload.length() != order.length {
-            return Err(Error::bad_argument("the payload's length differs from the request's"));
+            let (found, named) = (payload.length(), order.length);
+            return Err(Error::bad_argument(format!(
+                "the payload has {found} bytes, but the request says {named}"
+            )));
         }
         let WriteRequest { version, first_unacked, durability, .. } = *asked;
         let mutation =
@@ -398,7 +401,10 @@ impl Chunkserver {
             Some(_) | None => Payload::default(),
         };
         if payload.length() != order.length {
-            return Err(Error::bad_argument("the payload's length differs from the order's"));
+            let (found, named) = (payload.length(), order.length);
+            return Err(Error::bad_argument(format!(
+                "the payload has {found} bytes, but the order says {named}"
+            )));
         }
         let mutation = to_store_mutation(version, &order, payload.bytes, first_unacked, durability.into());
         let ticket = self.apply_to_store(chunk.handle, &mutation)?;

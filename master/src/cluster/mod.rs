@@ -256,7 +256,8 @@ impl Cluster {
                 server.denied.insert(handle);
             }
             let current = is_newest && chunk.is_some_and(|chunk| replica.is_current(chunk, *id));
-            is_restored |= chunk.is_some_and(|chunk| replica.is_restored(chunk, *id)) && server.is_alive(now);
+            is_restored |= chunk.is_some_and(|chunk| replica.is_current_but_from_older_copy(chunk, *id))
+                && server.is_alive(now);
             if current && server.is_alive(now) {
                 live += 1;
                 if !racks.contains(&server.rack.as_str()) {
@@ -330,7 +331,11 @@ impl Cluster {
         let restored = chunk.members.iter().filter_map(|id| {
             let server =
                 self.servers.get(id).filter(|server| server.is_usable(now) && !avoid.contains(id))?;
-            server.replicas.get(chunk.handle)?.is_restored(chunk, *id).then(|| (*id, server.rack.clone()))
+            server
+                .replicas
+                .get(chunk.handle)?
+                .is_current_but_from_older_copy(chunk, *id)
+                .then(|| (*id, server.rack.clone()))
         });
         base.extend(restored);
         base
@@ -349,7 +354,8 @@ impl Cluster {
             if !server.has_full_report() || replica.is_some_and(|replica| replica.is_current(chunk, *id)) {
                 return false;
             }
-            copies += u32::from(replica.is_some_and(|replica| replica.is_restored(chunk, *id)));
+            copies +=
+                u32::from(replica.is_some_and(|replica| replica.is_current_but_from_older_copy(chunk, *id)));
         }
         copies > 0
     }

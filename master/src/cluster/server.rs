@@ -63,7 +63,7 @@ impl ReportedReplica {
     }
 
     /// Whether the replica would be current if its data directory were not an older copy.
-    pub(crate) fn is_restored(&self, chunk: &Chunk, server: ServerId) -> bool {
+    pub(crate) fn is_current_but_from_older_copy(&self, chunk: &Chunk, server: ServerId) -> bool {
         self.restored && Self { partial: false, ..*self }.is_current(chunk, server)
     }
 }

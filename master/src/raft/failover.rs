@@ -157,7 +157,7 @@ impl Succession {
                 sleep(self.timers.heartbeat).await;
                 continue;
             };
-            // The question to the leader gets the last part of the allowed silence.
+            // Ask the leader one heartbeat before the timeout ends.
             let left = last.at.plus(silence_max).since(self.now()).saturating_sub(self.timers.heartbeat);
             if left.is_zero() || last.closed.is_cancelled() {
                 examined = Some(last.at);

@@ -350,7 +350,7 @@ fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
         return Err(Error::TooLarge { what, size: user.groups.len() as u64, limit: GROUPS_MAX as u64 });
     }
     if user.root && user.kind != UserKind::Host {
-        return Err(Error::bad_argument("only a host can speak for root"));
+        return Err(Error::bad_argument("--root needs --host: only the token of a host can act as root"));
     }
     Ok(user)
 }

@@ -281,7 +281,7 @@ tagged! {
         }
         /// The snapshot was cancelled: the lease of this chunk can't be revoked, or the masters' disks are nearly full.
         28 SnapshotCancelled {
-            /// The chunk; 0 if the disks are nearly full.
+            /// The chunk whose lease blocked the snapshot; 0 if lack of space cancelled it.
             handle: ChunkHandle,
         }
         /// Not all masters know this command yet.
