@@ -1,10 +1,10 @@
 //! The chunkserver: chunk store, replicas, data plane.
 //!
 //! ```text
-//! data/      framed TCP ──► handler.rs ──► write.rs, read.rs ──┐
-//! service.rs gRPC orders ──► grant.rs, reconcile.rs ───────────┼─► chunk.rs: one lock per chunk
-//! heartbeat.rs ──► masters; answers ──► the fence              │     ├─ replica/  PURE: is it allowed?
-//!                                                              └─────┴─ store/    LOCAL: does it on disk
+//! data/: framed TCP ────────┐                                 ┌─ replica/  PURE: is it allowed?
+//! gRPC orders ──────────────┴─► requests/ ─► state/chunk.rs ──┤
+//!                                          one lock per chunk └─ store/    LOCAL: does it on disk
+//! masters/: heartbeats; their answers ─► the fence
 //! ```
 
 mod config;

@@ -3,16 +3,16 @@
 //! The data plane only moves bytes; the rules of the chunk protocol are behind [`Handler`].
 //!
 //! Each file uses only the files above it in this list:
-//! - `admission`: limits how many pushes are received at a time
-//! - `buffer`: keeps pushed data until its write arrives
-//! - `signs`: tracks the requests in progress on a connection, for signs of life
+//! - `push_limit`: limits how many pushes are received at a time
+//! - `push_buffer`: keeps pushed data until its write arrives
+//! - `signs_of_life`: tracks the requests in progress on a connection, for signs of life
 //! - `read`: plans the answer to a read
 //! - `push`: receives and forwards pushed data
 //! - `request`: the types of requests, and how frames are parsed into them
 //! - `handler`: the trait that carries out requests
-//! - `guard`: checks passes and certificates
+//! - `authorization`: checks passes and certificates
 //! - `send`: writes the answers of a connection
-//! - `server`: reads the frames of a connection, and calls all of the above
+//! - `connection`: reads the frames of a connection, and calls all of the above
 
 mod authorization;
 mod connection;

@@ -161,7 +161,7 @@ struct MasterConnection {
     /// Whether the master was the leader when it last answered.
     is_leader: AtomicBool,
     /// Value of `Chunkserver::stamp_count` when this master last accepted the stamps, by which it recognises an
-    /// older copy of a data directory (`stamps.rs`). If the count has changed since, the leader needs the new
+    /// older copy of a data directory (`stamp_renewal.rs`). If the count has changed since, the leader needs the new
     /// stamps.
     accepted_stamp_count: AtomicU64,
 }
@@ -250,7 +250,8 @@ impl MasterConnection {
     }
 
     /// Registers this server at the master, once in each epoch. Registers again at the leader if the data
-    /// directories have new stamps (ids by which masters recognise an older copy of a directory, see `stamps.rs`).
+    /// directories have new stamps (ids by which masters recognise an older copy of a directory, see
+    /// `stamp_renewal.rs`).
     async fn register(&self) -> Result<()> {
         let server = &self.server;
         let epoch = server.fence.lock().epoch();

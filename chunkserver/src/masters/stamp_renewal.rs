@@ -1,5 +1,5 @@
 //! Renews the stamps of the data directories. A stamp is a random id with a counter, by which the masters recognise
-//! that a directory was replaced by an older copy (`store/history.rs`).
+//! that a directory was replaced by an older copy (`store/formats/stamp_history.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

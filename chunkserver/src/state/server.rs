@@ -88,7 +88,7 @@ pub(crate) struct Chunkserver {
     /// How long the members of this server's chunks take to apply mutations.
     pub(crate) paces: MemberTimings,
     /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
-    /// of a directory (`stamps.rs`).
+    /// of a directory (`masters/stamp_renewal.rs`).
     pub(crate) stamp_count: AtomicU64,
     /// Notified while the cluster version allows packs, and a disk lacks them.
     pub(crate) packs_allowed: tokio::sync::Notify,

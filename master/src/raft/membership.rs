@@ -385,7 +385,7 @@ impl Members {
         self.has_followed.store(true, Ordering::Relaxed);
     }
 
-    /// If this master has all entries before `next`, records that it need not skip ids when elected (`restart.rs`).
+    /// If this master has all entries before `next`, records that it need not skip ids when elected (`id_skip.rs`).
     pub(super) fn mark_ids_safe_if_caught_up(&self, next: u64) {
         let restart = &self.network.restart;
         if !restart.ids_are_safe() && self.metrics().last_log_index.map_or(0, |last| last + 1) >= next {

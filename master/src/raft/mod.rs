@@ -1,8 +1,8 @@
 //! Consensus between masters: the code around openraft (GFS §5.1.3). [`crate::state`] defines the replicated commands.
 //!
 //! ```text
-//! propose ─► openraft ─► log ──────► quorum ─► machine ─► state::apply ─► store ─► reply
-//!               │         RocksDB, one writer             RocksDB without WAL: the log replaces it
+//! propose ─► openraft ─► log ─► quorum ─► state_machine ─► state::apply ─► store ─► reply
+//!               │         RocksDB, one writer              RocksDB without WAL: the log replaces it
 //!               └── network / service ◄──gRPC──► the other masters
 //! ```
 //! Only this module uses openraft, and all bytes on disk and on the wire are in our own encoding: an upgrade
@@ -100,7 +100,7 @@ pub struct NodeConfig {
     pub audit: Option<crate::AuditConfig>,
 }
 
-/// Intervals of heartbeats and elections. Unless most voters agree earlier that it is gone (`succession.rs`), a dead
+/// Intervals of heartbeats and elections. Unless most voters agree earlier that it is gone (`failover.rs`), a dead
 /// leader is replaced after `election_max` plus a random time from `election_min` to `election_max`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timers {

@@ -2,7 +2,7 @@
 //!
 //! The replica's content is first copied to the new disk. Then the new disk logs the whole replica, and after that
 //! the old disk logs its removal. After a crash in between, both disks have the replica, and the next start
-//! removes one of the two (see `open.rs`).
+//! removes one of the two (see `directories/open.rs`).
 
 use std::sync::Arc;
 

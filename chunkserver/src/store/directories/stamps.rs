@@ -1,5 +1,5 @@
 //! Reports and renews the stamps of the data directories: ids by which the masters recognise an older copy of a
-//! directory (`history.rs`). Marks the replicas in such a copy as restored.
+//! directory (`formats/stamp_history.rs`). Marks the replicas in such a copy as restored.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;

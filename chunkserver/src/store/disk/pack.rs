@@ -4,7 +4,7 @@
 //! A content that arrives whole enters a pack: a draft, or a copy from another server or disk. Its bytes go to the
 //! pack's page cache and to the log, and the next checkpoint syncs the pack. They never change there: the first mutation
 //! moves the replica to a file of its own. No place in a pack is used twice. A freed one becomes a hole, and a pack
-//! without replicas is removed. `compact.rs` frees the space that holes don't.
+//! without replicas is removed. `background/pack_compaction.rs` frees the space that holes don't.
 
 mod usage;
 

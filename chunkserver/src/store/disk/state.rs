@@ -51,7 +51,7 @@ pub(crate) struct Disk {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) failure: FirstFailure,
     /// Whether the disk hangs: it completes no reads or writes although calls are waiting for it. Set in
-    /// `hang.rs`.
+    /// `hanging.rs`.
     pub(crate) hangs: AtomicBool,
     /// Runs short disk calls of async tasks, and moves other tasks off the thread if the disk was slow lately.
     pub(crate) quick: AdaptiveDiskCalls,
@@ -357,8 +357,9 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes the bytes of a logged overwrite to the chunk's file; `apply.rs` has reserved the space. If the disk
-    /// is full nevertheless, or too many files are open, the log keeps the bytes and every checkpoint tries again.
+    /// Writes the bytes of a logged overwrite to the chunk's file; `replicas/apply.rs` has reserved the space. If the
+    /// disk is full nevertheless, or too many files are open, the log keeps the bytes and every checkpoint tries
+    /// again.
     fn write_overlay(&self, chunk: &Chunk, state: &mut State, offset: u32, data: &Bytes) -> Result<()> {
         state.writes += 1;
         fault::try_at("store::settle::before_write")

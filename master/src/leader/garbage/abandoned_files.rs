@@ -1,5 +1,5 @@
 //! Removes the unfinished files of writers that were killed. A living writer changes its file every minute. Also
-//! removes their locks for appends (`state/border.rs`), which a living writer has for seconds.
+//! removes their locks for appends (`state/namespace/append_lock.rs`), which a living writer has for seconds.
 //!
 //! The leader searches all directories in steps, and measures the time itself. So a wrong date removes nothing, and
 //! after an election or an outage each writer has the whole time again.

@@ -1,5 +1,5 @@
 //! The grant driver: takes one chunk through the steps of a grant (GFS §3.1, §4.5; docs/develop/protocol.md, Grant;
-//! docs/develop/decisions/0008). `grants.rs` makes sure that only one grant of a chunk is under way.
+//! docs/develop/decisions/0008). `start.rs` makes sure that only one grant of a chunk is under way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

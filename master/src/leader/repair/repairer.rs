@@ -1,5 +1,5 @@
 //! Repair: makes missing replicas (GFS §4.3), removes surplus ones, and moves replicas: off a drained server, to a rack
-//! without a replica of the chunk, or to an emptier server. `agenda.rs` decides what comes next.
+//! without a replica of the chunk, or to an emptier server. `priorities.rs` decides what comes next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

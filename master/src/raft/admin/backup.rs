@@ -5,7 +5,7 @@
 //! record  := length(4) crc32(4) message                 crc32 covers the message
 //! ```
 //! The first message is a [`BackupHeader`]. The others are the same frames in which masters send each other
-//! checkpoints (see `transfer.rs`). The last frame is `Done`; a file without `Done` is incomplete.
+//! checkpoints (see `transport/checkpoint_transfer.rs`). The last frame is `Done`; a file without `Done` is incomplete.
 
 use std::io::{self, Read};
 use std::path::PathBuf;

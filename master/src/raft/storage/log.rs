@@ -129,7 +129,8 @@ fn db_options(if_missing: IfMissing) -> Options {
     options.create_if_missing(if_missing == IfMissing::Create);
     options.create_missing_column_families(if_missing == IfMissing::Create);
     // RocksDB's default mode silently drops synced entries after a flipped bit. The mode below refuses to open the log
-    // instead. `torn.rs` finds the damage that this mode overlooks, and repairs the log after power cuts.
+    // instead. `storage/log/torn_writes.rs` finds the damage that this mode overlooks, and repairs the log after
+    // power cuts.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_max_total_wal_size(WAL_BYTES_MAX);

@@ -34,7 +34,8 @@ pub(crate) struct AppendBody {
     entries: Vec<EntryRow>,
     #[prost(message, optional, tag = "4")]
     commit: Option<LogIdRow>,
-    /// Whether the leader's ids are safe: it can't give out an id twice, so it need not skip any (see `restart.rs`).
+    /// Whether the leader's ids are safe: it can't give out an id twice, so it need not skip any (see
+    /// `raft/id_skip.rs`).
     #[prost(bool, tag = "5")]
     ids_are_safe: bool,
 }
@@ -53,8 +54,8 @@ impl AppendBody {
     pub(crate) fn with_ids_safe(self, ids_are_safe: bool) -> Self {
         Self { ids_are_safe, ..self }
     }
-    /// If the leader need not skip ids (see `restart.rs`): the index after the last committed entry. Followers with
-    /// all entries before this index need not skip ids either.
+    /// If the leader need not skip ids (see `raft/id_skip.rs`): the index after the last committed entry. Followers
+    /// with all entries before this index need not skip ids either.
     pub(crate) fn ids_safe_from(&self) -> Option<u64> {
         let committed: Option<LogId> = self.commit.map(Into::into);
         self.ids_are_safe.then_some(next_index(committed))

@@ -53,7 +53,7 @@
 //! trash       collect_at(8) id(8)                   TrashRecord
 //! ```
 //! Values are records of `codec.rs`; "nothing" is an empty value. Keys and values are persisted, and masters
-//! compare them, so their bytes must not change. `tests/golden.rs` checks this.
+//! compare them, so their bytes must not change. `tests/compatibility/golden_level_1.rs` checks this.
 
 use std::fmt;
 
@@ -299,7 +299,7 @@ record! {
 
 record! {
     /// A chunk that clients may have written since a replica last reported its length, or the last chunk of a
-    /// file of unknown length (`writes.rs`).
+    /// file of unknown length (`chunks/write_tracking.rs`).
     pub struct WatchedChunk {
         index: ChunkIndex,
         /// The chunk's version and mutation count in the last report of a replica. The file's length and times

@@ -58,7 +58,8 @@ pub trait View {
     fn scan(&self, table: Table, from: &[u8], until: &[u8], limit: usize) -> Vec<Row>;
 
     /// The user for whom lookups and commands run on this view; `None` for full rights. [`get`](Self::get) and
-    /// [`scan`](Self::scan) ignore it: `walk.rs`, `reach.rs` and `rights.rs` make the checks.
+    /// [`scan`](Self::scan) ignore it: `lookup/path_walk.rs`, `lookup/path_permissions.rs` and
+    /// `lookup/permissions.rs` make the checks.
     fn actor(&self) -> Option<&Actor> {
         None
     }

@@ -145,7 +145,7 @@ impl Batch {
 
     /// Writes the batch and the committed index, and syncs them unless the batch has no commands. Each batch must be
     /// durable before the next one is written: otherwise a power cut could damage the middle of the log, which
-    /// `torn.rs` can't repair. A purge must be durable too, because its files are deleted right afterwards.
+    /// `torn_writes.rs` can't repair. A purge must be durable too, because its files are deleted right afterwards.
     fn write(
         &mut self,
         shared: &SharedLog,

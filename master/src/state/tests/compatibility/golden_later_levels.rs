@@ -1,4 +1,4 @@
-//! Golden bytes of everything that level 2 and later levels have added. `golden.rs` has the golden bytes of
+//! Golden bytes of everything that level 2 and later levels have added. `golden_level_1.rs` has the golden bytes of
 //! older levels.
 
 use expect_test::expect;
@@ -42,7 +42,7 @@ fn changes() -> Changes {
     }
 }
 
-/// One command of each kind. Some of them name entries that exist in the tests of `robust.rs`, and succeed
+/// One command of each kind. Some of them name entries that exist in the tests of `damaged_bytes.rs`, and succeed
 /// there.
 pub(in crate::state::tests) fn commands() -> Vec<Command> {
     let condition = Condition { id: FILE, change: 0 };

@@ -1,5 +1,5 @@
 //! Golden bytes of commands, replies, keys and values up to level 1. Existing disks and logs must stay
-//! readable, so if a test fails here, don't change the bytes. `attributes.rs` has the golden bytes of later
+//! readable, so if a test fails here, don't change the bytes. `golden_later_levels.rs` has the golden bytes of later
 //! levels.
 
 use expect_test::expect;
@@ -46,7 +46,7 @@ fn file() -> Entry {
     }
 }
 
-/// One command of each kind. Some of them name entries that exist in the tests of `robust.rs`, and succeed
+/// One command of each kind. Some of them name entries that exist in the tests of `damaged_bytes.rs`, and succeed
 /// there.
 pub(in crate::state::tests) fn commands() -> Vec<Command> {
     vec![

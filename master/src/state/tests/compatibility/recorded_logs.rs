@@ -1,5 +1,5 @@
 //! During an upgrade, masters of two releases apply the same log. So a log that was recorded with a release must lead to
-//! the same state and the same answers in this one. `level.rs` does the same for release 5ff9131.
+//! the same state and the same answers in this one. `first_release.rs` does the same for release 5ff9131.
 
 use std::collections::BTreeSet;
 

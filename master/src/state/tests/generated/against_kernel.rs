@@ -129,7 +129,7 @@ impl Call {
     }
 
     /// Whether the call meets a difference that docs/reference/permission-rules.md lists.
-    /// `rights.rs` has a test for each.
+    /// `tests/metadata/permissions.rs` has a test for each.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other calls have no differences")]
     fn is_known_difference(&self, view: &dyn View, actor: &Actor, path: &str) -> bool {
         let id_of = |path: &str| path_walk::look_up(view, &at(path)).ok().map(|entry| entry.id);

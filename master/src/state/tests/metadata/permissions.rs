@@ -1,4 +1,4 @@
-//! Owners and modes, where they differ from Linux or go beyond it. `kernel.rs` checks the rest.
+//! Owners and modes, where they differ from Linux or go beyond it. `tests/generated/against_kernel.rs` checks the rest.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
