@@ -13,6 +13,8 @@
 //! - `authorization`: checks passes and certificates
 //! - `send`: writes the answers of a connection
 //! - `connection`: reads the frames of a connection, and calls all of the above
+//!
+//! May use: `disk_calls`, `store`.
 
 mod authorization;
 mod connection;

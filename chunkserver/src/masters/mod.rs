@@ -1,5 +1,7 @@
 //! What a chunkserver tells the masters and learns from them, from its registration to its end. Their orders arrive
 //! in `requests`.
+//!
+//! May use: `replica`, `state`, `store`.
 
 pub(crate) mod credentials;
 pub(crate) mod exit_watcher;

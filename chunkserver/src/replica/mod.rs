@@ -2,6 +2,8 @@
 //!
 //! Pure: no disk, network, clock or randomness. The caller (`crate::state::chunk`) asks this module first, does what it says,
 //! and reports the result, all under the chunk's lock. `Guard NAME` marks the line that keeps a rule of protocol.md.
+//!
+//! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod commit_progress;

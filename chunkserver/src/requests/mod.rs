@@ -1,5 +1,7 @@
 //! Carries out the requests of clients, primaries and the leader. Each locks its chunk, asks `replica` what is
 //! allowed, and calls `store`.
+//!
+//! May use: `data`, `replica`, `state`, `store`.
 
 pub(crate) mod data_handler;
 pub(crate) mod draft;

@@ -1,4 +1,6 @@
 //! What a running chunkserver keeps in memory: `Chunkserver`, which all tasks share, and its parts.
+//!
+//! May use: `replica`, `store`.
 
 pub(crate) mod change_journal;
 pub(crate) mod chunk;

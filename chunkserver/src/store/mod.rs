@@ -2,6 +2,8 @@
 //! checksums and all other metadata.
 //! The store can be shared between threads, and uses no network. Its calls may wait for the disk, so async tasks call
 //! it within `gfs_proto::net::blocking`, except for [`Store::apply`] and calls that only read memory.
+//!
+//! May use: `disk_calls`.
 
 mod background;
 mod directories;

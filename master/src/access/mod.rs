@@ -1,5 +1,7 @@
 //! A master's part in access control: it updates its [`Gate`] (its credentials and access policy) from the
 //! replicated state, signs its own certificates, and finds the users of tokens (docs/run/security.md).
+//!
+//! May use: `audit`, `identity`, `raft`, `state`.
 
 mod invitation_files;
 mod known_authorities;

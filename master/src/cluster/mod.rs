@@ -1,5 +1,7 @@
 //! The soft state (GFS §2.6.2): which chunkservers are alive and what they hold, from their reports. Every
 //! master and shadow keeps it, so a new leader has it at once. None of it is in the log.
+//!
+//! May use: `plan`, `state`.
 
 mod drain;
 mod duplicate_servers;

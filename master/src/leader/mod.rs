@@ -1,5 +1,7 @@
 //! The leader's work: granting leases, repair, deletion of garbage, expiry of trash and sessions. It runs
 //! while this master leads; everything that the next leader needs is in the replicated state.
+//!
+//! May use: `cluster`, `plan`, `raft`, `state`.
 
 mod address_probe;
 mod background;

@@ -1,5 +1,7 @@
 //! What the leader should do next: pure functions of the replicated state, the soft state and the time.
 //! Ties are broken by a hash, so the same input gives the same plan.
+//!
+//! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod copy_limits;

@@ -1,4 +1,6 @@
 //! The gRPC services of a master. The handlers parse requests, call the code that does the work, and answer.
+//!
+//! May use: `access`, `audit`, `cluster`, `leader`, `new_keys`, `plan`, `raft`, `state`.
 
 mod admin;
 mod audit;

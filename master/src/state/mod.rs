@@ -3,6 +3,8 @@
 //!
 //! `apply` is the only way to change the state. It gives a `Change` to the code of the command, which is in `namespace`,
 //! `chunks`, `admin` or `session`. Lookups are in [`lookup`], keys and values in [`schema`].
+//!
+//! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub(crate) mod admin;

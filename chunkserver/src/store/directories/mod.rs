@@ -1,4 +1,6 @@
 //! Data directories as a whole: opening, recovery after a crash, stamps, and handing one to another server.
+//!
+//! May use: `background`, `disk`, `files`, `formats`, `log`, `parallel`, `paths`, `replicas`, `types`.
 
 pub(crate) mod chunk_file_names;
 pub(crate) mod detach;

@@ -1,4 +1,6 @@
 //! One open disk: its chunks in memory, its open files, its packs and its free space.
+//!
+//! May use: `files`, `formats`, `log`, `paths`, `types`.
 
 pub(crate) mod chunk;
 pub(crate) mod free_space;

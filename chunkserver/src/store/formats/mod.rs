@@ -1,4 +1,6 @@
 //! The bytes in a data directory, and their checksums (docs/develop/formats.md).
+//!
+//! May use: `files`, `types`.
 
 pub(crate) mod checksums;
 pub(crate) mod identity;

@@ -1,4 +1,6 @@
 //! The operations on a replica, from its creation to its deletion.
+//!
+//! May use: `disk`, `files`, `formats`, `log`, `types`.
 
 pub(crate) mod adopt;
 pub(crate) mod apply;

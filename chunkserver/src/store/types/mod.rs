@@ -1,4 +1,6 @@
 //! The values that callers give to the store and get from it.
+//!
+//! May use: `paths`.
 
 pub(crate) mod content;
 pub(crate) mod error;

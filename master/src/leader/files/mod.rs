@@ -1,4 +1,6 @@
 //! Operations on files that need chunkservers or the end of leases, and so take more than one command.
+//!
+//! May use: `grants`, `leases`, `shared`.
 
 pub(crate) mod draft_handles;
 pub(crate) mod lengths;

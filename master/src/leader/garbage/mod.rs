@@ -1,4 +1,6 @@
 //! Finds and removes what nobody needs: stale and deleted replicas, and the files of killed writers.
+//!
+//! May use: `parts`, `shared`.
 
 pub(crate) mod abandoned_files;
 pub(crate) mod sweep;

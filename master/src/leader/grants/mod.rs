@@ -1,5 +1,7 @@
 //! Grants: each gives a chunk a new version, its members and a primary (docs/develop/protocol.md, Grant). Leases,
 //! repair and truncation all work through them.
+//!
+//! May use: `shared`.
 
 pub(crate) mod driver;
 pub(crate) mod earlier_readers;

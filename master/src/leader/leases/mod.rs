@@ -1,4 +1,6 @@
 //! Lets clients write: leases, their primaries, and the copy that a shared chunk needs first.
+//!
+//! May use: `grants`, `shared`.
 
 pub(crate) mod client_leases;
 pub(crate) mod copy_on_write;

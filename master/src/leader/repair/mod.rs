@@ -1,4 +1,6 @@
 //! Gives each chunk the wanted number of current replicas, on the right servers.
+//!
+//! May use: `files`, `grants`, `leases`, `shared`.
 
 pub(crate) mod fsck_accept;
 pub(crate) mod lost_chunks;

@@ -1,4 +1,6 @@
 //! What all parts of the leader work with: the log, the soft state and the calls to chunkservers.
+//!
+//! May use: nothing beside it.
 
 pub(crate) mod chunkserver_calls;
 pub(crate) mod cluster_version;

@@ -1,4 +1,6 @@
 //! What operators do with the group of masters: change its members, back it up, and found it anew.
+//!
+//! May use: `membership`, `node`, `reports`, `start`, `storage`, `transport`.
 
 pub(crate) mod backup;
 pub(crate) mod group_changes;

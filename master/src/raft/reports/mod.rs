@@ -1,4 +1,6 @@
 //! What the masters report to each other beside the log, and what follows from all reports together.
+//!
+//! May use: `storage`.
 
 pub(crate) mod clock;
 pub(crate) mod cluster_version;

@@ -1,4 +1,6 @@
 //! What a master keeps on its disk: the log, the state and its checkpoints, behind the traits of openraft.
+//!
+//! May use: nothing beside it.
 
 pub(crate) mod codec;
 pub(crate) mod headroom;

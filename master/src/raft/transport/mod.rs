@@ -1,4 +1,6 @@
 //! Sends messages and checkpoints to the other masters.
+//!
+//! May use: `reports`, `storage`.
 
 pub(crate) mod address_book;
 pub(crate) mod checkpoint_transfer;

@@ -1,4 +1,6 @@
 //! Calls of operators.
+//!
+//! May use: `audit`, `messages`.
 
 pub(crate) mod access;
 pub(crate) mod close_and_renew;

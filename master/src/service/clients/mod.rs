@@ -1,4 +1,6 @@
 //! Calls of clients. `master.rs` has the service `Master`, which also has some calls of operators.
+//!
+//! May use: `admin`, `audit`, `messages`.
 
 pub(crate) mod caller;
 pub(crate) mod claims;

@@ -1,4 +1,6 @@
 //! Calls of the cluster's own servers: chunkservers and other masters.
+//!
+//! May use: `admin`, `audit`, `messages`.
 
 pub(crate) mod data_directories;
 pub(crate) mod heartbeats;

@@ -1,4 +1,6 @@
 //! Commands about the cluster itself: its servers, its keys and users, and its version.
+//!
+//! May use: `change`, `chunks`, `id_skip`, `lookup`, `metadata`, `namespace`, `schema`.
 
 pub(crate) mod access;
 pub(crate) mod registration;

@@ -1,4 +1,6 @@
 //! Reads the state, and decides what a user may see and do. Nothing here changes a row.
+//!
+//! May use: `schema`.
 
 pub(crate) mod checksum;
 pub(crate) mod find;

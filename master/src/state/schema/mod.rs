@@ -1,5 +1,7 @@
 //! The types of the state and their bytes: commands, replies, tables and rows. Logs and disks hold these bytes, so
 //! they may grow but never change (docs/develop/formats.md).
+//!
+//! May use: nothing beside it.
 
 pub mod access;
 pub mod actor;
