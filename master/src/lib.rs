@@ -6,10 +6,7 @@
 
 mod access;
 mod audit;
-mod cache_size;
 mod cluster;
-mod config;
-mod existing_cluster;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod identity;
@@ -18,6 +15,7 @@ mod new_keys;
 mod plan;
 pub mod raft;
 mod service;
+mod startup;
 pub mod state;
 
 #[cfg(test)]
@@ -34,7 +32,7 @@ use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
 
 pub use audit::AuditConfig;
-pub use config::{AccessConfig, MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
+pub use startup::config::{AccessConfig, MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
 
 use access::Access;
 use audit::AuditLog;
@@ -97,12 +95,17 @@ async fn check_and_make_node_config(
         None => listener.local_address().map_err(Error::unavailable)?.to_string(),
     };
     if config.start == Start::Bootstrap && !identity::read_started_flag(&config.data)? {
-        existing_cluster::check_no_cluster_at_address(listener, &address, &config.known_masters, environment)
-            .await?;
+        startup::existing_cluster::check_no_cluster_at_address(
+            listener,
+            &address,
+            &config.known_masters,
+            environment,
+        )
+        .await?;
     }
     let connections_max = connections_max();
     let release = config.release.clone();
-    let block_cache_bytes = cache_size::cache_bytes();
+    let block_cache_bytes = startup::cache_size::cache_bytes();
     let defaults = NodeConfig::new(&config.data, address);
     let headroom_bytes = defaults.headroom_bytes.unwrap_or_default();
     let audit =

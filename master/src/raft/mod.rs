@@ -8,7 +8,7 @@
 //! Only this module uses openraft, and all bytes on disk and on the wire are in our own encoding: an upgrade
 //! of openraft can't change a format (docs/develop/decisions/0001).
 //!
-//! May use: `audit`, `config`, `identity`, `new_keys`, `state`.
+//! May use: `audit`, `identity`, `new_keys`, `startup`, `state`.
 
 mod admin;
 mod failover;
