@@ -1,7 +1,8 @@
 //! One chunk's replica: what it holds, its role, and what it may do and answer (docs/develop/protocol.md).
 //!
-//! Pure: no disk, network, clock or randomness. The caller (`crate::state::chunk`) asks this module first, does what it says,
-//! and reports the result, all under the chunk's lock. `Guard NAME` marks the line that keeps a rule of protocol.md.
+//! Pure: no disk, network, clock or randomness. The caller (`crate::state::chunk`) asks this module first, does what
+//! it says, and reports the result, all under the chunk's lock. `Guard NAME` marks the line that keeps a rule of
+//! protocol.md.
 //!
 //! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -1,8 +1,8 @@
 //! The replicated state: a pure function of the command log (GFS §2.6.1, §2.6.3). It uses no disk, network,
 //! clock or randomness.
 //!
-//! `apply` is the only way to change the state. It gives a `Change` to the code of the command, which is in `namespace`,
-//! `chunks`, `admin` or `session`. Lookups are in [`lookup`], keys and values in [`schema`].
+//! `apply` is the only way to change the state. It gives a `Change` to the code of the command, which is in
+//! `namespace`, `chunks`, `admin` or `session`. Lookups are in [`lookup`], keys and values in [`schema`].
 //!
 //! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
