@@ -113,7 +113,7 @@ pub fn check(target: &Target) {
     assert!(failure.is_none(), "{}: {}", target.name, failure.unwrap_or_default());
 }
 
-/// Formats an input as hexadecimal.
+/// Formats bytes as hexadecimal: a failing input, or the golden bytes of a format.
 pub fn hex(data: &[u8]) -> String {
     data.iter().map(|byte| format!("{byte:02x}")).collect()
 }

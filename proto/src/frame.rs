@@ -436,7 +436,7 @@ mod tests {
     #[test]
     fn frame_encoding_is_stable() {
         let bytes = sample(65_535, b"ab").encode().unwrap();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = gfs_fuzz::hex(&bytes);
         expect_test::expect!["4746534401030000090000000000000005000000000000000600000000000000ffff00000200000002000000020000000000000000000000675273956f05fd59200343beb7e8f9efbe71"].assert_eq(&hex);
         assert_eq!(bytes.len(), HEAD_BYTES + 2 + 8);
     }

@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn record_encoding_is_stable() {
         let bytes = encode(RecordId { producer: 1, sequence: 2 }, b"ab").unwrap();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = gfs_fuzz::hex(&bytes);
         expect_test::expect!["4746535202000000010000000000000002000000000000006d48839efa91c4f86162"]
             .assert_eq(&hex);
     }

@@ -1,6 +1,7 @@
 //! Keys, users and invitations.
 
 use expect_test::expect;
+use gfs_fuzz::hex;
 use gfs_proto::access::certificate::{Authority, PrivateKey};
 use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_proto::id::Uuid;
@@ -228,7 +229,6 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         );
         apply(&mut world, change).ok();
     }
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     for (from, until) in [(0x0d, 0x0e), (0x31, 0x35)] {
         for (key, row) in world.memory.scan(Table::System, &[from], &[until], usize::MAX) {
             text += &format!("{} {}\n", hex(&key), hex(&row));

@@ -40,7 +40,7 @@ fn admits(terms: Terms, head: Head, meta: &impl Message) -> bool {
 #[test]
 fn pass_encoding_is_stable() {
     let shown = showing(TERMS, Frame::new(head(Kind::Read), &())).meta;
-    let hex: String = shown.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = gfs_fuzz::hex(&shown);
     expect_test::expect!["7a390a000000000000000500000000000000030000000000000003a5dc04b868833f43665608ecf78a5cceebde13be2955e86d3b6250d130b23244"].assert_eq(&hex);
 }
 

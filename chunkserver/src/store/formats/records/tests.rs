@@ -1,14 +1,11 @@
 //! Tests that the formats never change, and that invalid bytes are refused.
 #![allow(clippy::cast_possible_truncation, reason = "the numbers of these tests are small")]
 
+use gfs_fuzz::hex;
 use gfs_proto::size::BLOCK_BYTES;
 use proptest::prelude::*;
 
 use super::*;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn change() -> Change {
     Change {

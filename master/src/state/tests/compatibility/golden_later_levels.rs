@@ -2,10 +2,11 @@
 //! older levels.
 
 use expect_test::expect;
+use gfs_fuzz::hex;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, ServerId, Uuid};
 use gfs_proto::time::UnixMs;
 
-use super::golden_level_1::{self, golden, golden_enum, hex};
+use super::golden_level_1::{self, golden, golden_enum};
 use crate::state::schema::format::{self, system};
 use crate::state::schema::reply::{Limit, Quota};
 use crate::state::tests::script::path;

@@ -3,6 +3,7 @@
 //! levels.
 
 use expect_test::expect;
+use gfs_fuzz::hex;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, LogIndex, MasterId, RequestId,
     ServerId, Uuid,
@@ -207,10 +208,6 @@ pub(in crate::state::tests) fn rejected() -> Vec<Rejected> {
         Rejected::Frozen { entry },
         Rejected::SnapshotCancelled { handle: HANDLE },
     ]
-}
-
-pub(in crate::state::tests) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns a line of golden bytes, and checks that they decode to the same value.
