@@ -1,8 +1,6 @@
 //! Fuzz targets of this crate: flags, settings files, encrypted backups, and replies of masters. `fuzz/src/lib.rs` explains how
 //! they run.
 
-use std::time::Duration;
-
 use gfs_client::{CheckChunksReply, ClusterStatusReply};
 use gfs_fuzz::{Dice, Target};
 use prost::Message;
@@ -85,13 +83,9 @@ fn fuzz_targets_pass_on_corpus_and_random_input() {
     TARGETS.iter().for_each(gfs_fuzz::check);
 }
 
-/// The long run of `make fuzz`, without coverage: the targets of this crate exist only in its tests, so they
-/// can't be linked to libFuzzer. `GFS_FUZZ_TARGET` selects one target.
+/// Runs without coverage: the targets of this crate exist only in its tests, so they can't be linked to libFuzzer.
 #[test]
 #[ignore = "runs for a while; make fuzz calls it"]
 fn fuzz_targets_pass_a_long_run() {
-    let seconds = std::env::var("GFS_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
-    let only = std::env::var("GFS_FUZZ_TARGET").ok();
-    let wanted = TARGETS.iter().filter(|target| only.as_deref().is_none_or(|only| only == target.name));
-    wanted.for_each(|target| gfs_fuzz::drive(target, Duration::from_secs(seconds.unwrap_or(20))));
+    gfs_fuzz::drive(TARGETS);
 }

@@ -7,14 +7,24 @@ use crate::{Change, Target, corpus, hex, mutated};
 
 /// Maximum number of changes to one input.
 const CHANGES_MAX: u64 = 8;
+/// How long each target runs, unless `GFS_FUZZ_SECONDS` is set.
+const TIME_DEFAULT: Duration = Duration::from_secs(20);
 
-/// Runs a target for `time` on inputs of its corpus with random changes, and prints a summary.
-/// `GFS_FUZZ_SEED` selects other changes.
+/// The long run of `make fuzz`: runs each target for `GFS_FUZZ_SECONDS`, or only the one that `GFS_FUZZ_TARGET` names.
+/// `GFS_FUZZ_SEED` selects other inputs.
 ///
 /// # Panics
-/// If the target panics. The message shows the input.
+/// If a target panics. The message shows the input.
+pub fn drive(targets: &[Target]) {
+    let seconds = std::env::var("GFS_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
+    let only = std::env::var("GFS_FUZZ_TARGET").ok();
+    let wanted = targets.iter().filter(|target| only.as_deref().is_none_or(|only| only == target.name));
+    wanted.for_each(|target| drive_one(target, seconds.map_or(TIME_DEFAULT, Duration::from_secs)));
+}
+
+/// Runs a target for `time` on inputs of its corpus with random changes, and prints a summary.
 #[allow(clippy::print_stdout, reason = "prints the summary of `make fuzz`")]
-pub fn drive(target: &Target, time: Duration) {
+fn drive_one(target: &Target, time: Duration) {
     target.warm_up();
     let mut seeds = corpus(target.name);
     seeds.push(Vec::new());

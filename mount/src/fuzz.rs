@@ -1,7 +1,5 @@
 //! The fuzz target of this crate: files with kept changes. `fuzz/src/lib.rs` explains how it runs.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use gfs_fuzz::{Dice, Target};
 
@@ -48,12 +46,9 @@ fn fuzz_targets_pass_on_corpus_and_random_input() {
     gfs_fuzz::check(&TARGET);
 }
 
-/// The long run of `make fuzz`, without coverage: the target exists only in this crate's tests.
+/// Runs without coverage: the targets of this crate exist only in its tests, so they can't be linked to libFuzzer.
 #[test]
 #[ignore = "runs for a while; make fuzz calls it"]
 fn fuzz_targets_pass_a_long_run() {
-    let seconds = std::env::var("GFS_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
-    if std::env::var("GFS_FUZZ_TARGET").ok().is_none_or(|only| only == TARGET.name) {
-        gfs_fuzz::drive(&TARGET, Duration::from_secs(seconds.unwrap_or(20)));
-    }
+    gfs_fuzz::drive(&[TARGET]);
 }
