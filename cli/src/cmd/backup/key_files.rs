@@ -47,9 +47,9 @@ pub(crate) async fn run(top: &TopSettings, args: &BackupKey) -> Result<()> {
 }
 
 async fn write_new_key(file: &Path) -> Result<()> {
-    let key = PrivateKey::generate()?;
+    let key = PrivateKey::generate();
     let text =
-        format!("# opens backups of gfs\n# public key: {}\n{}\n", key.public_key(), key.to_secret_text()?);
+        format!("# opens backups of gfs\n# public key: {}\n{}\n", key.public_key(), key.to_secret_text());
     let (temporary, mut sink) = TemporaryFile::create(file, PRIVATE_MODE)?;
     sink.write_all(text.as_bytes()).await?;
     sink.flush().await?;
@@ -155,12 +155,12 @@ mod tests {
         let (private, public) = (dir.path().join("key"), dir.path().join("pub"));
         write_new_key(&private).await.unwrap();
         assert!(write_new_key(&private).await.is_err(), "a key is never replaced");
-        let key = *read_private_keys(&private).unwrap()[0].public_key();
+        let key = read_private_keys(&private).unwrap()[0].public_key();
         assert_eq!(find_public_keys(&[], &public).unwrap(), []);
         std::fs::write(&public, format!("\u{feff}# ann\r\n\r\n  {key} \r\n")).unwrap();
-        assert_eq!(find_public_keys(&[], &public).unwrap(), [key]);
+        assert_eq!(find_public_keys(&[], &public).unwrap(), std::slice::from_ref(&key));
         let both = [key.to_string(), public.display().to_string()];
-        assert_eq!(find_public_keys(&both, &private).unwrap(), [key, key]);
+        assert_eq!(find_public_keys(&both, &private).unwrap(), [key.clone(), key]);
     }
 
     #[tokio::test]
@@ -169,7 +169,7 @@ mod tests {
         let (private, public) = (dir.path().join("key"), dir.path().join("pub"));
         write_new_key(&private).await.unwrap();
         let key = read_private_keys(&private).unwrap().remove(0);
-        let secret = key.to_secret_text().unwrap();
+        let secret = key.to_secret_text();
         let refusal = |given: &str| find_public_keys(&[given.to_owned()], &public).unwrap_err().to_string();
         assert!(refusal(private.to_str().unwrap()).contains("holds a private key"));
         assert!(refusal(&secret).contains("into a file") && !refusal(&secret).contains(&secret));

@@ -1,4 +1,5 @@
-//! Reads the text form of an encrypted file, which `age --armor` writes: lines of Base64 between two marks.
+//! Reads the text form of an encrypted file, which `age --armor` writes: lines of Base64 between two marks. The crate
+//! `age` has a reader, too, but it refuses what editors and mail programs add.
 
 use std::io::{self, BufRead, Read};
 

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Read};
 use gfs_fuzz::{Change, Dice, mutated};
 
 use super::tests::{armor, encrypt};
-use super::{Dearmored, Decryptor, PrivateKey, PublicKey};
+use super::{Dearmored, Decryptor, Encryptor, PrivateKey, PublicKey};
 
 /// `None` if the file is refused.
 fn open(file: impl BufRead, key: &PrivateKey) -> Option<Vec<u8>> {
@@ -20,9 +20,10 @@ fn open(file: impl BufRead, key: &PrivateKey) -> Option<Vec<u8>> {
 pub(crate) fn backups(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     if let Some(key) = PublicKey::parse(&text) {
-        assert_eq!(PublicKey::parse(&key.to_string()), Some(key));
+        assert_eq!(PublicKey::parse(&key.to_string()).as_ref(), Some(&key));
+        let _refused = Encryptor::new(&[key]);
     }
-    let key = PrivateKey::parse(&text).unwrap_or_else(|| PrivateKey::generate().unwrap());
+    let key = PrivateKey::parse(&text).unwrap_or_else(PrivateKey::generate);
     assert_eq!(open(data, &key), None);
     assert_eq!(open(BufReader::new(Dearmored::new(data)), &key), None);
 
