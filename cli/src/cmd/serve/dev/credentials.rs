@@ -1,4 +1,4 @@
-//! A closed dev cluster: its invitations, and the token of its administrator.
+//! Connects to a dev cluster, with the token of its administrator if it is closed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,15 +15,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) fn token_file(dir: &Path) -> PathBuf {
     dir.join("token")
-}
-
-/// Path of the file in which the first master stores the invitation for chunkservers.
-pub(super) fn chunkserver_invitation(dir: &Path) -> PathBuf {
-    dir.join("invitation")
-}
-
-pub(super) fn master_invitation(dir: &Path) -> PathBuf {
-    dir.join("invitation.master")
 }
 
 /// Connects with the token in `dir`, or else without any token: the user's saved tokens are for other clusters.

@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use gfs_proto::size::REPLICATION_DEFAULT;
 use serde::{Deserialize, Serialize};
 
-use super::credentials;
 use crate::args;
 use crate::config::parse_chunk_size;
 use crate::exit::usage_error;
@@ -226,7 +225,7 @@ impl ClusterPlan {
             }
         }
         if self.closed {
-            let invitation = credentials::chunkserver_invitation(dir).into_os_string();
+            let invitation = chunkserver_invitation(dir).into_os_string();
             if index == 0 {
                 arguments.extend(["--invite-file".into(), invitation.clone()]);
             }
@@ -234,7 +233,7 @@ impl ClusterPlan {
                 Role::Chunkserver => arguments.extend(["--invited".into(), invitation]),
                 Role::Master if index == 0 && !self.has_cluster(dir) => arguments.push("--closed".into()),
                 Role::Master | Role::Shadow | Role::Gateway => {
-                    arguments.extend(["--invited".into(), credentials::master_invitation(dir).into()]);
+                    arguments.extend(["--invited".into(), master_invitation(dir).into()]);
                 }
             }
         }
@@ -244,6 +243,15 @@ impl ClusterPlan {
 
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> Result<()> {
     gfs_proto::files::replace_file(path, bytes).with_context(|| format!("can't write {}", path.display()))
+}
+
+/// Path of the file in which the first master stores the invitation for chunkservers.
+fn chunkserver_invitation(dir: &Path) -> PathBuf {
+    dir.join("invitation")
+}
+
+fn master_invitation(dir: &Path) -> PathBuf {
+    dir.join("invitation.master")
 }
 
 #[cfg(test)]
