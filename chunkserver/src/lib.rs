@@ -87,6 +87,7 @@ const SCRUB_PERIOD: Duration = Duration::from_secs(1);
 const SCRUB_BYTES: u64 = 4 << 20;
 
 /// Runs one chunkserver on `listener` until `stop`.
+#[gfs_proto::boxed]
 pub async fn run(
     config: ChunkserverConfig,
     environment: Environment,

@@ -73,6 +73,7 @@ impl S3Host for BucketDomains {
     }
 }
 
+#[gfs_proto::boxed]
 pub async fn run(
     config: Config,
     listener: TcpListener,

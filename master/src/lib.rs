@@ -51,6 +51,7 @@ const CONNECTIONS_MAX: usize = 16 * 1024;
 const DESCRIPTORS_KEPT: usize = 896;
 
 /// Runs one master or shadow on `listener` until `stop`.
+#[gfs_proto::boxed]
 pub async fn run(
     config: MasterConfig,
     environment: Environment,
@@ -66,6 +67,7 @@ pub async fn run(
 
 /// Creates a cluster and the data directory of its first master, without serving. `listener` must listen on that
 /// master's address. Fails if the directory belongs to a master, or the address to a cluster.
+#[gfs_proto::boxed]
 pub async fn create(
     config: MasterConfig,
     environment: Environment,

@@ -27,6 +27,10 @@ pub mod task;
 pub mod time;
 pub mod work;
 
+/// Makes an `async fn` return its future in a box, so that its body is compiled once, in its own crate. The body of a plain
+/// `async fn` is compiled again in every crate that awaits it, with that crate's level of optimisation. Functions that send a
+/// request have this attribute, and so have those that run a server.
+pub use async_recursion::async_recursion as boxed;
 pub use error::{Error, Result, Retry};
 
 /// The generated messages and services of `proto/*.proto`.

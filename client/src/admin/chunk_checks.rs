@@ -10,6 +10,7 @@ use crate::state::core::Core;
 const PAGE_CHUNKS: u32 = 1024;
 
 impl Core {
+    #[gfs_proto::boxed]
     pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
         let request = pb::CheckChunksRequest { file: file.raw(), first, count: PAGE_CHUNKS };
         let ask = move |mut master: Master| async move { master.check_chunks(request).await };
@@ -18,6 +19,7 @@ impl Core {
         Ok(reply)
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn survey(
         &self,
         directory: EntryId,
@@ -30,6 +32,7 @@ impl Core {
         Ok(reply)
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
         let request = pb::InspectChunkRequest { handle: handle.raw() };
         let ask = move |mut master: Master| async move { master.inspect_chunk(request).await };
@@ -38,6 +41,7 @@ impl Core {
         reply.chunk.ok_or_else(|| Error::internal("a master's answer lacks the chunk"))
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn set_min_replicas(&self, replicas: u32) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::SetMinReplicasRequest { request: Some(request), replicas };
@@ -46,6 +50,7 @@ impl Core {
         self.change_and_observe(self.patience(), change).await
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn accept_replica(
         &self,
         handle: ChunkHandle,

@@ -87,6 +87,7 @@ impl Core {
         Ok(())
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
         let ask = |master: Master| async move { master.servers().list(pb::ListServersRequest {}).await };
         let reply = self.ask_upgraded_leader(ask).await?;
@@ -127,6 +128,7 @@ impl Core {
             .await
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
         let servers = servers.iter().map(|server| server.raw()).collect();
         let request = pb::CheckStopRequest { servers, enough: enough.unwrap_or(0) };

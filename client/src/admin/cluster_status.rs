@@ -268,12 +268,14 @@ fn none_if_unimplemented<T>(answer: Result<Response<T>, Status>) -> Result<Respo
 }
 
 impl Core {
+    #[gfs_proto::boxed]
     pub(crate) async fn disk_free(&self) -> Result<Vec<ServerStatus>> {
         let ask = |mut master: Master| async move { master.disk_free(pb::DiskFreeRequest {}).await };
         let reply = self.ask_leader(self.patience(), ask).await?;
         self.observe_rev(reply.rev);
         Ok(reply.servers)
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn cluster_status(&self) -> Result<ClusterStatusReply> {
         let ask =
             |mut master: Master| async move { master.cluster_status(pb::ClusterStatusRequest {}).await };
@@ -285,6 +287,7 @@ impl Core {
         self.masters.discover_leader().await
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn cluster_details(&self) -> Result<ClusterDetails> {
         let ask = |mut master: Master| async move {
             none_if_unimplemented(master.cluster_details(pb::ClusterDetailsRequest {}).await)
@@ -297,6 +300,7 @@ impl Core {
         Ok(details)
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
         self.masters.refresh_members().await?;
         let ask = |mut master: Master| async move {
@@ -318,6 +322,7 @@ impl Core {
         }
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn misplaced_chunks(&self, file: EntryId) -> Result<Vec<MisplacedChunk>> {
         let mut found = Vec::new();
         let mut first = 0;
@@ -340,6 +345,7 @@ impl Core {
         }
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
         let request = pb::ForgetServerRequest { server: server.raw(), give_up };
         let ask = move |mut master: Master| async move { master.forget_server(request).await };

@@ -59,18 +59,21 @@ impl Backup {
 }
 
 impl Core {
+    #[gfs_proto::boxed]
     pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::PromoteMasterRequest { master: master.raw() };
         let ask = move |master: Master| async move { master.masters().promote(request).await };
         Ok(self.ask_upgraded_leader(ask).await?.members)
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
         let request = pb::RemoveMasterRequest { master: master.raw() };
         let ask = move |master: Master| async move { master.masters().remove(request).await };
         Ok(self.ask_upgraded_leader(ask).await?.members)
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn transfer_leader(&self, master: Option<MasterId>) -> Result<String> {
         let master = match master {
             Some(master) => master.raw(),
@@ -95,6 +98,7 @@ impl Core {
         Ok(Backup { core: self.clone(), parts, deadline: None, has_begun: false, is_complete: false })
     }
 
+    #[gfs_proto::boxed]
     async fn open_backup_stream(&self, patience: Duration) -> Result<Streaming<BackupPart>> {
         let ask = |master: Master| async move {
             unimplemented_to_not_upgraded(master.masters().backup(pb::BackupRequest {}).await)

@@ -18,6 +18,7 @@ pub struct Orphan {
 }
 
 impl Core {
+    #[gfs_proto::boxed]
     pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
         let request = pb::ListOrphansRequest { after: after.raw() };
         let ask = move |mut master: Master| async move { master.list_orphans(request).await };
@@ -30,6 +31,7 @@ impl Core {
         Ok(reply.orphans.into_iter().map(orphan).collect())
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn release_orphans(&self) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::ReleaseOrphansRequest { request: Some(request) };

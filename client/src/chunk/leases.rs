@@ -29,6 +29,7 @@ pub(crate) struct LocatedChunks {
 
 impl Core {
     /// Asks the master for chunks from `first` on, and caches the answer.
+    #[gfs_proto::boxed]
     pub(crate) async fn locate_chunks(
         &self,
         file: &FileState,
@@ -140,6 +141,7 @@ impl Core {
     }
 
     /// Asks how many chunks the file has now.
+    #[gfs_proto::boxed]
     pub(crate) async fn refresh_chunk_count(&self, file: &FileState, patience: Duration) -> Result<()> {
         let id = file.id.raw();
         let ask = |mut master: Master| async move {
@@ -170,6 +172,7 @@ impl Core {
 
     /// Asks the master for the lease of a chunk. The master may have to make a new grant. `failed` is the
     /// last lease, if a mutation has failed under it.
+    #[gfs_proto::boxed]
     async fn find_lease(
         &self,
         file: &FileState,
@@ -196,6 +199,7 @@ impl Core {
     }
 
     /// Adds the chunk at index `count`. Returns `None` if the chunk exists already and has no lease now.
+    #[gfs_proto::boxed]
     async fn add_chunk(
         &self,
         file: &FileState,

@@ -134,6 +134,7 @@ impl UnsyncedMutations {
     /// [`Error::Sealed`] if the chunk is sealed: the mutation stays queued, and the caller has to find out its
     /// outcome. [`Error::DeadlineExceeded`] if there was no progress until the client's timeout. Any other error
     /// is final.
+    #[gfs_proto::boxed]
     pub(crate) async fn commit(
         &mut self,
         core: &Core,
@@ -354,6 +355,7 @@ impl PendingMutation {
 }
 
 /// Pushes data along the chain to all members.
+#[gfs_proto::boxed]
 pub(crate) async fn push_along_chain(
     core: &Core,
     file: &FileState,
@@ -377,6 +379,7 @@ pub(crate) async fn push_along_chain(
 }
 
 /// Pushes data before it is written. Errors are ignored here, because the write pushes the data again.
+#[gfs_proto::boxed]
 pub(crate) async fn push_ahead(
     core: &Core,
     file: &FileState,

@@ -20,6 +20,7 @@ impl Core {
 
     /// Asks the masters for new passes to read a chunk that was listed for the caller. Without `file`, the chunk
     /// is looked up by its handle, which only an administrator may do.
+    #[gfs_proto::boxed]
     pub(crate) async fn renew_listed_passes(&self, chunk: &Chunk, file: Option<EntryId>) -> Result<Passes> {
         let passes = match file {
             Some(file) => {

@@ -142,6 +142,7 @@ impl ReadRetries {
 
 /// Tries one replica after another until one answers, and locates the chunk again after each round. A replica
 /// that has fewer bytes than are known to be acknowledged is outdated and not used.
+#[gfs_proto::boxed]
 pub(crate) async fn read_piece(
     core: &Core,
     file: &FileState,
@@ -198,6 +199,7 @@ pub(crate) async fn read_piece(
 /// Asks the master for a new grant, to unblock reads. A replica that doesn't know how much of its data is
 /// committed must ask the primary before it serves reads. If the primary is down or has restarted, only a new
 /// grant helps.
+#[gfs_proto::boxed]
 async fn request_new_grant(
     core: &Core,
     file: &FileState,

@@ -31,6 +31,7 @@ const OLD_REFUSALS_FOR: Duration = Duration::from_secs(2);
 /// Timeout of the TLS probe that tells if masters at an unknown address belong to a saved token's cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[gfs_proto::boxed]
 pub(crate) async fn connect_and_log_in(
     environment: &Environment,
     masters: &[String],

@@ -16,6 +16,7 @@ use crate::state::spare_drafts::SpareDrafts;
 use crate::values::client_options::Options;
 
 /// Asks the masters for the cluster's id, and starts the tasks that renew the session and the holds on files.
+#[gfs_proto::boxed]
 pub(crate) async fn connect(
     environment: &Environment,
     masters: &[String],

@@ -87,6 +87,7 @@ impl Core {
         Ok(usage)
     }
 
+    #[gfs_proto::boxed]
     async fn stored_usage(&self, at: &At) -> Result<Usage> {
         let freshness = self.freshness(self.options.max_staleness);
         let request = pb::UsageRequest { at: Some(at.to_request_address(true)?), freshness: Some(freshness) };

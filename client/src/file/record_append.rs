@@ -28,6 +28,7 @@ impl OpenFile {
     /// Appends one record whole and exactly once, at an offset that the system chooses (GFS §3.3). Returns
     /// this offset. The record may be at most a quarter of a chunk long. Several clients may append at the
     /// same time. Don't mix appends with writes at offsets in one file.
+    #[gfs_proto::boxed]
     pub(crate) async fn append(&self, record: Bytes) -> Result<u64> {
         let limit = self.core.chunk_bytes.record_bytes_max();
         if record.len() > limit as usize {
@@ -129,6 +130,7 @@ impl OpenFile {
     }
 
     /// Asks the primary of a sealed chunk whether an earlier attempt has written a record there.
+    #[gfs_proto::boxed]
     pub(crate) async fn ask_append_outcome(
         &self,
         index: ChunkIndex,

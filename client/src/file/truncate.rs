@@ -12,6 +12,7 @@ impl OpenFile {
     ///
     /// A lengthened file gets all its chunks at once, which takes time if there are thousands. Don't lengthen
     /// a file while other programs write beyond its end.
+    #[gfs_proto::boxed]
     pub(crate) async fn truncate(&self, length: u64) -> Result<Attributes> {
         if length > self.len().await? {
             // Add the chunks before the write. This may take long, and must not use up the write's timeout.

@@ -68,6 +68,7 @@ impl OpenFile {
     }
 
     /// Appends data in one piece and returns its offset. After an error, the call can be repeated with the same value.
+    #[gfs_proto::boxed]
     pub(crate) async fn try_append(&self, append: &mut Appending) -> Result<u64> {
         let size = append.data.len() as u64;
         let limit = self.appended_bytes_max() as u64;
@@ -232,7 +233,7 @@ impl OpenFile {
         let mut backoff = self.core.backoff();
         let mut holder: Option<(EntryId, Moment)> = None;
         loop {
-            let taken = match self.core.make_entry(&path, New::file()).await {
+            let taken = match self.core.make_entry((&path).into(), New::file()).await {
                 Ok(made) => return Ok(BorderLock { path, id: made.id }),
                 Err(taken @ Error::AlreadyExists { .. }) => taken,
                 Err(error) => return Err(error),

@@ -30,6 +30,7 @@ const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 
 impl OpenFile {
     /// Writes at `offset`. The file grows as needed; gaps read as zeros.
+    #[gfs_proto::boxed]
     pub(crate) async fn write_at(&self, offset: u64, data: Bytes) -> Result<()> {
         let Some(end) = offset.checked_add(data.len() as u64).filter(|_| !data.is_empty()) else {
             return if data.is_empty() {

@@ -180,12 +180,12 @@ impl Client {
     /// Makes a file, directory, symbolic link, FIFO, socket or device.
     #[deprecated(note = "use `Gfs::make`")]
     pub async fn make(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
-        self.core.make_entry(at, new).await
+        self.core.make_entry(at.into(), new).await
     }
     /// Gives a file another name (a hard link). The new name must be free.
     #[deprecated(note = "use `Gfs::hard_link`")]
     pub async fn link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
-        self.core.hard_link(file, name).await
+        self.core.hard_link(file.into(), name.into()).await
     }
     /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
     #[deprecated(note = "use `Gfs::remove`")]

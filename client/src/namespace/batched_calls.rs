@@ -35,6 +35,7 @@ impl Core {
     }
 
     /// Makes a file together with others, if others wait. Only for a name that is probably free.
+    #[gfs_proto::boxed]
     pub(crate) async fn publish_in_group(&self, file: &pb::PublishRequest) -> Grouped {
         let now = self.now();
         if file.replace || file.condition.is_some() || self.groups_support.is_missing(now) {

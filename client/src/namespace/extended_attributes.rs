@@ -34,6 +34,7 @@ impl Core {
         }
         Ok(self.list_extended(&at.into(), name).await?.remove(name))
     }
+    #[gfs_proto::boxed]
     async fn list_extended(&self, at: &At, name: &str) -> Result<BTreeMap<String, Bytes>> {
         let freshness = self.freshness(self.options.max_staleness);
         let at = Some(at.to_request_address(true)?);
@@ -74,6 +75,7 @@ impl Core {
         })
         .await
     }
+    #[gfs_proto::boxed]
     async fn send_set_extended(&self, request: pb::SetExtendedRequest) -> Result<Attributes> {
         let call = |mut files: Files, id| {
             let request = pb::SetExtendedRequest { request: id, ..request.clone() };

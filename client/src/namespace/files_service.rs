@@ -97,6 +97,7 @@ impl Core {
         let request = pb::LookRequest { at: Some(at), chunks, ..pb::LookRequest::default() };
         self.send_look_request(request, max_staleness).await
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn send_look_request(
         &self,
         request: pb::LookRequest,
@@ -171,6 +172,7 @@ impl Core {
             async move { core.list_attributes_page(&directory, names).await }
         })
     }
+    #[gfs_proto::boxed]
     async fn list_attributes_page(
         &self,
         directory: &At,
@@ -205,8 +207,8 @@ impl Core {
     }
 
     /// Makes a file, directory, symbolic link, FIFO, socket or device.
-    pub(crate) async fn make_entry(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
-        let at = at.into();
+    #[gfs_proto::boxed]
+    pub(crate) async fn make_entry(&self, at: At, new: New) -> Result<Attributes> {
         let request = pb::MakeRequest {
             request: None,
             at: Some(at.to_request_address(false)?),
@@ -227,9 +229,10 @@ impl Core {
     }
 
     /// Gives a file another name (a hard link). The new name must be free.
-    pub(crate) async fn hard_link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
-        let at = file.into().to_request_address(false)?;
-        let target = name.into().to_request_address(false)?;
+    #[gfs_proto::boxed]
+    pub(crate) async fn hard_link(&self, file: At, name: At) -> Result<Attributes> {
+        let at = file.to_request_address(false)?;
+        let target = name.to_request_address(false)?;
         let request = pb::LinkRequest { request: None, at: Some(at), target: Some(target) };
         let call = |mut files: Files, id| {
             let request = pb::LinkRequest { request: id, ..request.clone() };
@@ -242,6 +245,7 @@ impl Core {
     pub(crate) async fn remove(&self, at: impl Into<At>, options: RemoveOptions) -> Result<()> {
         self.remove_with_patience(&at.into(), options, self.patience()).await
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn remove_with_patience(
         &self,
         at: &At,
@@ -286,6 +290,7 @@ impl Core {
             moved => moved,
         }
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn move_with_patience(
         &self,
         source: &At,
@@ -318,6 +323,7 @@ impl Core {
         };
         self.attributes_from_reply(self.change_via_files_service(patience, call).await?)
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn change_attributes(
         &self,
         at: At,

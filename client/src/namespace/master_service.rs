@@ -23,6 +23,7 @@ impl Core {
         Entry::parse(reply.entry)
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn create_entry(&self, path: &str, replication: u32) -> Result<Entry> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
@@ -31,6 +32,7 @@ impl Core {
         };
         self.change_and_get_entry(change).await
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn make_directory(&self, path: &str, parents: bool) -> Result<Entry> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
@@ -39,6 +41,7 @@ impl Core {
         };
         self.change_and_get_entry(change).await
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn delete_entry(&self, path: &str, recursive: bool, patience: Duration) -> Result<()> {
         let path = parse_path(path)?;
         let change = |mut master: Master, request| {
@@ -47,6 +50,7 @@ impl Core {
         };
         self.change_and_observe(patience, change).await
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn rename_entry(&self, source: &str, target: &str, replace: bool) -> Result<()> {
         let source = parse_path(source)?;
         let target = parse_path(target)?;
@@ -58,6 +62,7 @@ impl Core {
         };
         self.change_and_observe(self.patience(), change).await
     }
+    #[gfs_proto::boxed]
     pub(crate) async fn list_page(
         &self,
         path: &FilePath,
@@ -86,6 +91,7 @@ impl Core {
 
     /// Copies a file or a tree (GFS §3.4). While a large one is copied, calls `progress` with the number of names and
     /// chunks that are done. The masters complete it even if this call gives up.
+    #[gfs_proto::boxed]
     pub(crate) async fn snapshot(
         &self,
         source: &str,
@@ -111,6 +117,7 @@ impl Core {
         self.change_and_get_entry(change).await
     }
     /// Looks up an entry by `path`, or by `id` if `path` is empty. Also returns the log index of the answer.
+    #[gfs_proto::boxed]
     pub(crate) async fn stat_entry(
         &self,
         path: String,
@@ -128,6 +135,7 @@ impl Core {
         Ok((Entry::parse(reply.entry)?, reply.rev))
     }
 
+    #[gfs_proto::boxed]
     pub(crate) async fn remove_from_trash(&self, id: EntryId, patience: Duration) -> Result<()> {
         let change = |mut master: Master, request| {
             let message = pb::ExpediteRequest { request: Some(request), id: id.raw() };

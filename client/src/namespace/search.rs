@@ -119,6 +119,7 @@ impl Core {
         })
     }
 
+    #[gfs_proto::boxed]
     async fn find_page(
         &self,
         start: &At,

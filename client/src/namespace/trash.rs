@@ -56,6 +56,7 @@ impl Core {
         })
     }
 
+    #[gfs_proto::boxed]
     async fn trash_page(
         &self,
         path: &FilePath,
@@ -118,6 +119,7 @@ impl Core {
     }
 
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
+    #[gfs_proto::boxed]
     pub(crate) async fn undelete_entry(&self, id: EntryId, target: &str) -> Result<Entry> {
         let target = parse_path(target)?;
         let change = |mut master: Master, request| {

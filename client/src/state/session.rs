@@ -206,7 +206,7 @@ impl Sessions {
                 }
                 deadline.pause(&over).await?;
             }
-            Box::pin(self.open_new_session(deadline.remaining())).await?;
+            self.open_new_session(deadline.remaining()).await?;
             opened += 1;
         }
     }
@@ -230,6 +230,7 @@ impl Sessions {
         place.map_err(Error::internal)
     }
 
+    #[gfs_proto::boxed]
     async fn open_new_session(&self, patience: Duration) -> Result<(ClusterId, ChunkBytes)> {
         let asked_at = self.environment.clock.moment();
         // All repeats have the same nonce, so that the masters open only one session.
@@ -255,6 +256,7 @@ impl Sessions {
 
     /// Closes the session if none of its requests is in progress, so that the masters need not keep the
     /// session until it expires. The next request that needs an id opens a new session.
+    #[gfs_proto::boxed]
     pub(crate) async fn close(&self) {
         let Some(client) = self.window.lock().close() else { return };
         let closed = self

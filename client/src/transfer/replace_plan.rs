@@ -109,12 +109,13 @@ impl<'a> StorePlan<'a> {
 
     /// Prepares another attempt after `error`: creates missing parents, or looks up the target again. Returns the error
     /// if a retry would not help.
+    #[gfs_proto::boxed]
     pub(crate) async fn prepare_retry_or_fail(&mut self, error: Error) -> Result<()> {
         let missing = matches!(error, Error::NotFound { .. });
         if missing && self.options.parents && !self.has_made_parents {
             self.has_made_parents = true;
             if let Some(directory) = self.at.directory()? {
-                self.core.make_entry(directory, New::directory().parents()).await?;
+                self.core.make_entry(directory.into(), New::directory().parents()).await?;
             }
             return Ok(());
         }

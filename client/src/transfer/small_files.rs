@@ -70,6 +70,7 @@ struct StoredDraft {
 impl Core {
     /// Makes a file with this content in one step. `None` if that is not possible now: nothing was changed, and the
     /// caller can store the file in several steps. An error may leave the outcome unknown.
+    #[gfs_proto::boxed]
     pub(crate) async fn try_store_in_one_step(
         &self,
         target: &At,
@@ -171,6 +172,7 @@ impl Core {
     }
 
     /// An unused draft for a file at this address: a spare one, or else a new one from a master.
+    #[gfs_proto::boxed]
     async fn take_or_request_draft(&self, at: &pb::Address, replication: u32) -> Result<pb::Draft> {
         // The servers of a spare draft must suit the file's replication: the given one, or else that of its
         // directory.
@@ -204,6 +206,7 @@ impl Core {
         Ok(draft)
     }
 
+    #[gfs_proto::boxed]
     async fn publish(
         &self,
         target: &At,
@@ -243,6 +246,7 @@ impl OpenFile {
     /// Returns `None` if this is not possible: the file is not empty, the content is empty or longer than 1
     /// MiB, or a server fails or is too old. Nothing was changed then, and the caller can write the file as
     /// usual.
+    #[gfs_proto::boxed]
     pub(crate) async fn write_whole(&self, content: Bytes) -> Result<Option<Attributes>> {
         let core = &self.core;
         let is_older = core.drafts_support.is_missing(core.now());
@@ -274,6 +278,7 @@ impl OpenFile {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "most errors stay as they are")]
+    #[gfs_proto::boxed]
     async fn publish_into(&self, draft: StoredDraft) -> Result<pb::FileReply, PublishError> {
         let file = self.id().raw();
         let StoredDraft { handle, servers, length, receipt } = draft;

@@ -240,7 +240,7 @@ impl Core {
             return self.create_file(path, replication).await;
         }
         let new = New::file().changes(changes);
-        self.file_from_attributes(&self.make_entry(at, new).await?)
+        self.file_from_attributes(&self.make_entry(at.into(), new).await?)
     }
 
     fn cleanup_patience(&self) -> Duration {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use fuser::{Config, Errno, MountOption, Notifier, Session, SessionACL};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use gfs_client::Error;
 use gfs_client::fs::Gfs;
 use rustix::mount::MountFlags;
@@ -141,7 +142,7 @@ impl Mount {
         options: &MountOptions,
     ) -> Result<Self, MountError> {
         let tree = open_tree(&fs.into(), directory, options).await?;
-        Self::serve(async { tree }, point, options, READY).await
+        Self::serve(Box::pin(async { tree }), point, options, READY).await
     }
 
     /// Mounts a directory of a cluster that can't be reached yet. The future `fs` keeps trying until it has connected.
@@ -168,11 +169,12 @@ impl Mount {
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        Self::serve(tree, point, options, patience).await
+        Self::serve(Box::pin(tree), point, options, patience).await
     }
 
+    #[gfs_proto::boxed]
     async fn serve(
-        tree: impl Future<Output = Arc<Tree>> + Send + 'static,
+        tree: BoxFuture<'static, Arc<Tree>>,
         point: &Path,
         options: &MountOptions,
         patience: Duration,
@@ -378,6 +380,7 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
     Err(if is_all_kept { MountError::Kept { directory } } else { MountError::Lost })
 }
 
+#[gfs_proto::boxed]
 async fn open_tree(fs: &Gfs, directory: &str, options: &MountOptions) -> Result<Arc<Tree>, Error> {
     let root = fs.attributes(directory).await?;
     if !root.is_directory() {

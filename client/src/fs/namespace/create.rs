@@ -177,7 +177,7 @@ impl Gfs {
     pub async fn hard_link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
         let file = file.into();
         let name = name.into();
-        run_change(&name.to_string(), self.core().hard_link(file, &name)).await
+        run_change(&name.to_string(), self.core().hard_link(file.into(), name.clone())).await
     }
 
     /// Makes any kind of entry, also FIFOs, sockets and devices.
@@ -186,7 +186,7 @@ impl Gfs {
     /// [`AlreadyExists`](ErrorKind::AlreadyExists); [`NotFound`](ErrorKind::NotFound) if the directory is missing.
     pub async fn make(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
         let at = at.into();
-        run_change(&at.to_string(), self.core().make_entry(&at, new)).await
+        run_change(&at.to_string(), self.core().make_entry(at.clone(), new)).await
     }
 
     /// Explains why a file could be neither opened nor created. The usual cause is a dangling symbolic link.
