@@ -24,6 +24,7 @@ mod fsck;
 mod groups;
 mod habits;
 mod healing;
+mod layers;
 mod master_names;
 mod masters;
 mod mixed;
