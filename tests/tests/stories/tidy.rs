@@ -75,7 +75,7 @@ fn all_sources() -> Vec<(String, String)> {
 
 /// The pages of the manual.
 fn documents() -> Vec<(String, String)> {
-    let top = ["README.md", "ARCHITECTURE.md", "STYLE.md"];
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "STYLE.md"];
     let read = |name: &str| (name.to_owned(), std::fs::read_to_string(workspace().join(name)).unwrap());
     top.into_iter().map(read).chain(files("docs", "md")).collect()
 }
@@ -215,6 +215,20 @@ fn decisions_are_short() {
         (words > DECISION_WORDS_MAX).then(|| format!("{words} words, the limit is {DECISION_WORDS_MAX}"))
     });
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The crates that a build of these packages compiles, each with its features.
+fn crates_with_features(packages: &str) -> BTreeSet<String> {
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--edges=normal,build", "--prefix=none", "--format={p} {f}", packages]);
+    let output = cargo.current_dir(workspace()).output().unwrap();
+    crate::printed(&output).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn wheel_compiles_no_crate_a_second_time() {
+    let others = &crates_with_features("--package=gfs-python") - &crates_with_features("--workspace");
+    assert!(others.is_empty(), "give these the workspace's features in python/Cargo.toml: {others:#?}");
 }
 
 /// The sources that may have fail points.
