@@ -217,6 +217,22 @@ fn decisions_are_short() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+#[test]
+fn each_cluster_version_has_a_release_number_of_its_own() {
+    let changelog = std::fs::read_to_string(workspace().join("CHANGELOG.md")).unwrap();
+    let rows = changelog.lines().filter_map(|line| {
+        let (release, rest) = line.strip_prefix("| [")?.split_once(']')?;
+        Some((release, rest.split('|').nth(1)?.trim()))
+    });
+    let rows: Vec<(&str, &str)> = rows.collect();
+    let sources = sources("master/src/state");
+    let level =
+        sources.iter().find_map(|(_, text)| text.split_once("pub const LEVEL: u32 = ")?.1.split(';').next());
+    let release = env!("CARGO_PKG_VERSION");
+    assert_eq!(rows[0], (release, level.unwrap()), "the first row of CHANGELOG.md is not this release");
+    assert!(rows[1..].iter().all(|row| row.0 != release), "raise the version in Cargo.toml");
+}
+
 /// The crates that a build of these packages compiles, each with its features.
 fn crates_with_features(packages: &str) -> BTreeSet<String> {
     let mut cargo = std::process::Command::new(env!("CARGO"));
