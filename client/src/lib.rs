@@ -19,7 +19,7 @@
 // People program against this crate, so all of it is documented.
 #![warn(missing_docs, clippy::missing_errors_doc)]
 
-// The layers, from the bottom up. The heading of each says which others it may use.
+// The layers, from the bottom up; the public calls are in `fs`. The heading of each says which others it may use.
 mod values;
 
 mod state;

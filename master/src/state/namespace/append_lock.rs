@@ -1,4 +1,4 @@
-//! The locks for appends across the border of a chunk (`client/src/unpadded.rs`). They are empty files in the root,
+//! The locks for appends across the border of a chunk (`client/src/file/unpadded_append.rs`). They are empty files in the root,
 //! where users may add no names. So whoever may write a file makes and removes its lock with full rights. The lock then
 //! belongs to root, and can't be used to store anything.
 
