@@ -27,7 +27,7 @@ help:
 	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
 	@echo "make faults   triggers every fail point under load; wrong clocks and slow disks (40 minutes)"
 	@echo "make bugs     shows that the workloads find four deliberate bugs; needs root, /dev/fuse (5 minutes after the build)"
-	@echo "make mutants  finds changes to the lines since BASE (main~1) that no test notices; needs cargo-mutants"
+	@echo "make mutants  finds changes to FILES, or to the lines since BASE (main~1), that no test notices; needs Python"
 	@echo "make bench    the benchmarks, each next to the limit of the machine without gfs"
 	@echo "make fuzz     every decoder under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)"
 	@echo "make sim      simulates a whole cluster per seed (SEEDS=0..40 TIME=20s); sim-faults: with fail points"
@@ -149,18 +149,12 @@ faults: faulty-programs
 bugs: faulty-programs
 	GFS_BIN=$(TARGET)/faults/gfs jepsen/bugs $(TARGET)/faults/gfs-jepsen
 
-# Tests the tests: changes each line that differs between BASE and HEAD in small ways, and lists the changes that no test
-# notices. Works in a checkout and a target folder of its own: cargo takes the crates of two checkouts in one folder for the same.
+# Tests the tests: makes small changes to FILES, or to the lines that differ from BASE, and lists those that no test notices.
+# It uses the unit tests of the changed crates, and the stories whose names contain a word of WITH. AGAIN=1 gives the survivors
+# of the last run the tests that were added since. tests/mutants/main.py says how it works, and has more OPTIONS.
 BASE ?= main~1
-MUTANTS = $(abspath $(TARGET))/mutants
-mutants: build
-	@$(CARGO) mutants --version >/dev/null 2>&1 || { echo "cargo-mutants is missing: cargo install --locked cargo-mutants"; exit 1; }
-	@rm -rf $(MUTANTS) && git worktree prune && git worktree add --quiet --detach $(MUTANTS) HEAD
-	@git diff $(BASE) HEAD -- '*.rs' >$(MUTANTS).diff
-	@cp $(TARGET)/release/gfs $(MUTANTS).gfs
-	cd $(MUTANTS) && GFS_BIN=$(MUTANTS).gfs CARGO_INCREMENTAL=1 CARGO_TARGET_DIR=$(MUTANTS).target \
-		$(CARGO) mutants --in-place --profile release --cargo-arg=--config=.ci/tests.toml \
-		--in-diff $(MUTANTS).diff --output $(abspath $(TARGET))
+mutants: setup
+	@python/run mutants $(FILES) --base $(BASE) --stories $(WITH) $(if $(AGAIN),--again) $(OPTIONS)
 
 bench: build
 	$(RUN) gfs-bench
