@@ -261,4 +261,19 @@ mod tests {
         assert!(["", "a/b", "..", "ab\n"].iter().all(|bad| !is_valid_key_id(bad)));
         assert!(!format!("{:?}", key(&[("/", true)])).contains("hidden"));
     }
+
+    #[test]
+    fn secrets_are_long_and_differ() {
+        let [first, second] = [(); 2].map(|()| random_letters(SECRET_LETTERS));
+        assert!(first.len() == SECRET_LETTERS && first != second);
+    }
+
+    #[test]
+    fn later_user_of_the_same_name_inherits_no_key() {
+        let ann = KeyUser { name: "ann".into(), uid: 7 };
+        let is_ann = |name: &str, uid, kind| ann.is(&User::new(name, kind, uid, 7));
+        assert!(is_ann("ann", 7, UserKind::User));
+        assert!(!is_ann("ann", 8, UserKind::User) && !is_ann("bo", 7, UserKind::User));
+        assert!(!is_ann("ann", 7, UserKind::Admin));
+    }
 }

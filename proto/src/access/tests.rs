@@ -126,3 +126,203 @@ async fn used_invitation_does_not_bring_an_ended_authority_back() {
     assert!(refused.to_string().contains("from before a renewal"), "{refused}");
     assert!(!gate.is_outdated(&fresh), "a restored cluster invites with its old authority");
 }
+
+/// Whether the connection has been ended on this side. Nothing is waiting to be read.
+async fn has_ended(connection: &mut Connection) -> bool {
+    futures::FutureExt::now_or_never(connection.read_u8()).is_some_and(|read| read.is_err())
+}
+
+#[tokio::test]
+async fn connections_end_with_the_authority_or_the_key() {
+    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+    for is_new_key in [false, true] {
+        let server = gate(&old, Role::Master, Mode::Closed).await;
+        let (_opened, mut accepted) = connect(&*server.net(Arc::new(TcpNet)), &server).await.unwrap();
+        server.set_policy(pb::AccessPolicy { serial: 2, ..policy(&old, Mode::Closed) }).await.unwrap();
+        assert!(!has_ended(&mut accepted).await);
+        if is_new_key {
+            let key = PrivateKey::generate().unwrap();
+            server.set_certificates(&key, Vec::new(), policy(&old, Mode::Closed)).await.unwrap();
+        } else {
+            server.set_policy(policy(&new, Mode::Closed)).await.unwrap();
+        }
+        assert!(has_ended(&mut accepted).await);
+    }
+}
+
+#[tokio::test]
+async fn plain_connections_end_when_data_needs_tls_again() {
+    let authority = Authority::generate().unwrap();
+    let server = gate(&authority, Role::Chunkserver, Mode::Closed).await;
+    let with =
+        |serial, plain_data| pb::AccessPolicy { serial, plain_data, ..policy(&authority, Mode::Closed) };
+    server.set_policy(with(2, true)).await.unwrap();
+    let (_opened, mut accepted) = connect(&TcpNet, &server).await.unwrap();
+    server.set_policy(with(3, true)).await.unwrap();
+    assert!(!has_ended(&mut accepted).await);
+    server.set_policy(with(4, false)).await.unwrap();
+    assert!(has_ended(&mut accepted).await);
+}
+
+#[tokio::test]
+async fn log_travels_in_clear_only_with_the_temporary_authority() {
+    let [temporary, lasting] = [(); 2].map(|()| Authority::generate().unwrap());
+    let uncertified = Gate::in_memory(&Environment::real());
+    let master = gate(&temporary, Role::Master, Mode::Prepared).await;
+    let net = master.net_for_the_log(Arc::new(TcpNet));
+    assert!(connect(&*net, &uncertified).await.is_err());
+    let first = pb::AccessPolicy { is_temporary: true, ..policy(&temporary, Mode::Prepared) };
+    let mut second = first.clone();
+    second.authorities.push(lasting.fingerprint().to_bytes());
+    master.set_policy(second).await.unwrap();
+    assert!(connect(&*net, &uncertified).await.is_err());
+    master.set_policy(first).await.unwrap();
+    let (mut opened, _accepted) = connect(&*net, &uncertified).await.unwrap();
+    assert!(!master.note_masters_certified() && master.note_masters_certified());
+    assert!(has_ended(&mut opened).await && connect(&*net, &uncertified).await.is_err());
+}
+
+#[tokio::test]
+async fn invited_server_is_closed_until_it_has_a_certificate() {
+    let [invited, open] = [(); 2].map(|()| Gate::in_memory(&Environment::real()));
+    invited.close_until_certified();
+    assert_eq!(invited.mode(), Mode::Closed);
+    assert!(connect(&*invited.net(Arc::new(TcpNet)), &open).await.is_err());
+}
+
+#[tokio::test]
+async fn newest_policy_is_found_after_a_restart() {
+    let (authority, environment) = (Authority::generate().unwrap(), Environment::real());
+    let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [first, second] = disks.each_ref().map(|disk| disk.path().to_owned());
+    let open =
+        |dirs: &[&PathBuf]| Gate::open(&dirs.iter().copied().cloned().collect::<Vec<_>>(), &environment);
+    open(&[&first]).unwrap().set_policy(policy(&authority, Mode::Prepared)).await.unwrap();
+    open(&[&first, &second]).unwrap().save().await.unwrap();
+    open(&[&second]).unwrap().set_policy(policy(&authority, Mode::Closed)).await.unwrap();
+    assert_eq!(open(&[&first]).unwrap().mode(), Mode::Prepared);
+    for dirs in [[&first, &second], [&second, &first]] {
+        assert_eq!(open(&dirs).unwrap().mode(), Mode::Closed);
+    }
+}
+
+#[tokio::test]
+async fn key_is_saved_before_its_certificate_is_requested() {
+    let (disk, environment) = (tempfile::tempdir().unwrap(), Environment::real());
+    let open = || Gate::open(&[disk.path().to_owned()], &environment).unwrap();
+    let key = open().key_for_enrolment(&[]).await.unwrap();
+    assert_eq!(open().key_for_enrolment(&[]).await.unwrap(), key);
+}
+
+#[test]
+fn each_kind_of_caller_may_make_only_its_calls() {
+    use table::Method::*;
+    let calls = [
+        AccessIdentify,
+        ServersList,
+        FilesLook,
+        ServersDrain,
+        AccessPutUser,
+        AccessCertifyHttps,
+        RaftAppend,
+        RegistryHeartbeat,
+    ];
+    let allowed = |caller: Caller, mode| -> String {
+        calls.iter().map(|call| if call.check(&caller, mode).is_ok() { 'x' } else { '-' }).collect()
+    };
+    let user = |kind| {
+        let user = User { id: 1, name: "al".into(), kind, uid: 1000, gid: 1000, groups: vec![], root: false };
+        Caller::User(user.into())
+    };
+    let (uuid, key) = (Uuid::from_bytes([1; 16]), Fingerprint([0; 32]));
+    for (caller, expected) in [
+        (Caller::Stranger, "--------"),
+        (Caller::Invited(Role::Master), "--------"),
+        (user(UserKind::Monitor), "xx------"),
+        (user(UserKind::User), "xxx-----"),
+        (user(UserKind::Host), "xxx-----"),
+        (user(UserKind::Gateway), "xxx--x--"),
+        (user(UserKind::Admin), "xxxxxx--"),
+        (Caller::Server(ServerIdentity { role: Role::Master, uuid, key }), "xxxxxxx-"),
+        (Caller::Server(ServerIdentity { role: Role::Chunkserver, uuid, key }), "x------x"),
+    ] {
+        assert_eq!(allowed(caller.clone(), Mode::Closed), expected, "{caller}");
+    }
+    assert_eq!(allowed(Caller::Stranger, Mode::Prepared), "xxxx--xx");
+}
+
+/// A server without services.
+struct Idle(Arc<Gate>);
+
+impl Authenticator for Idle {
+    fn gate(&self) -> &Gate {
+        &self.0
+    }
+}
+impl crate::monitor::Monitored for Idle {
+    fn update_gauges(&self) -> futures::future::BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+    fn check_ready(&self) -> futures::future::BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+#[tokio::test]
+async fn closed_server_shows_its_metrics_only_to_monitors() {
+    let authority = Authority::generate().unwrap();
+    let server = Arc::new(Idle(gate(&authority, Role::Master, Mode::Prepared).await));
+    let routes =
+        crate::monitor::with_monitoring_pages(Default::default(), Environment::real().clock, server.clone());
+    let routes = with_access_check(routes, server.clone());
+    let (monitor, other) = (token_of(&authority), token_of(&authority));
+    // No connection is made: the address is only a label of the request.
+    let is_shown = async |token: &Token, is_encrypted| {
+        let address = "192.0.2.1:1".parse().ok();
+        let request = axum::http::Request::get("/metrics")
+            .header("authorization", format!("Bearer {}", token.to_text()))
+            .extension(crate::net::Origin { address, is_encrypted, ..Default::default() });
+        let answer = tower::ServiceExt::oneshot(routes.clone(), request.body(Default::default()).unwrap());
+        answer.await.unwrap().status().is_success()
+    };
+    assert!(is_shown(&other, false).await);
+    let monitors = vec![monitor.hash().to_bytes()];
+    server.0.set_policy(pb::AccessPolicy { monitors, ..policy(&authority, Mode::Closed) }).await.unwrap();
+    assert!(is_shown(&monitor, true).await);
+    assert!(!is_shown(&monitor, false).await && !is_shown(&other, true).await);
+}
+
+#[tokio::test]
+async fn token_is_not_shown_to_an_authority_that_has_ended() {
+    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+    let net = token_net(Arc::new(TcpNet), vec![token_of(&old)], None).unwrap();
+    net.trust(&[new.fingerprint()]);
+    assert!(connect(&*net, &*gate(&old, Role::Master, Mode::Closed).await).await.is_err());
+    assert!(connect(&*net, &*gate(&new, Role::Master, Mode::Closed).await).await.is_ok());
+}
+
+#[tokio::test]
+async fn refused_call_does_not_reach_its_service() {
+    let authority = Authority::generate().unwrap();
+    for (mode, is_refused) in [(Mode::Prepared, false), (Mode::Closed, true)] {
+        let server = Arc::new(Idle(gate(&authority, Role::Master, mode).await));
+        let clock = Environment::real().clock;
+        let routes = crate::monitor::with_monitoring_pages(Default::default(), clock, server.clone());
+        let call = axum::http::Request::post("/gfs.v1.Files/Look").body(Default::default()).unwrap();
+        let answer = tower::ServiceExt::oneshot(with_access_check(routes, server), call).await.unwrap();
+        let status = tonic::Status::from_header_map(answer.headers()).unwrap();
+        assert_eq!(Error::from(status) == closed_error(), is_refused);
+    }
+}
+
+#[tokio::test]
+async fn server_knows_when_it_needs_certificates() {
+    let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+    let (server, now) = (gate(&old, Role::Master, Mode::Closed).await, Environment::real().clock.wall());
+    assert!(server.has_certificate() && !Gate::in_memory(&Environment::real()).has_certificate());
+    assert!(server.needs_new_certificates(now.plus(certificate::LIFETIME / 2)));
+    let mut renewing = policy(&old, Mode::Closed);
+    renewing.authorities.push(new.fingerprint().to_bytes());
+    server.set_policy(renewing).await.unwrap();
+    assert!(server.needs_new_certificates(now));
+}

@@ -257,3 +257,71 @@ fn power_cut_at_any_moment_loses_nothing_acknowledged() {
     }
     panic!("the work never ended");
 }
+
+#[test]
+fn draft_is_refused_if_its_pack_cannot_be_written() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    memory.refuse_open("/disk/packs", rustix::io::Errno::NOSPC);
+    assert!(matches!(put(&store, 1, &pattern(100, 1)), Err(Error::DiskFull { .. })));
+    assert_eq!(store.pack_totals()[0].freed_bytes, 4096);
+}
+
+#[test]
+fn pack_that_could_not_be_opened_is_synced_the_next_time() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    put(&store, 1, &pattern(100, 1)).unwrap();
+    let disk = &store.inner.disks[0];
+    disk.open_files.close_all();
+    memory.refuse_open("/disk/packs", rustix::io::Errno::MFILE);
+    assert!(matches!(disk.sync_packs(), Err(Error::Busy { .. })));
+    let before = memory.sync_count();
+    disk.sync_packs().unwrap();
+    assert!(memory.sync_count() > before);
+}
+
+#[test]
+fn pack_that_is_being_filled_outlasts_its_replicas() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    put(&store, 1, &pattern(100, 1)).unwrap();
+    store.inner.disks[0].sync_packs().unwrap();
+    store.delete(handle(1), version(1)).unwrap();
+    assert_eq!(files_in(&memory, "/disk/packs").len(), 1, "its removal would race with the next write");
+}
+
+#[test]
+fn start_removes_packs_without_replicas() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    put(&store, 1, &pattern(100, 1)).unwrap();
+    store.delete(handle(1), version(1)).unwrap();
+    store.close().unwrap();
+    let _store = open_in(&files, 2).unwrap();
+    assert!(files_in(&memory, "/disk/packs").is_empty());
+}
+
+// Guard hole_too_early.
+#[test]
+fn replica_keeps_its_place_until_its_move_is_durable() {
+    let (memory, files) = memory();
+    let store = open_with_packs(&files, 1);
+    put(&store, 1, &pattern(100, 1)).unwrap();
+    store.close().unwrap();
+    let store = open_in(&files, 2).unwrap();
+    let (disk, pack) = (&store.inner.disks[0], files_in(&memory, "/disk/packs").remove(0));
+    memory.fail_sync_once("/disk/log-");
+    assert!(disk.unpack(&disk.chunk(handle(1)).unwrap()).is_err());
+    assert_eq!(memory.file_content(&pack).unwrap(), pattern(100, 1));
+}
+
+#[test]
+fn parallel_syncs_report_the_error_of_any_thread() {
+    let (both_have_begun, caller) = (std::sync::Barrier::new(2), std::thread::current().id());
+    let synced = parallel::for_each_in_parallel(0..2, 2, |_| {
+        both_have_begun.wait();
+        if std::thread::current().id() == caller { Ok(()) } else { Err("lost") }
+    });
+    assert_eq!(synced, Err("lost"));
+}

@@ -1,6 +1,8 @@
 //! Tests of the handlers of a single master. The master does no background work, and a test can stop it from
 //! applying its log.
 
+mod callers;
+
 use std::path::Path;
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId, Term};

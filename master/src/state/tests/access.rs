@@ -257,3 +257,21 @@ fn changes_and_rows_of_access_keep_their_golden_bytes() {
         340202020202020202020202020202020202020202020202020202020202020202 010180b89929
     "#]].assert_eq(&text);
 }
+
+#[test]
+fn token_belongs_to_one_user() {
+    let mut world = prepared();
+    apply(&mut world, put_user(1, false)).unwrap();
+    let user = User { name: "bo".to_owned(), ..access::user(&world.memory, "al").unwrap().unwrap().user };
+    let second = AccessChange::PutUser { user, token: hash(1), replace: false };
+    assert_eq!(apply(&mut world, second), Err(AccessRefusal::TokenInUse {}.into()));
+}
+
+#[test]
+fn each_closing_decides_whether_metrics_are_open() {
+    let mut world = prepared();
+    for open_metrics in [true, false] {
+        apply(&mut world, AccessChange::SetClosed { is_closed: true, open_metrics }).unwrap();
+        assert_eq!(access::settings(&world.memory).unwrap().unwrap().open_metrics, open_metrics);
+    }
+}

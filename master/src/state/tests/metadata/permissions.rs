@@ -548,3 +548,166 @@ fn lookups_read_one_row_more_until_a_directory_changes() {
         assert_eq!(rows_read(&users, &file), None, "{closing}");
     }
 }
+
+#[test]
+fn names_are_looked_up_only_with_the_right_to_search() {
+    let (mut users, _, bob) = homes();
+    users.add("/alice/private/", ALICE, 0o766);
+    users.add("/alice/private/f", ALICE, 0o666);
+    assert_eq!(
+        denial(path_walk::look_up(&users.view(&bob), &at("/alice/private/f"))),
+        Some(Denial::Search {})
+    );
+}
+
+#[test]
+fn holding_needs_a_right_and_opens_no_closed_directory() {
+    let (mut users, _, bob) = homes();
+    let client = users.session(&bob);
+    for (mode, expected) in [(0o600, Some(Denial::Read {})), (0o602, None), (0o604, None)] {
+        let file = users.add(&format!("/alice/{mode:o}"), ALICE, mode);
+        assert_eq!(denial(users.run(&bob, Command::Hold { file, client })), expected, "{mode:o}");
+    }
+    let held = users.entry("/alice/604").id;
+    users.admin(change(at("/alice"), with_mode(0o700))).unwrap();
+    assert_eq!(
+        denial(permissions::check_file(&users.view(&bob), held, DataUse::Read)),
+        Some(Denial::Search {})
+    );
+}
+
+#[test]
+fn writer_gets_a_file_under_its_stored_name() {
+    let (mut users, _, bob) = homes();
+    let directory = users.add("/alice/private/", ALICE, 0o700);
+    let file = users.add("/alice/private/first", ALICE, 0o666);
+    users.admin(Command::Link { at: by_id(file), target: at("/alice/second") }).unwrap();
+    let view = users.view(&bob);
+    assert_eq!(permissions::file_for(&view, file, DataUse::Write).unwrap().name(), "first");
+    assert_eq!(
+        permissions::file_for(&view, directory, DataUse::Write),
+        Err(Rejected::NotAFile { entry: directory })
+    );
+}
+
+#[test]
+fn sticky_directory_protects_the_entries_of_others() {
+    let (mut users, alice, bob) = homes();
+    users.add("/alice/sticky/", ALICE, 0o1777);
+    users.add("/alice/open/", ALICE, 0o777);
+    let third = user(2003, &[]);
+    for (actor, name, expected) in [
+        (&third, "/alice/sticky/a", Some(Denial::Sticky {})),
+        (&alice, "/alice/sticky/b", None),
+        (&bob, "/alice/sticky/c", None),
+        (&third, "/alice/open/d", None),
+    ] {
+        users.add(name, BOB, 0o666);
+        assert_eq!(denial(users.run(actor, remove(at(name), KindFilter::Any {}))), expected, "{name}");
+    }
+    users.add("/alice/file", ALICE, 0o1666);
+    for (name, expected) in
+        [("/alice/sticky", Some(Denial::Owner {})), ("/alice/open", None), ("/alice/file", None)]
+    {
+        assert_eq!(denial(users.run(&bob, set_extended(at(name), "user.a"))), expected, "{name}");
+    }
+}
+
+#[test]
+fn directory_gets_a_new_parent_only_from_a_writer() {
+    let (mut users, _, bob) = homes();
+    for (name, mode, expected) in
+        [("a/", 0o755, Some(Denial::Write {})), ("b/", 0o777, None), ("c", 0o600, None)]
+    {
+        users.add(&format!("/bob/{name}"), ALICE, mode);
+        let moved =
+            rename(&format!("/bob/{}", &name[..1]), &format!("/tmp/{}", &name[..1]), Changes::default());
+        assert_eq!(denial(users.run(&bob, moved)), expected, "{name}");
+    }
+}
+
+#[test]
+fn others_link_only_plain_files_that_they_read_and_write() {
+    let (mut users, alice, bob) = homes();
+    for mode in [0o600, 0o604, 0o602, 0o4666, 0o2676, 0o2666, 0o666] {
+        let file = users.add(&format!("/alice/{mode:o}"), ALICE, mode);
+        let link = |name| Command::Link { at: by_id(file), target: at(&format!("/tmp/{name}{mode:o}")) };
+        let expected = (mode != 0o666 && mode != 0o2666).then_some(Denial::HardLink {});
+        assert_eq!(denial(users.run(&bob, link("b"))), expected, "{mode:o}");
+        assert_eq!(denial(users.run(&alice, link("a"))), None);
+    }
+}
+
+#[test]
+fn only_members_make_programs_that_act_as_a_group() {
+    let (mut users, alice, bob) = homes();
+    users.add("/alice/team/", ALICE, 0o2777);
+    for (actor, name, kind, mode, expected) in [
+        (&alice, "/alice/team/a", EntryKind::File {}, 0o2750, "2001:2001 2750"),
+        (&bob, "/alice/team/b", EntryKind::File {}, 0o2750, "2002:2001 750"),
+        (&bob, "/alice/team/c", EntryKind::File {}, 0o2640, "2002:2001 2640"),
+        (&bob, "/alice/team/d", EntryKind::Directory {}, 0o2750, "2002:2001 2750"),
+        (&bob, "/alice/team/e", EntryKind::Directory {}, 0o750, "2002:2001 2750"),
+        (&bob, "/bob/d", EntryKind::Directory {}, 0o750, "2002:2002 750"),
+    ] {
+        users.run(actor, make(name, kind, with_mode(mode))).unwrap();
+        assert_eq!(users.shown(name), expected, "{name}");
+    }
+    for mode in [0o2710, 0o710] {
+        users.run(&bob, change(at("/alice/team/b"), with_mode(mode))).unwrap();
+        assert_eq!(users.shown("/alice/team/b"), "2002:2001 710");
+    }
+}
+
+#[test]
+fn new_group_takes_the_set_id_bits_from_a_file() {
+    let (mut users, _, _) = homes();
+    let alice = user(ALICE, &[100]);
+    let chgrp = Changes { group: Some(100), ..Changes::default() };
+    let touch = Changes { modified_now: true, ..Changes::default() };
+    for (name, changes, expected) in [
+        ("/alice/f", &chgrp, "2001:100 755"),
+        ("/alice/d/", &chgrp, "2001:100 6755"),
+        ("/alice/g", &touch, "2001:2001 6755"),
+    ] {
+        let entry = users.add(name, ALICE, 0o6755);
+        users.run(&alice, change(by_id(entry), changes.clone())).unwrap();
+        assert_eq!(users.shown(name.trim_end_matches('/')), expected);
+    }
+    let to_group = |group| change(at("/alice/f"), Changes { group: Some(group), ..Changes::default() });
+    assert_eq!(denial(users.run(&alice, to_group(BOB))), Some(Denial::GiveAway {}));
+    assert_eq!(denial(users.run(&user(ALICE, &[]), to_group(100))), None);
+}
+
+#[test]
+fn writer_changes_only_times_and_attributes_of_others() {
+    let (mut users, _, bob) = homes();
+    let extended = vec![("user.a".to_owned(), vec![1])];
+    let touch = Changes { modified_now: true, accessed_now: true, extended, ..Changes::default() };
+    for (name, mode, changes, expected) in [
+        ("/alice/a", 0o666, touch, None),
+        ("/alice/b", 0o666, with_mode(0o666), Some(Denial::Owner {})),
+        ("/alice/c/", 0o2777, with_mode(0o777), Some(Denial::Owner {})),
+    ] {
+        let entry = users.add(name, ALICE, mode);
+        assert_eq!(denial(users.run(&bob, change(by_id(entry), changes))), expected, "{name}");
+    }
+}
+
+#[test]
+fn move_sets_no_reserved_attribute() {
+    let (mut users, alice, _) = homes();
+    users.add("/alice/f", ALICE, 0o600);
+    let key = Changes { extended: vec![("trusted.gfs.key".to_owned(), vec![1])], ..Changes::default() };
+    assert_eq!(denial(users.run(&alice, rename("/alice/f", "/alice/g", key))), Some(Denial::Reserved {}));
+}
+
+#[test]
+fn root_keeps_set_id_bits_and_sets_its_own_attributes() {
+    let (mut users, _, _) = homes();
+    let root = host(ActorKind::HostWithRoot {});
+    users.add("/alice/f", ALICE, 0o6755);
+    users.run(&root, snapshot("/alice/f", "/alice/g")).unwrap();
+    users.run(&root, set_extended(at("/alice/g"), "trusted.a")).unwrap();
+    assert_eq!(users.shown("/alice/g"), "2001:2001 6755");
+}

@@ -215,3 +215,75 @@ fn group_waits_for_its_cluster_version() {
     let handle = open(&mut world, 10, &[]);
     assert_eq!(run(&mut world, publish_all(&[("/f", handle)])), Err(Rejected::TooEarly {}));
 }
+
+fn publish_into(world: &mut World, at: &str, length: u64, handle: ChunkHandle) -> Result<Applied, Rejected> {
+    let file = read::stat(&world.memory, &path(at)).unwrap().id;
+    let members = [1, 2, 3].map(ServerId::from_raw).to_vec();
+    run(world, Command::PublishInto { file, length, handle, members })
+}
+
+#[test]
+fn condition_fails_if_its_file_is_gone() {
+    let mut world = world();
+    let Command::Publish { at, length, handle, members, changes, .. } =
+        publish("/f", 0, ChunkHandle::default())
+    else {
+        panic!("another command")
+    };
+    let condition = Condition { change: 1, ..Condition::default() };
+    let command = Command::Publish { at, replace: true, condition, length, handle, members, changes };
+    assert_eq!(run(&mut world, command), Err(Rejected::NotFound { path: path("/f") }));
+}
+
+#[test]
+fn content_must_fit_into_a_chunk_and_into_the_quota() {
+    let mut world = world();
+    world.line("mkdir /a");
+    world.line("create /a/f");
+    let handle = open(&mut world, 10, &[]);
+    let limit = u64::from(read::settings(&world.memory).unwrap().chunk_bytes.raw());
+    for asked in [0, limit + 1] {
+        assert_eq!(
+            publish_into(&mut world, "/a/f", asked, handle),
+            Err(Rejected::BadLength { asked, limit })
+        );
+    }
+    let changes = Changes { bytes_max: Some(100), ..Changes::default() };
+    run(&mut world, crate::state::tests::user_sessions::change(Address::from(&path("/a")), changes)).unwrap();
+    assert!(matches!(publish_into(&mut world, "/a/f", limit, handle), Err(Rejected::OverQuota { .. })));
+    run(&mut world, publish("/g", limit, handle)).unwrap();
+}
+
+#[test]
+fn nothing_is_published_in_the_source_of_a_running_snapshot() {
+    let mut world = world();
+    world.line("mkdir /a");
+    world.line("create /a/f");
+    world.line("open 1");
+    let request = RequestId { client: ClientId::from_raw(world.index), sequence: 1 };
+    let handle = open(&mut world, 10, &[]);
+    run(&mut world, Command::BeginSnapshot { source: path("/a"), target: path("/b"), request }).unwrap();
+    for refused in [run(&mut world, publish("/a/g", 5, handle)), publish_into(&mut world, "/a/f", 5, handle)]
+    {
+        assert!(matches!(refused, Err(Rejected::Frozen { .. })), "{refused:?}");
+    }
+}
+
+#[test]
+fn draft_gets_as_many_replicas_as_its_file_will_have() {
+    let mut world = world();
+    for (directory, replication) in [("/a", 2), ("/b", 4)] {
+        world.line(&format!("mkdir {directory}"));
+        let changes = Changes { replication: Some(replication), ..Changes::default() };
+        run(&mut world, crate::state::tests::user_sessions::change(Address::from(&path(directory)), changes))
+            .unwrap();
+    }
+    world.line("create /b/f");
+    let base = read::stat(&world.memory, &path("/b/f")).unwrap().id;
+    let replicas = |at: Address, wanted| {
+        crate::state::namespace::small_files::replication_at(&world.memory, &at, wanted)
+    };
+    assert_eq!(replicas(Address::from(&path("/a/new")), 0), Ok(2));
+    assert_eq!(replicas(Address::from(&path("/a/new")), 5), Ok(5));
+    assert_eq!(replicas(Address { base, ..Address::from(&path("/")) }, 0), Ok(4));
+}
