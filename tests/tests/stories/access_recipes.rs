@@ -133,6 +133,8 @@ async fn manual_closes_a_cluster_while_programs_work() {
     assert!(shell.type_all(&close).contains("replace all S3 keys"));
     programs.have_not_failed().await;
     assert_refused(&list(), "this cluster is closed");
+    let again = shell.type_all(&["gfs access close --open-metrics"]);
+    assert!(again.contains("stays closed") && !again.contains("S3 keys"), "{again}");
     for lines in [&["gfs access open"][..], &close[..2]] {
         shell.type_all(lines);
         programs.have_not_failed().await;

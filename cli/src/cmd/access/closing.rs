@@ -53,8 +53,10 @@ pub(crate) async fn run(top: &TopSettings, args: Access) -> Result<()> {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "later releases of the SDK may have more changes")]
 async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
+    let mut was_closed = false;
     if matches!(change, AccessChange::Close { .. } | AccessChange::CloseDespiteClients { .. }) {
         refuse_to_lock_out_the_caller(session).await?;
+        was_closed = session.fs.identity().await?.mode == AccessMode::Closed;
     }
     if matches!(change, AccessChange::FinishRenewal { .. } | AccessChange::FinishRenewalDespiteClients)
         && session.fs.identity().await?.authorities.len() == 1
@@ -66,9 +68,15 @@ async fn apply_change(session: &Session, change: &AccessChange) -> Result<()> {
     let (value, text) = match *change {
         AccessChange::Close { open_metrics, .. } | AccessChange::CloseDespiteClients { open_metrics } => (
             json!({"access": "closed", "open_metrics": open_metrics}),
-            "the cluster is closed; `gfs access open` opens it again\n\
+            match (was_closed, open_metrics) {
+                (true, true) => "the cluster stays closed; /metrics needs no token",
+                (true, false) => "the cluster stays closed; /metrics needs a token",
+                (false, _) => {
+                    "the cluster is closed; `gfs access open` opens it again\n\
              replace all S3 keys (`gfs key list`): until now everybody could read their secrets\n\
-             make a new backup now (`gfs backup FILE`): an older one brings back an open cluster",
+             make a new backup now (`gfs backup FILE`): an older one brings back an open cluster"
+                }
+            },
         ),
         AccessChange::Open => (
             json!({"access": "prepared"}),
