@@ -88,7 +88,7 @@ Exit codes:
   5  unavailable: no leader, no live replica, too few chunkservers, or the time limit passed
   6  corruption: no replica matches its checksum; fsck: also a chunk that is lost or needs a decision
   7  not allowed: no valid token, or its user may not do this
-  130  put or get was interrupted: incomplete files were removed
+  130  put, get or backup was interrupted: incomplete files were removed
 
 Environment:
   GFS_MASTERS     addresses of masters, for every command that talks to a cluster

@@ -15,9 +15,10 @@ use crate::args::{Backup, Restore, TopSettings};
 use crate::cmd::backup::encryption::{self, Decryptor, Encryptor, PublicKey};
 use crate::cmd::backup::key_files::{PUBLIC_KEYS_FILE, find_public_keys, read_private_keys};
 use crate::connection::session::Session;
-use crate::exit::usage_error;
+use crate::exit::{Interrupted, usage_error};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
 use crate::output::{print_json, print_line, shell_quote};
+use crate::process::stop_signal::StopSignal;
 use crate::values::date::show_date_from_ms;
 use crate::values::units::show_bytes;
 use crate::values::{address, local_path};
@@ -53,7 +54,12 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
         temporary.sync_and_rename(&sink, file, args.force).await?;
         Ok::<_, anyhow::Error>(bytes)
     };
-    let bytes = written.await.with_context(|| file.display().to_string())?;
+    let mut signal = StopSignal::listen()?;
+    let bytes = tokio::select! {
+        bytes = written => bytes.with_context(|| file.display().to_string())?,
+        // Dropping `written` removes the temporary file.
+        () = signal.wait() => return Err(Interrupted.into()),
+    };
     let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
     session.print(&json!({"file": file, "bytes": bytes, "encrypted_to": keys}), || {
         let encrypted =
