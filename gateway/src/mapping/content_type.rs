@@ -1,12 +1,16 @@
 //! Guesses the content type of files that were not stored through S3, and so have no stored type.
 
 /// Extensions for which the library has an outdated or unregistered type.
-const CORRECTIONS: [(&str, &str); 5] = [
+const CORRECTIONS: [(&str, &str); 9] = [
     ("ico", "image/vnd.microsoft.icon"),
+    ("m4a", "audio/mp4"),
     ("mjs", "text/javascript"),
     ("otf", "font/otf"),
+    ("ts", "video/mp2t"),
     ("woff", "font/woff"),
     ("xml", "application/xml"),
+    ("yaml", "application/yaml"),
+    ("yml", "application/yaml"),
 ];
 /// Browsers run the scripts in HTML and in any XML, with the gateway's origin. Only files with these extensions get
 /// such a type: nobody expects that of `app.config` or `map.kml`.
@@ -86,6 +90,7 @@ mod tests {
     #[test]
     fn types_of_data_files_are_known() {
         assert_eq!(from_extension("a.parquet"), Some("application/vnd.apache.parquet"));
+        assert_eq!(from_extension("a.yaml"), Some("application/yaml"));
         assert_eq!(from_extension("a.tsv"), Some("text/tab-separated-values"));
         assert_eq!(from_extension("a.tar.xz"), Some("application/x-xz"));
     }
