@@ -34,6 +34,12 @@ pub(crate) const XML_BYTES_MAX: usize = 4 << 20;
 /// ([`crate::mapping::stored_metadata::StoredHeaders::from_request`]).
 const STORED: [HeaderName; 6] =
     [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES];
+const DATED_CONDITIONS: [&str; 4] = [
+    "if-modified-since",
+    "if-unmodified-since",
+    "x-amz-copy-source-if-modified-since",
+    "x-amz-copy-source-if-unmodified-since",
+];
 
 /// Keeps the connection of a request's user open until the answer has been sent.
 #[derive(Clone, Default)]
@@ -89,6 +95,7 @@ impl S3Route for CorrectingRoute {
             signed,
         };
         remove_headers_s3s_refuses(&method, &mut headers);
+        correct_dates_of_conditions(&method, &mut headers);
 
         let mut prepared = HttpRequest::new(body);
         *prepared.method_mut() = method;
@@ -119,6 +126,24 @@ fn remove_headers_s3s_refuses(method: &Method, headers: &mut HeaderMap) {
     let is_range = |value: &HeaderValue| value.to_str().is_ok_and(|text| Range::parse(text).is_ok());
     if matches!(*method, Method::GET | Method::HEAD) && !headers.get(RANGE).is_none_or(is_range) {
         headers.remove(RANGE);
+    }
+}
+
+/// Writes the dates of conditions in the one form that s3s reads. HTTP has two older forms, and some programs send days with
+/// one digit.
+fn correct_dates_of_conditions(method: &Method, headers: &mut HeaderMap) {
+    let parse = |text: &str| {
+        let with_longer_day = || httpdate::parse_http_date(&text.replacen(", ", ", 0", 1));
+        httpdate::parse_http_date(text).or_else(|_| with_longer_day()).ok()
+    };
+    for name in DATED_CONDITIONS {
+        let date = headers.get(name).and_then(|value| parse(value.to_str().ok()?));
+        if let Some(Ok(date)) = date.map(|date| httpdate::fmt_http_date(date).try_into()) {
+            headers.insert(name, date);
+        } else if matches!(*method, Method::GET | Method::HEAD) {
+            // Reads ignore a condition without a valid date (RFC 9110, 13.1.3). Writes are refused.
+            headers.remove(name);
+        }
     }
 }
 
@@ -189,6 +214,27 @@ async fn verify_xml_checksums(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn conditions_take_dates_in_all_forms_of_http() {
+        let corrected = |method, date: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert("if-unmodified-since", date.parse().unwrap());
+            correct_dates_of_conditions(&method, &mut headers);
+            headers.get("if-unmodified-since").map(|date| date.to_str().unwrap().to_owned())
+        };
+        let usual = "Sun, 06 Nov 1994 08:49:37 GMT";
+        for date in [
+            usual,
+            "Sun, 6 Nov 1994 08:49:37 GMT",
+            "Sunday, 06-Nov-94 08:49:37 GMT",
+            "Sun Nov  6 08:49:37 1994",
+        ] {
+            assert_eq!(corrected(Method::GET, date).as_deref(), Some(usual), "{date}");
+        }
+        assert_eq!(corrected(Method::GET, "junk"), None);
+        assert_eq!(corrected(Method::PUT, "junk").as_deref(), Some("junk"));
+    }
 
     #[test]
     fn headers_in_a_presigned_url_count_like_sent_ones() {
