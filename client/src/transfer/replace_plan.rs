@@ -115,7 +115,7 @@ impl<'a> StorePlan<'a> {
         if missing && self.options.parents && !self.has_made_parents {
             self.has_made_parents = true;
             if let Some(directory) = self.at.directory()? {
-                self.core.make_entry(directory.into(), New::directory().parents()).await?;
+                self.core.make_entry(directory, New::directory().parents()).await?;
             }
             return Ok(());
         }

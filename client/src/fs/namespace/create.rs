@@ -177,7 +177,7 @@ impl Gfs {
     pub async fn hard_link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
         let file = file.into();
         let name = name.into();
-        run_change(&name.to_string(), self.core().hard_link(file.into(), name.clone())).await
+        run_change(&name.to_string(), self.core().hard_link(file, name.clone())).await
     }
 
     /// Makes any kind of entry, also FIFOs, sockets and devices.
