@@ -50,14 +50,20 @@ async fn is_ancestor_of(fs: &Gfs, target: &Attributes, directory: &str) -> Resul
 /// Returns the paths that are symbolic links.
 pub(crate) async fn select_symlinks(fs: &Gfs, directories: BTreeSet<String>) -> S3Result<BTreeSet<String>> {
     let look = |path: String| async move {
-        match fs.attributes(At::from(&path).itself()).await {
-            Ok(entry) => Ok(entry.is_symlink().then_some(path)),
-            Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(None),
-            Err(error) => Err(to_s3_error(error)),
-        }
+        let entry = fs.attributes(At::from(&path).itself()).await;
+        is_symlink(entry).map(|is_link| is_link.then_some(path))
     };
     let found = stream::iter(directories).map(look).buffered(LOOKUPS);
     found.try_filter_map(|link| std::future::ready(Ok(link))).try_collect().await
+}
+
+/// Whether a lookup has found a symbolic link. Fails if the lookup leaves that open.
+fn is_symlink(entry: Result<Attributes>) -> S3Result<bool> {
+    match entry {
+        Ok(entry) => Ok(entry.is_symlink()),
+        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(false),
+        Err(error) => Err(to_s3_error(error)),
+    }
 }
 
 /// The error for deleting an object whose path leads through a symbolic link. Listings show such objects, but a
@@ -70,4 +76,17 @@ pub(crate) fn behind_link_error(link: &str) -> S3Error {
             "{link} is a link to a directory: delete the object there, or remove the link with `gfs rm {link}`"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_client::fs::Cause;
+
+    use super::*;
+
+    #[test]
+    fn path_may_be_a_link_if_the_masters_do_not_answer() {
+        assert!(is_symlink(Err(Cause::unavailable("no leader").into())).is_err());
+        assert!(!is_symlink(Err(Cause::NotFound { what: "/a".to_owned() }.into())).unwrap());
+    }
 }

@@ -25,3 +25,40 @@ pub(crate) fn may(user: Option<&User>, entry: &Attributes, right: Right) -> bool
     };
     bits & right as u32 == right as u32
 }
+
+#[cfg(test)]
+mod tests {
+    use gfs_client::fs::UserKind;
+    use gfs_client::{Entry, EntryId, EntryKind};
+    use gfs_proto::time::UnixMs;
+
+    use super::*;
+
+    #[test]
+    fn only_the_bits_of_the_users_class_count() {
+        let mut entry = Attributes::from(Entry {
+            id: EntryId::from_raw(7),
+            kind: EntryKind::Directory,
+            name: "plans".to_owned(),
+            created: UnixMs::from_raw(0),
+            modified: UnixMs::from_raw(0),
+            replication: 3,
+            chunk_count: 0,
+        });
+        let mut ann = User::new("ann", UserKind::User, 10, 20);
+        ann.groups = vec![30];
+        // Ann is the owner, in the group by her own group, in it by a further one, and none of these.
+        for (owner, group, shift) in [(10, 20, 6), (11, 20, 3), (11, 30, 3), (11, 40, 0)] {
+            (entry.owner, entry.group) = (Some(owner), Some(group));
+            for mode in 0..=0o777 {
+                entry.mode = mode;
+                let [read, write, search] = [4, 2, 1].map(|bit| mode & (bit << shift) != 0);
+                let rights = [Right::Read, Right::List, Right::AddNames, Right::Search];
+                let expected = [read || owner == ann.uid, read && search, write && search, search];
+                let found = rights.map(|right| may(Some(&ann), &entry, right));
+                assert_eq!(found, expected, "{owner}:{group} {mode:o}");
+                assert!(may(None, &entry, Right::List));
+            }
+        }
+    }
+}

@@ -21,6 +21,7 @@ mod failover;
 mod faults;
 mod files;
 mod fsck;
+mod gateway_keys;
 mod groups;
 mod habits;
 mod healing;

@@ -12,6 +12,11 @@ impl Node {
         &self.inner.log_poison
     }
 
+    /// Acts as if a read of the state had failed.
+    pub(crate) fn fail_a_read(&self) {
+        self.inner.store.poison.record_failure("injected failure");
+    }
+
     /// Makes each sync of the log take this long.
     pub(super) fn slow_down(&self, sync_takes: Duration) {
         *self.inner.log.upgrade().unwrap().sync_takes.lock() = sync_takes;

@@ -250,6 +250,29 @@ async fn chunkserver_gets_only_its_own_key_for_passes() {
     assert!(update(&report, true).policy.is_some(), "the server learns that the cluster is closed");
 }
 
+/// A failed read looks like an empty list of revoked keys.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_policy_or_certificate_is_sent_after_a_failed_read() {
+    let alone = Alone::with_keys(true).await;
+    let server = ServerId::from_raw(alone.register(1, None).await);
+    let (request, _) = application(LISTED);
+    let enroll = async || alone.enroll(Caller::Invited(Role::Chunkserver), &request).await;
+    let update = || alone.service.access_update(server, Some(&pb::AccessReport::default()), true);
+    assert!(enroll().await.is_ok() && update().is_ok());
+    alone.node.fail_a_read();
+    assert!(update().is_err());
+    assert!(enroll().await.is_err());
+}
+
+/// A leader that was replaced without noticing would sign keys that its successor has revoked.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_confirms_that_it_leads_before_it_signs() {
+    let alone = Alone::with_keys(true).await;
+    *alone.service.fresh_at.lock() = None;
+    alone.enroll(Caller::Invited(Role::Chunkserver), &application(LISTED).0).await.unwrap();
+    assert!(alone.service.fresh_at.lock().is_some());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_were_admitted_before_the_keys_are_checked_again() {
     let alone = Alone::with_keys(false).await;
