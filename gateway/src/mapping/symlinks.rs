@@ -21,17 +21,14 @@ pub(crate) async fn visible_target(
     link: &Attributes,
 ) -> Result<Option<Attributes>> {
     let path = format!("{}/{}", directory.trim_end_matches('/'), link.name);
-    let mut target = match fs.attributes_with_extended(path, &[CONTENT, DIRECTORY]).await {
-        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => return Ok(None),
-        target => target?,
+    let Some(mut target) = if_reachable(fs.attributes_with_extended(path, &[CONTENT, DIRECTORY]).await)?
+    else {
+        return Ok(None);
     };
     let is_seen = match target.is_directory() {
         false => target.is_file(),
-        true => match is_ancestor_of(fs, &target, directory).await {
-            // The link's own directory was removed or closed meanwhile.
-            Err(error) if failed_with!(error, NotFound | NotADirectory | Denied) => false,
-            is_ancestor => !is_ancestor?,
-        },
+        // The link's own directory may have been removed or closed meanwhile.
+        true => if_reachable(is_ancestor_of(fs, &target, directory).await)? == Some(false),
     };
     target.name.clone_from(&link.name);
     Ok(Some(target).filter(|_| is_seen))
@@ -50,19 +47,18 @@ async fn is_ancestor_of(fs: &Gfs, target: &Attributes, directory: &str) -> Resul
 /// Returns the paths that are symbolic links.
 pub(crate) async fn select_symlinks(fs: &Gfs, directories: BTreeSet<String>) -> S3Result<BTreeSet<String>> {
     let look = |path: String| async move {
-        let entry = fs.attributes(At::from(&path).itself()).await;
-        is_symlink(entry).map(|is_link| is_link.then_some(path))
+        let entry = if_reachable(fs.attributes(At::from(&path).itself()).await).map_err(to_s3_error);
+        entry.map(|entry| entry.filter(Attributes::is_symlink).map(|_| path))
     };
     let found = stream::iter(directories).map(look).buffered(LOOKUPS);
     found.try_filter_map(|link| std::future::ready(Ok(link))).try_collect().await
 }
 
-/// Whether a lookup has found a symbolic link. Fails if the lookup leaves that open.
-fn is_symlink(entry: Result<Attributes>) -> S3Result<bool> {
-    match entry {
-        Ok(entry) => Ok(entry.is_symlink()),
-        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(false),
-        Err(error) => Err(to_s3_error(error)),
+/// `None` if the path of a lookup leads to nothing that the caller may see. Other errors leave open what is there.
+fn if_reachable<T>(found: Result<T>) -> Result<Option<T>> {
+    match found {
+        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(None),
+        found => found.map(Some),
     }
 }
 
@@ -85,8 +81,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_may_be_a_link_if_the_masters_do_not_answer() {
-        assert!(is_symlink(Err(Cause::unavailable("no leader").into())).is_err());
-        assert!(!is_symlink(Err(Cause::NotFound { what: "/a".to_owned() }.into())).unwrap());
+    fn path_is_not_taken_for_missing_if_the_masters_do_not_answer() {
+        let after = |cause: Cause| if_reachable::<()>(Err(cause.into()));
+        assert!(after(Cause::unavailable("no leader")).is_err());
+        assert_eq!(after(Cause::NotFound { what: "/a".to_owned() }).unwrap(), None);
     }
 }
