@@ -155,7 +155,12 @@ pub async fn find(fs: &Gfs, id: &str) -> Result<Option<Key>> {
     if !is_valid_key_id(id) {
         return Ok(None);
     }
-    match fs.attributes_with_extended(key_path(id), &[RECORD, USER_RECORD]).await {
+    key_from_lookup(fs.attributes_with_extended(key_path(id), &[RECORD, USER_RECORD]).await)
+}
+
+/// A failed lookup doesn't mean that the key is gone: removing a user must not overlook it.
+fn key_from_lookup(found: Result<gfs_client::fs::Attributes>) -> Result<Option<Key>> {
+    match found {
         Ok(file) => Ok(key_from_attributes(&file)),
         Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(None),
         Err(error) => Err(error),
@@ -226,6 +231,13 @@ mod tests {
         let grants = grants.iter().map(|(path, write)| Grant { path: (*path).to_owned(), write: *write });
         let (id, secret) = (String::new(), "hidden".to_owned());
         Key { id, secret, grants: grants.collect(), user: None, created: SystemTime::UNIX_EPOCH }
+    }
+
+    #[test]
+    fn failed_lookup_of_a_key_is_an_error() {
+        let missing = Cause::NotFound { what: "a key".to_owned() };
+        assert!(key_from_lookup(Err(missing.into())).unwrap().is_none());
+        assert!(key_from_lookup(Err(Cause::NotLeader { leader: None }.into())).is_err());
     }
 
     #[test]
