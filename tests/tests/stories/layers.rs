@@ -126,7 +126,7 @@ impl Crate {
         found
     }
 
-    fn untrue_headings(&self) -> Vec<String> {
+    fn violations_of_may_use(&self) -> Vec<String> {
         let (imports, mut found) = (self.imports(), Vec::new());
         for (names, module) in self.modules.iter().filter(|(_, module)| module.is_folder()) {
             let (name, parent) = names.split_last().unwrap();
@@ -197,7 +197,7 @@ fn without_visibility(line: &str) -> &str {
     }
 }
 
-/// The paths of all `use` items, and the other paths of several names.
+/// All paths that the code names: those of `use` items, and those that are written in place, such as `crate::a::B`.
 fn paths_in(code: &str) -> Vec<(Names, Option<String>)> {
     let mut paths = Vec::new();
     let mut lines = code.lines();
@@ -242,7 +242,7 @@ fn paths_of_use(item: &str) -> Vec<(Names, Option<String>)> {
 
 /// The members of the workspace.
 fn crates() -> Vec<Crate> {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let workspace = crate::tidy::workspace();
     let manifest = std::fs::read_to_string(workspace.join("Cargo.toml")).unwrap();
     let members = manifest.split_once("members = [").unwrap().1.split(']').next().unwrap();
     let read = |folder: &str| {
@@ -262,7 +262,7 @@ fn no_folder_is_in_a_circle_of_imports() {
 
 #[test]
 fn folders_use_only_what_their_heading_allows() {
-    let wrong: Vec<String> = crates().iter().flat_map(Crate::untrue_headings).collect();
+    let wrong: Vec<String> = crates().iter().flat_map(Crate::violations_of_may_use).collect();
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
@@ -282,9 +282,9 @@ fn circle_through_a_reexport_is_found() {
     let sample = Crate::read("sample", &source.path().join("lib.rs"));
     let circle = "sample/src: high is in a circle: high uses super::low; low/part uses crate::Public::new";
     assert_eq!((sample.circles().len(), sample.circles()[0].as_str()), (2, circle));
-    let untrue = [
+    let violations = [
         "sample/src/high/mod.rs allows gone, which is no module beside it",
         "sample/src/low/mod.rs doesn't allow high: low/part uses crate::Public::new",
     ];
-    assert_eq!(sample.untrue_headings(), untrue);
+    assert_eq!(sample.violations_of_may_use(), violations);
 }

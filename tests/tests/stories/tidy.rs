@@ -39,7 +39,7 @@ const LAYERS: [(&str, &[&str]); 6] = [
     ("mount", &["gfs_master::", "gfs_chunkserver::", "gfs_gateway::"]),
 ];
 
-fn workspace() -> PathBuf {
+pub(crate) fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
