@@ -5,9 +5,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use gfs_client::fs;
+use gfs_proto::text::escape_controls;
 use gfs_proto::{Error, Retry};
 
-use crate::output::{Verbosity, escape_controls};
+use crate::output::Verbosity;
 
 pub(crate) const OK: u8 = 0;
 pub(crate) const OTHER: u8 = 1;

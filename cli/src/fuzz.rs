@@ -3,6 +3,7 @@
 
 use gfs_client::{CheckChunksReply, ClusterStatusReply};
 use gfs_fuzz::{Dice, Target};
+use gfs_proto::text::show_bytes;
 use prost::Message;
 
 use crate::cmd::cluster::{self, df, fsck};
@@ -11,7 +12,7 @@ use crate::config;
 use crate::values::address;
 use crate::values::date::{parse_date, show_date_from_ms};
 use crate::values::mode::ModeChange;
-use crate::values::units::{parse_bytes, parse_duration, show_bytes, show_bytes_short};
+use crate::values::units::{parse_bytes, parse_duration, show_bytes_short};
 
 const TARGETS: &[Target] = &[
     Target::new("settings", settings),

@@ -1,4 +1,4 @@
-//! Prints the results of commands, and makes names safe for terminals and shells.
+//! Prints the results of commands.
 
 use std::io::Write;
 
@@ -33,20 +33,6 @@ pub(crate) fn print_line(line: &str) -> Result<()> {
     Ok(())
 }
 
-/// Escapes control characters in a name, which could otherwise fake lines of output or control the terminal.
-/// JSON output has the name unchanged.
-pub(crate) fn escape_controls(text: &str) -> String {
-    let show =
-        |letter: char| if letter.is_control() { letter.escape_default().to_string() } else { letter.into() };
-    text.chars().map(show).collect()
-}
-
-/// A path as it has to be typed in a shell, for commands that an error advises.
-pub(crate) fn shell_quote(path: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+:=@%,".contains(letter);
-    if path.chars().all(is_plain) { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
-}
-
 /// How much is logged without `RUST_LOG`, and whether errors come with advice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verbosity {
@@ -54,27 +40,4 @@ pub(crate) enum Verbosity {
     Server,
     /// A user command only logs warnings.
     Command,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_in_advice_can_be_pasted_into_a_shell() {
-        for (path, word) in [
-            ("/a/report-1.pdf", "/a/report-1.pdf"),
-            ("/gr\u{f6}\u{df}e", "/gr\u{f6}\u{df}e"),
-            ("/my photos/$1", "'/my photos/$1'"),
-            ("/ann's", r"'/ann'\''s'"),
-        ] {
-            assert_eq!(shell_quote(path), word);
-        }
-    }
-
-    #[test]
-    fn control_characters_in_names_are_escaped() {
-        assert_eq!(escape_controls("/a b/\u{fc}"), "/a b/\u{fc}");
-        assert_eq!(escape_controls("/a\n/b\t\u{1b}[2J\u{7f}\u{9b}"), r"/a\n/b\t\u{1b}[2J\u{7f}\u{9b}");
-    }
 }

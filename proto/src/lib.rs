@@ -24,6 +24,7 @@ pub mod random;
 pub mod retry;
 pub mod size;
 pub mod task;
+pub mod text;
 pub mod time;
 pub mod work;
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use gfs_chunkserver::ChunkserverConfig;
 use gfs_proto::size::PAYLOAD_BYTES_MAX;
+use gfs_proto::text::show_bytes;
 
 use super::{first_master_list, invitation, parse_listen_and_advertise, read_settings_file};
 use crate::args;
@@ -14,7 +15,7 @@ use crate::config::toml_file::{ProgramKind, SettingValue, SettingsFile};
 use crate::exit::usage_error;
 use crate::values::data_directories::Directories;
 use crate::values::local_path;
-use crate::values::units::{parse_bytes, parse_switch, show_bytes};
+use crate::values::units::{parse_bytes, parse_switch};
 
 pub(super) struct ChunkserverFile {
     data: Vec<PathBuf>,

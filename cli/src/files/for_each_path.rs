@@ -3,10 +3,10 @@
 use anyhow::Result;
 use futures::{StreamExt, stream};
 use gfs_client::fs::{Cause, Gfs};
+use gfs_proto::text::escape_controls;
 
 use crate::connection::reachability::is_leader_reachable;
 use crate::exit::{self, PartialFailure};
-use crate::output::escape_controls;
 
 /// Maximum number of requests that a command has under way at the masters.
 pub(crate) const REQUESTS_AT_A_TIME: usize = 16;

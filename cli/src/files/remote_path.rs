@@ -4,9 +4,9 @@ use std::ffi::OsStr;
 
 use anyhow::Result;
 use gfs_client::fs::Gfs;
+use gfs_proto::text::shell_quote;
 
 use crate::exit::usage_error;
-use crate::output::shell_quote;
 
 /// Removes repeated slashes, and slashes at the end, from a path.
 pub(crate) fn normalize_path(path: &str) -> String {

@@ -133,18 +133,6 @@ fn multiply_decimal(number: &str, factor: u64) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(u64::try_from(part).ok()?)
 }
 
-/// Formats a size: `1.5 GiB`.
-pub(crate) fn show_bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if value < 1024.0 {
-            return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
-        }
-        value /= 1024.0;
-    }
-    format!("{value:.1} TiB")
-}
-
 /// Formats a time in the largest unit that it is a multiple of: `3d`, `36h`.
 pub(crate) fn show_duration(time: Duration) -> String {
     let ms = time.as_millis();
@@ -167,14 +155,6 @@ pub(crate) fn show_bytes_short(bytes: u64) -> String {
         return format!("{}{letter}", bytes.div_ceil(scale));
     }
     format!("{}.{}{letter}", tenths / 10, tenths % 10)
-}
-
-/// A time in minutes, or in seconds if it is short.
-pub(crate) fn show_rough_duration(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds => format!("{} min", seconds / 60),
-    }
 }
 
 #[cfg(test)]
@@ -268,8 +248,6 @@ mod tests {
 
     #[test]
     fn sizes_are_formatted() {
-        assert_eq!(show_bytes(1023), "1023 B");
-        assert_eq!(show_bytes(3 << 29), "1.5 GiB");
         for (bytes, text) in [
             (0, "0"),
             (1023, "1023"),

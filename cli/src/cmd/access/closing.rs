@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use gfs_client::ClusterStatusReply;
 use gfs_client::fs::{AccessChange, AccessMode, AccessStatus};
 use gfs_proto::id::{MasterId, ServerId, shorten_server_id};
+use gfs_proto::text::{escape_controls, show_rough_duration};
 use serde_json::{Value, json};
 
 use crate::args::{Access, AccessPrepare, Plain, TopSettings, Transport};
@@ -17,10 +18,9 @@ use crate::config::CommandSettings;
 use crate::connection::master_certificate;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
-use crate::output::{escape_controls, print_value};
+use crate::output::print_value;
 use crate::process::secret_input;
 use crate::values::local_path;
-use crate::values::units::show_rough_duration;
 
 /// Characters per line of PEM (RFC 7468).
 const PEM_LINE: usize = 64;

@@ -6,13 +6,14 @@ use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::Error;
 use gfs_gateway::keys::{self, Grant, Key};
+use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
 use crate::args::{self, KeyCreate, KeyList, KeyRemove, TopSettings};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
 use crate::files::remote_path::normalize_path;
-use crate::output::{escape_controls, print_line};
+use crate::output::print_line;
 
 pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     match args {

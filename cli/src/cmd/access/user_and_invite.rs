@@ -4,12 +4,12 @@ use std::ffi::CString;
 
 use anyhow::Result;
 use gfs_client::fs::{Gfs, User, UserKind};
+use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
-use crate::output::escape_controls;
 
 pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
     match args {

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use gfs_client::fs::{At, Attributes, Changes, Usage};
+use gfs_proto::text::{escape_controls, show_bytes};
 use serde_json::{Value, json};
 
 use crate::args::Set;
@@ -11,9 +12,8 @@ use crate::connection::session::Session;
 use crate::exit::usage_error;
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
-use crate::output::escape_controls;
 use crate::values::entry_setting::Setting;
-use crate::values::units::{show_bytes, show_duration};
+use crate::values::units::show_duration;
 
 pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     let fs = &session.fs;

@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use gfs_client::fs::AccessMode;
 use gfs_master::raft;
 use gfs_proto::retry::Backoff;
+use gfs_proto::text::{shell_quote, show_bytes};
 use gfs_proto::{Environment, Error, Retry};
 use serde_json::json;
 use tokio::io::{AsyncSeekExt, AsyncWrite, AsyncWriteExt};
@@ -17,10 +18,9 @@ use crate::cmd::backup::key_files::{PUBLIC_KEYS_FILE, find_public_keys, read_pri
 use crate::connection::session::Session;
 use crate::exit::{Interrupted, usage_error};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
-use crate::output::{print_json, print_line, shell_quote};
+use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::values::date::show_date_from_ms;
-use crate::values::units::show_bytes;
 use crate::values::{address, local_path};
 
 /// So much of a backup shows whether it is encrypted.

@@ -6,6 +6,7 @@ use anyhow::Result;
 use gfs_client::fs::Error;
 use gfs_client::{AffectedFile, Drain, ListedServer, StopCheck};
 use gfs_proto::id::ServerId;
+use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
 
 use crate::args::{
@@ -15,8 +16,7 @@ use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::df;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
-use crate::output::{escape_controls, print_line};
-use crate::values::units::{show_bytes, show_rough_duration};
+use crate::output::print_line;
 
 /// How often the progress of a drain is looked up.
 const POLL_PERIOD: Duration = Duration::from_secs(1);

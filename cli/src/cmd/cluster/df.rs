@@ -2,13 +2,13 @@
 
 use anyhow::Result;
 use gfs_client::{Disk, ServerStatus};
+use gfs_proto::text::{escape_controls, show_bytes};
 use serde_json::{Value, json};
 
 use crate::args::Df;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::connection::session::Session;
-use crate::output::{escape_controls, print_line};
-use crate::values::units::show_bytes;
+use crate::output::print_line;
 
 pub(crate) async fn run(session: &Session, _: &Df) -> Result<()> {
     let details = session.fs.admin().cluster_details().await?;

@@ -6,6 +6,7 @@ use gfs_client::{ClusterDetails, MasterMember, MasterStatus};
 use gfs_master::raft::{self, StoppedMaster};
 use gfs_proto::Environment;
 use gfs_proto::id::{MasterId, MasterName};
+use gfs_proto::text::show_bytes;
 use serde_json::{Value, json};
 
 use crate::args::{
@@ -22,7 +23,6 @@ use crate::exit::{self, ErrorWithAdvice, failed_with};
 use crate::output::{print_json, print_line};
 use crate::values::date::show_date_from_ms;
 use crate::values::local_path;
-use crate::values::units::show_bytes;
 
 pub(crate) async fn run(top: &TopSettings, command: MasterCommand) -> Result<()> {
     match command {

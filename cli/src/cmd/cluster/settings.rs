@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use gfs_proto::text::{show_bytes, show_rough_duration};
 use serde_json::json;
 
 use crate::args::ClusterSet;
 use crate::connection::session::Session;
-use crate::values::units::{show_bytes, show_rough_duration};
 
 pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Result<()> {
     if let Some(replicas) = args.min_replicas {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use gfs_client::{ClusterDetails, ClusterStatusReply};
 use gfs_proto::id::{MasterId, ServerId};
+use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
 
 use crate::args::ClusterStatus;
@@ -13,8 +14,6 @@ use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
 use crate::cmd::cluster::{chunkservers, df};
 use crate::connection::session::Session;
-use crate::output::escape_controls;
-use crate::values::units::{show_bytes, show_rough_duration};
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
 /// clocks.

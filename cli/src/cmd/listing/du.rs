@@ -3,6 +3,7 @@
 use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{Kind, Usage};
+use gfs_proto::text::escape_controls;
 use serde_json::json;
 
 use crate::args::Du;
@@ -12,7 +13,6 @@ use crate::exit::failed_with;
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::full_path;
-use crate::output::escape_controls;
 use crate::values::units::show_bytes_short;
 
 pub(crate) async fn run(session: &Session, args: &Du) -> Result<()> {

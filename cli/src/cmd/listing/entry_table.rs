@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Kind};
+use gfs_proto::text::escape_controls;
 
-use crate::output::{escape_controls, print_line};
+use crate::output::print_line;
 use crate::values::date::show_date;
 use crate::values::mode::show_mode;
 use crate::values::owners::NameCache;

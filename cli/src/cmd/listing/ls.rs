@@ -7,6 +7,7 @@ use anyhow::Result;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{At, Attributes, Error, Gfs};
+use gfs_proto::text::escape_controls;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Ls;
@@ -18,7 +19,7 @@ use crate::files::entry_json::{EntryJson, fill_in_length};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, normalize_path};
-use crate::output::{escape_controls, print_line};
+use crate::output::print_line;
 
 /// Number of directories whose first entries are fetched in advance, while another directory is printed.
 const DIRECTORIES_AHEAD: usize = 16;

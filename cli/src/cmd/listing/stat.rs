@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use gfs_client::fs::{At, Attributes};
+use gfs_proto::text::{escape_controls, show_bytes};
 
 use crate::args::Stat;
 use crate::connection::reachability::servers_probe;
@@ -9,11 +10,9 @@ use crate::connection::session::Session;
 use crate::files::entry_json::{EntryJson, fill_in_length, kind_name, octal_mode};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
-use crate::output::escape_controls;
 use crate::values::date::show_date;
 use crate::values::mode::show_mode;
 use crate::values::owners::NameCache;
-use crate::values::units::show_bytes;
 
 fn as_text(path: &str, entry: &Attributes, names: &mut NameCache) -> String {
     let mut lines = vec![format!("{}: {}", escape_controls(path), kind_name(entry.kind).replace('-', " "))];

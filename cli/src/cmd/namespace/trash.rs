@@ -3,6 +3,7 @@
 use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{At, Cause, Error, File, Kind, Trashed};
+use gfs_proto::text::{escape_controls, shell_quote};
 use serde_json::{Value, json};
 
 use crate::args::{TrashEmpty, TrashList, Undelete};
@@ -12,7 +13,7 @@ use crate::files::entry_json::kind_name;
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::remote_path::normalize_path;
 use crate::files::umask::NewModes;
-use crate::output::{escape_controls, print_line, shell_quote};
+use crate::output::print_line;
 use crate::values::date::show_date_from_ms;
 
 /// Maximum number of files that one command restores below a directory. Their paths are kept in memory.

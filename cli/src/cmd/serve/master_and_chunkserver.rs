@@ -7,11 +7,12 @@ use std::path::Path;
 use anyhow::Result;
 use gfs_proto::Environment;
 use gfs_proto::net::Listener;
+use gfs_proto::text::shell_quote;
 use rustix::fs::Access;
 use tokio_util::sync::CancellationToken;
 
 use crate::exit::usage_error;
-use crate::output::{print_json, print_line, shell_quote};
+use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::process::telemetry::publish_metrics;
 use crate::values::local_path;

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use anyhow::{Context, Result};
 use gfs_client::fs::{Cause, Error, File, Gfs};
 use gfs_client::record::HEAD_BYTES;
+use gfs_proto::text::shell_quote;
 use serde_json::json;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
@@ -13,7 +14,6 @@ use crate::connection::session::Session;
 use crate::exit::{self, error_with_advice, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::files::umask::{FILE_MODE, NewModes};
-use crate::output::shell_quote;
 
 pub(crate) async fn run(session: &Session, args: &Append) -> Result<()> {
     let file = append_input(session, args).await?;

@@ -16,6 +16,7 @@ use anyhow::{Context, Result, anyhow};
 use futures::TryStreamExt;
 use gfs_client::fs::{At, Attributes, Gfs};
 use gfs_client::is_unfinished;
+use gfs_proto::text::shell_quote;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,6 @@ use crate::exit::{self, IfFound, print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::{base_name, join_path, utf8_remote_path};
-use crate::output::shell_quote;
 use directory::create_directory_if_missing;
 use fetch::fetch_until_stopped;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use gfs_proto::text::{escape_controls, show_bytes};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -16,9 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::args::Transfer;
 use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, PartialFailure};
-use crate::output::{escape_controls, print_json};
+use crate::output::print_json;
 use crate::process::stop_signal::StopSignal;
-use crate::values::units::show_bytes;
 
 /// Maximum number of files that were found and wait for their transfer.
 const FOUND_MAX: usize = 1024;

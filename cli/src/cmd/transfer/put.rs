@@ -18,6 +18,7 @@ use anyhow::{Context, Result, anyhow};
 use futures::TryStreamExt;
 use gfs_client::fs::{Attributes, EntryId, Gfs};
 use gfs_proto::path::UNFINISHED_PREFIX;
+use gfs_proto::text::escape_controls;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +35,6 @@ use crate::connection::session::Session;
 use crate::exit::{self, IfFound, failed_with, print_to_stderr, usage_error};
 use crate::files::remote_path::{join_path, normalize_path, not_a_directory_error, utf8_remote_path};
 use crate::files::umask::{FILE_MODE, NewModes};
-use crate::output::escape_controls;
 use directory::{create_directory_if_missing, plan_owner_rights, set_owner_rights};
 use store::{store_job, store_stdin};
 

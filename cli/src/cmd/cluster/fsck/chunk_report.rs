@@ -3,10 +3,10 @@
 use gfs_client::{CheckedChunk, CheckedReplica, ChunkHealth, ReplicaState};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::pb::InspectReplicaReply;
+use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
 use super::repair_capacity::{ServersByRoom, Shortage};
-use crate::output::escape_controls;
 
 pub(super) struct ChunkPosition<'a> {
     pub(super) path: &'a str,

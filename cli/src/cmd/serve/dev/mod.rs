@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use gfs_proto::pb;
+use gfs_proto::text::shell_quote;
 use serde::{Deserialize, Serialize};
 
 use self::child_processes::{ServerExit, ServerProcesses};
@@ -20,7 +21,7 @@ use self::plan::{ClusterPlan, Role, Server};
 use self::s3::RunningGateway;
 use crate::args;
 use crate::cmd::serve::master_and_chunkserver::create_data_directory;
-use crate::output::{print_json, print_line, shell_quote};
+use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::values::local_path;
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_mount::{MEMORY_BYTES_MIN, MountOptions};
+use gfs_proto::text::show_bytes;
 
 use crate::args;
 use crate::exit::usage_error;
 use crate::files::remote_path::{normalize_path, utf8_remote_path};
-use crate::values::units::{parse_bytes, parse_duration, show_bytes};
+use crate::values::units::{parse_bytes, parse_duration};
 
 /// Options that are accepted but have no effect: they are meant for other programs that read /etc/fstab, or
 /// are always on in gfs.
