@@ -1,5 +1,18 @@
 //! Compiles the .proto files with protox, so that no `protoc` is needed.
 
+/// Messages that the SDK returns as they are. Programs can't build or match them whole, so they can get new fields.
+const SHOWN_TO_PROGRAMS: &[&str] = &[
+    "ClusterOverview",
+    "Finding",
+    "FindingChange",
+    "MasterOverview",
+    "ChunkserverOverview",
+    "DoorOverview",
+    "BackgroundTask",
+    "TrafficPoint",
+    "TrafficCurve",
+];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "proto/common.proto",
@@ -13,6 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/raft.proto",
         "proto/policy.proto",
         "proto/access.proto",
+        "proto/insight.proto",
     ];
     for file in files {
         println!("cargo::rerun-if-changed={file}");
@@ -23,7 +37,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         services.flat_map(|service| service.method.iter().map(|method| (service.name(), method.name())));
     let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("methods.rs");
     std::fs::write(path, method_enum(&methods.collect::<Vec<_>>()))?;
-    tonic_prost_build::configure().bytes(".").skip_debug([".gfs.v1.Pass"]).compile_fds(descriptors)?;
+    let mut builder = tonic_prost_build::configure().bytes(".").skip_debug([".gfs.v1.Pass"]);
+    for message in SHOWN_TO_PROGRAMS {
+        builder = builder.message_attribute(format!(".gfs.v1.{message}"), "#[non_exhaustive]");
+    }
+    builder.compile_fds(descriptors)?;
     Ok(())
 }
 

@@ -18,6 +18,7 @@ mod method;
 pub mod monitor;
 pub mod net;
 pub mod outcome;
+pub mod overview;
 pub mod path;
 pub mod pattern;
 pub mod random;

@@ -259,7 +259,9 @@ impl Disk {
 }
 
 /// Converts the answer of a call that older masters don't know. Their refusal becomes `None`.
-fn none_if_unimplemented<T>(answer: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
+pub(super) fn none_if_unimplemented<T>(
+    answer: Result<Response<T>, Status>,
+) -> Result<Response<Option<T>>, Status> {
     match answer {
         Ok(reply) => Ok(Response::new(Some(reply.into_inner()))),
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),

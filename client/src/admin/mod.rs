@@ -9,3 +9,4 @@ pub(crate) mod cluster_status;
 pub(crate) mod compare_replicas;
 pub(crate) mod masters_and_backup;
 pub(crate) mod orphans;
+pub(crate) mod overview;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use gfs_proto::Error as Cause;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, ServerId};
 use gfs_proto::outcome::mark_in_doubt;
+use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::pb::{
     CheckChunksReply, CheckedChunk, ClusterStatusReply, LeaderReply, MasterMember, ServerStatus,
     SurveyCursor, SurveyReply,
@@ -18,6 +19,7 @@ use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
 use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
 use crate::admin::masters_and_backup::Backup;
 use crate::admin::orphans::Orphan;
+use crate::admin::overview::Span;
 use crate::state::core::Core;
 use crate::values::entry::{Chunk, Server};
 
@@ -85,6 +87,15 @@ impl Admin {
     calls! { run_read:
         /// The leader and all masters, from the first master that knows a leader.
         leader() -> LeaderReply, fails "`Unavailable` at once if no master knows a leader.";
+        /// What is wrong with the cluster and what to do about it, with its servers, space and traffic. If no leader answers
+        /// within a few seconds, that is the only finding. All tokens may call this, and the next two.
+        overview() -> ClusterOverview, fails "`PermissionDenied` without a valid token.";
+        /// The bytes and calls of clients over the last hour or day.
+        traffic(span: Span) -> TrafficCurve, fails "`Unsupported`.";
+        /// When findings began and ended within the last `age`, the oldest first.
+        finding_changes(age: Duration) -> Vec<FindingChange>, fails "`Unsupported`.";
+        /// The paths of the directories whose quotas have refused a change lately, and still would.
+        full_quotas() -> Vec<String>, fails "`Unsupported`.";
         /// The state of the cluster as the leader sees it.
         cluster_status() -> ClusterStatusReply, fails "`Unavailable`.";
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the

@@ -73,6 +73,7 @@ pub use version::Version;
 pub use crate::admin::access::{
     AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
 };
+pub use crate::admin::overview::Span;
 pub use crate::file::directory_usage::Usage;
 pub use crate::file::unpadded_append::Appending;
 pub use crate::namespace::search::{Found, Search};
@@ -85,6 +86,10 @@ pub use crate::values::client_options::Durability;
 pub use gfs_proto::Error as Cause;
 pub use gfs_proto::access::{Invitation, Token};
 pub use gfs_proto::id::EntryId;
+pub use gfs_proto::overview::{
+    BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
+    MasterOverview, TrafficCurve, TrafficPoint,
+};
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.
 #[derive(Clone, Debug)]

@@ -82,6 +82,7 @@ fn audited(method: Method) -> Audited {
         | ServersList
         | ServersCheckStop
         | ServersSurvey
+        | InsightFullQuotas
         | AccessStatus
         | AccessListUsers
         | PeerStateHash => Audited::AsLookup,
@@ -110,6 +111,10 @@ fn audited(method: Method) -> Audited {
         | RaftInstallSnapshot
         | PeerReadIndex
         | PeerIntroduce
+        | InsightOverview
+        | InsightTraffic
+        | InsightFindingChanges
+        | InsightExchange
         | RegistryReport
         | RegistryHeartbeat
         | RegistryExpiredClients

@@ -34,6 +34,9 @@ impl Method {
             Self::MasterClusterStatus
             | Self::MasterClusterDetails
             | Self::MasterDiskFree
+            | Self::InsightOverview
+            | Self::InsightTraffic
+            | Self::InsightFindingChanges
             | Self::ServersList => Allowed::Tokens,
             Self::MasterOpenSession
             | Self::MasterRenewSession
@@ -93,6 +96,7 @@ impl Method {
             | Self::ServersSetRepairRate
             | Self::ServersCheckStop
             | Self::ServersSurvey
+            | Self::InsightFullQuotas
             | Self::PeerStateHash
             | Self::AccessPrepare => Allowed::Admins,
             Self::MastersBackup
@@ -113,6 +117,7 @@ impl Method {
             | Self::PeerJoin
             | Self::PeerReadIndex
             | Self::PeerIntroduce
+            | Self::InsightExchange
             | Self::AccessReport
             | Self::AccessFindProof
             | Self::ChunkserverStoreVersion

@@ -15,6 +15,7 @@ use crate::pb::access_client::AccessClient;
 use crate::pb::claims_client::ClaimsClient;
 use crate::pb::drafts_client::DraftsClient;
 use crate::pb::files_client::FilesClient;
+use crate::pb::insight_client::InsightClient;
 use crate::pb::master_client::MasterClient;
 use crate::pb::masters_client::MastersClient;
 use crate::pb::servers_client::ServersClient;
@@ -83,6 +84,10 @@ impl Master {
     }
     pub fn servers(self) -> Servers {
         ServersClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+    pub fn insight(self) -> InsightClient<InterceptedService<Channel, ExpectedCluster>> {
+        InsightClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
     pub fn masters(self) -> Masters {

@@ -1,0 +1,94 @@
+//! The overview of a cluster: its findings, their history, and its traffic.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use gfs_proto::leader::Master;
+use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Light, TrafficCurve};
+use gfs_proto::{Error, Result, Retry, pb};
+
+use crate::admin::cluster_status::none_if_unimplemented;
+use crate::state::core::Core;
+
+/// If no leader answers for this long, the overview says so. An election takes far less.
+const LEADER_PATIENCE: Duration = Duration::from_secs(4);
+
+/// The time that a curve of traffic covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Span {
+    /// The last hour, with a point for every ten seconds.
+    Hour,
+    /// The last day, with a point for every five minutes.
+    Day,
+}
+
+impl Core {
+    #[gfs_proto::boxed]
+    pub(crate) async fn overview(&self) -> Result<ClusterOverview> {
+        let why = match self.ask_for_overview().await {
+            Err(Error::DeadlineExceeded { last, .. }) => last,
+            Err(error) if error.retry() != Retry::Never => error.to_string(),
+            answer => return answer,
+        };
+        Ok(ClusterOverview::without_leader(self.cluster.to_string(), &why, self.environment.clock.wall()))
+    }
+
+    async fn ask_for_overview(&self) -> Result<ClusterOverview> {
+        let patience = self.patience().min(LEADER_PATIENCE);
+        let ask = |master: Master| async move {
+            none_if_unimplemented(master.insight().overview(pb::OverviewRequest {}).await)
+        };
+        if let Some(overview) = self.ask_leader(patience, ask).await? {
+            return Ok(overview);
+        }
+        let ask = |mut master: Master| async move {
+            master.cluster_details(pb::ClusterDetailsRequest {}).map(none_if_unimplemented).await
+        };
+        let details = match self.ask_leader(patience, ask).await? {
+            Some(details) => details,
+            None => {
+                pb::ClusterDetailsReply { status: Some(self.cluster_status().await?), ..Default::default() }
+            }
+        };
+        Ok(overview_of_older_leader(&details, self.environment.clock.wall()))
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn traffic(&self, span: Span) -> Result<TrafficCurve> {
+        let request = pb::TrafficRequest { day: span == Span::Day };
+        self.ask_upgraded_leader(|master: Master| async move { master.insight().traffic(request).await })
+            .await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn finding_changes(&self, age: Duration) -> Result<Vec<FindingChange>> {
+        let request =
+            pb::FindingChangesRequest { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) };
+        let ask = |master: Master| async move { master.insight().finding_changes(request).await };
+        Ok(self.ask_upgraded_leader(ask).await?.changes)
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn full_quotas(&self) -> Result<Vec<String>> {
+        let ask =
+            |master: Master| async move { master.insight().full_quotas(pb::FullQuotasRequest {}).await };
+        Ok(self.ask_upgraded_leader(ask).await?.directories)
+    }
+}
+
+/// An older leader makes no findings, so nothing is green.
+fn overview_of_older_leader(
+    details: &pb::ClusterDetailsReply,
+    now: gfs_proto::time::UnixMs,
+) -> ClusterOverview {
+    let mut overview = ClusterOverview::from_details(details, now);
+    let text = "The leader runs an older release, which does not look for faults.";
+    let mut finding = Finding::new(Light::Unmeasured, Color::Grey, text)
+        .advise("Upgrade the masters. Until then, check the files with:", "gfs fsck");
+    finding.since_ms = now.raw();
+    overview.findings.push(finding);
+    overview.masters.iter_mut().for_each(|master| master.set_color(Color::Grey));
+    overview.chunkservers.iter_mut().for_each(|server| server.set_color(Color::Grey));
+    overview
+}

@@ -1,0 +1,89 @@
+//! The kinds of findings. docs/run/monitoring.md explains each of them.
+
+/// Defines [`Light`] and the names of its variants.
+macro_rules! lights {
+    ($($(#[$doc:meta])* $light:ident = $name:literal,)*) => {
+        /// A kind of finding. Findings of one color are shown in this order.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        #[non_exhaustive]
+        pub enum Light {
+            $($(#[$doc])* $light,)*
+        }
+
+        impl Light {
+            /// All kinds that this release knows.
+            pub const ALL: &[Self] = &[$(Self::$light,)*];
+
+            /// The name in JSON and in metrics.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$light => $name,)*
+                }
+            }
+        }
+    };
+}
+
+lights! {
+    /// No master leads, or none can be reached.
+    NoLeader = "no_leader",
+    /// The masters' states differ, or break an invariant. Nothing is deleted meanwhile.
+    StatesDiffer = "states_differ",
+    /// No replica of some chunks is left.
+    ChunksLost = "chunks_lost",
+    /// An operator has to choose among the replicas of some chunks.
+    ChunksUndecided = "chunks_undecided",
+    /// All replicas of some chunks are on silent chunkservers.
+    ChunksUnreadable = "chunks_unreadable",
+    /// The disk of a master is nearly full.
+    MasterFull = "master_full",
+    /// A master or shadow does not answer the leader.
+    MasterSilent = "master_silent",
+    /// Too few chunkservers run for the replicas of a new file.
+    TooFewChunkservers = "too_few_chunkservers",
+    /// A chunkserver, or several of one rack, send no heartbeats.
+    ChunkserverSilent = "chunkserver_silent",
+    /// A disk of a chunkserver has failed.
+    DiskFailed = "disk_failed",
+    /// The chunkservers have little space left.
+    ChunkserversFull = "chunkservers_full",
+    /// The leader can't reach a chunkserver at the address that it advertises.
+    ChunkserverUnreachable = "chunkserver_unreachable",
+    /// A chunkserver is far slower than its peers.
+    ChunkserverSlow = "chunkserver_slow",
+    /// Some chunks have too few replicas.
+    ChunksBelowGoal = "chunks_below_goal",
+    /// Some chunks are in too few racks.
+    ChunksMisplaced = "chunks_misplaced",
+    /// No chunkserver can take the replicas of one that is being drained.
+    DrainStuck = "drain_stuck",
+    /// A master does not keep up with the leader.
+    MasterBehind = "master_behind",
+    /// The clock of a master differs from those of the others.
+    WrongClock = "wrong_clock",
+    /// A background task of the leader has not succeeded for a while.
+    TaskFailing = "task_failing",
+    /// The last backup is too old.
+    OldBackup = "old_backup",
+    /// A chunkserver does not renew its certificate.
+    Certificate = "certificate",
+    /// A master can't write its audit log.
+    AuditLinesLost = "audit_lines_lost",
+    /// A quota refuses writes.
+    Quota = "quota",
+    /// Requests fail at a gateway.
+    GatewayErrors = "gateway_errors",
+    /// A mount could not save what programs had written.
+    MountLostWrites = "mount_lost_writes",
+    /// Some servers run an older release than others.
+    OlderRelease = "older_release",
+    /// Something was not measured, so it is unknown whether all is well.
+    Unmeasured = "unmeasured",
+}
+
+impl Light {
+    /// The kind with this name, if this release knows it.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|light| light.name() == name)
+    }
+}
