@@ -11,6 +11,8 @@ const SHOWN_TO_PROGRAMS: &[&str] = &[
     "BackgroundTask",
     "TrafficPoint",
     "TrafficCurve",
+    "TrailNote",
+    "TimeSpent",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -27,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/policy.proto",
         "proto/access.proto",
         "proto/insight.proto",
+        "proto/trails.proto",
     ];
     for file in files {
         println!("cargo::rerun-if-changed={file}");

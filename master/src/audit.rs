@@ -13,6 +13,7 @@ use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Caller};
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::time::{Clock, Moment, UnixMs};
+use gfs_proto::trail::{self, TrailId};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
@@ -79,6 +80,8 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
     index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trail: Option<TrailId>,
     /// How many lines of unauthenticated callers the rate limit dropped before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<u64>,
@@ -185,6 +188,7 @@ impl AuditLog {
             result,
             error: error.as_deref().map(|error| cut(error, limit)),
             index: notes.map(|notes| notes.index.load(Ordering::Relaxed)).filter(|index| *index > 0),
+            trail: notes.and_then(|notes| notes.trail).or_else(trail::current),
             skipped: Some(skipped).filter(|skipped| *skipped > 0),
         });
     }

@@ -21,7 +21,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::buffer::POOL;
 use crate::error::Error;
 use crate::id::{ChunkHandle, ChunkVersion};
+use crate::pb;
 use crate::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX, block_pieces};
+use crate::trail::TrailId;
 
 /// First four bytes of every frame.
 pub const MAGIC: [u8; 4] = *b"GFSD";
@@ -97,6 +99,23 @@ impl Kind {
         Self::Working,
         Self::Failed,
     ];
+
+    /// The name of a request in notes.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other frames are no requests")]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Push => "Push",
+            Self::Write => "Write",
+            Self::Append => "Append",
+            Self::Apply => "Apply",
+            Self::Read => "Read",
+            Self::Committed => "Committed",
+            Self::Fetch => "Fetch",
+            Self::Outcome => "Outcome",
+            Self::Draft => "Draft",
+            _ => "Frame",
+        }
+    }
 
     fn parse(raw: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == raw)
@@ -178,12 +197,35 @@ impl Frame {
         if self.head.kind == Kind::Failed { Err(Error::from_wire(&self.meta)) } else { Ok(self) }
     }
 
+    /// The trail of a request, if it has one.
+    pub fn trail(&self) -> Option<TrailId> {
+        TrailId::from_raw(pb::TrailMeta::decode(&self.meta[..]).ok()?.trail)
+    }
+    /// What the server says in this answer about its time.
+    pub fn served(&self) -> Option<pb::Served> {
+        pb::TrailMeta::decode(&self.meta[..]).ok()?.served
+    }
+    /// Adds that to an answer, unless it is an error, whose metadata is no protobuf message.
+    pub fn add_served(&mut self, served: pb::Served) {
+        if self.head.kind != Kind::Failed {
+            let added = pb::TrailMeta { served: Some(served), trail: 0 }.encode_to_vec();
+            self.meta = [&self.meta[..], &added].concat().into();
+        }
+    }
+
     /// Encodes everything before the payload.
     pub fn encode(&self) -> io::Result<Bytes> {
-        let meta_length = check_limit(self.meta.len(), META_BYTES_MAX, "bytes of metadata in a frame")?;
+        self.encode_with_trail(None)
+    }
+
+    /// Like [`Self::encode`], with a trail behind the metadata. Two protobuf messages in a row read as one.
+    pub fn encode_with_trail(&self, trail: Option<TrailId>) -> io::Result<Bytes> {
+        let trail = pb::TrailMeta { served: None, trail: trail.map_or(0, TrailId::raw) };
+        let meta_bytes = self.meta.len() + trail.encoded_len();
+        let meta_length = check_limit(meta_bytes, META_BYTES_MAX, "bytes of metadata in a frame")?;
         let crc_count = check_limit(self.crcs.len(), CRC_COUNT_MAX, "checksums in a frame")?;
         check_limit(self.head.payload_length() as usize, PAYLOAD_BYTES_MAX, "bytes of payload in a frame")?;
-        let mut bytes = BytesMut::with_capacity(HEAD_BYTES + self.meta.len() + 4 * self.crcs.len());
+        let mut bytes = BytesMut::with_capacity(HEAD_BYTES + meta_bytes + 4 * self.crcs.len());
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&[VERSION, self.head.kind as u8, 0, 0]);
         bytes.extend_from_slice(&self.head.request.to_le_bytes());
@@ -193,18 +235,16 @@ impl Frame {
             bytes.extend_from_slice(&field.to_le_bytes());
         }
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
+        bytes.extend_from_slice(&[0; 4]);
+        bytes.extend_from_slice(&self.meta);
+        trail.encode(&mut bytes).map_err(io::Error::other)?;
+        for crc in &self.crcs {
+            bytes.extend_from_slice(&crc.to_le_bytes());
+        }
         // The metadata's checksum also covers the payload checksums. Otherwise a flipped bit in them would
         // look like damage in the payload.
-        let mut crcs = BytesMut::with_capacity(4 * self.crcs.len());
-        for crc in &self.crcs {
-            crcs.extend_from_slice(&crc.to_le_bytes());
-        }
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&self.meta);
-        hasher.update(&crcs);
-        bytes.extend_from_slice(&hasher.finalize().to_le_bytes());
-        bytes.extend_from_slice(&self.meta);
-        bytes.extend_from_slice(&crcs);
+        let meta_crc = crc32fast::hash(&bytes[HEAD_BYTES..]);
+        bytes[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&meta_crc.to_le_bytes());
         Ok(bytes.freeze())
     }
 }
@@ -420,7 +460,6 @@ fn invalid_data(why: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pb;
     use proptest::prelude::*;
 
     fn sample(offset: u32, payload: &[u8]) -> Frame {
@@ -439,6 +478,16 @@ mod tests {
         let hex = gfs_fuzz::hex(&bytes);
         expect_test::expect!["4746534401030000090000000000000005000000000000000600000000000000ffff00000200000002000000020000000000000000000000675273956f05fd59200343beb7e8f9efbe71"].assert_eq(&hex);
         assert_eq!(bytes.len(), HEAD_BYTES + 2 + 8);
+    }
+
+    #[test]
+    fn trail_and_report_leave_the_metadata_readable() {
+        let trail = TrailId::from_raw(u64::MAX);
+        let wire = sample(0, b"").encode_with_trail(trail).unwrap();
+        let mut frame = run(read_frame(&mut &wire[..])).unwrap().unwrap();
+        frame.add_served(pb::Served { took_us: 7, ..Default::default() });
+        assert_eq!((frame.trail(), frame.served().unwrap().took_us), (trail, 7));
+        assert_eq!(frame.meta::<pb::WriteMeta>(), sample(0, b"").meta());
     }
 
     proptest! {

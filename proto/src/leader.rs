@@ -21,6 +21,7 @@ use crate::net::{self, Net};
 use crate::retry::Backoff;
 use crate::size::ADDRESS_BYTES_MAX;
 use crate::time::Moment;
+use crate::trail::{Callee, Notebook, TrailedChannel};
 use crate::{Environment, pb};
 
 pub use master::{
@@ -62,6 +63,7 @@ pub struct MasterChannel {
 
 /// Behind a lock, because every call may update these fields. The lock is never held across an await.
 struct KnownMasters {
+    notebook: Arc<Notebook>,
     expected_cluster: ExpectedCluster,
     /// All known masters by address. The masters given at the start come first; there is at least one.
     masters: Vec<(String, Master)>,
@@ -95,6 +97,7 @@ impl MasterChannel {
         }
         let expected_cluster = ExpectedCluster::default();
         let mut shared = KnownMasters {
+            notebook: Notebook::new(environment),
             expected_cluster: expected_cluster.clone(),
             masters: Vec::new(),
             initial_count: 0,
@@ -124,6 +127,11 @@ impl MasterChannel {
     /// [`Error::WrongCluster`] if another cluster was set before.
     pub fn bind_to_cluster(&self, cluster: ClusterId) -> Result<()> {
         self.expected_cluster.bind_to_cluster(cluster)
+    }
+
+    /// Where the operations that use this channel leave their notes.
+    pub fn notebook(&self) -> Arc<Notebook> {
+        self.shared.lock().notebook.clone()
     }
 
     /// The known masters: the leader first, then the last known members.
@@ -454,6 +462,8 @@ impl KnownMasters {
             self.make_room()?;
         }
         let channel = net::channel(net.clone(), address, REQUEST_TIMEOUT)?;
+        let channel =
+            TrailedChannel::new(channel, Callee::Master(address.into()), Some(self.notebook.clone()));
         self.masters.push((address.to_owned(), Master::for_cluster(channel, self.expected_cluster.clone())));
         Ok(())
     }

@@ -13,7 +13,7 @@ mod greeting;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use crate::frame::{Frame, Kind};
 use crate::id::{ClusterId, ServerId};
 use crate::size::BLOCK_BYTES;
 use crate::time::Moment;
+use crate::trail::{Callee, Notebook, OutgoingCall};
 use crate::{Environment, pb};
 
 pub use calls::{Mutation, Range, ReadOptions, ReadReply, Source};
@@ -89,6 +90,7 @@ struct Shared {
     identity: Mutex<Option<Identity>>,
     /// Every call finds or adds its peer here. The lock is never held across an await.
     peers: Mutex<BTreeMap<Route, Peers>>,
+    notebook: OnceLock<Arc<Notebook>>,
 }
 
 type Peers = BTreeMap<Peer, Arc<PeerLinks>>;
@@ -131,13 +133,26 @@ impl Links {
     /// Links without an identity; connections are opened by the first call.
     pub fn new(environment: &Environment) -> Self {
         let environment = environment.clone();
-        let shared = Shared { environment, identity: Mutex::default(), peers: Mutex::default() };
+        let shared = Shared {
+            environment,
+            identity: Mutex::default(),
+            peers: Mutex::default(),
+            notebook: OnceLock::new(),
+        };
         Self { shared: Arc::new(shared), passes: Passes::default() }
     }
 
     /// The same links, for calls about one chunk: each call carries the pass for its server, if there is one.
     pub fn showing(&self, passes: &Passes) -> Self {
         Self { shared: self.shared.clone(), passes: passes.clone() }
+    }
+
+    /// Sets where the operations that use these links leave their notes.
+    pub fn set_notebook(&self, notebook: Arc<Notebook>) {
+        self.shared.notebook.get_or_init(|| notebook);
+    }
+    pub fn notebook(&self) -> Option<&Arc<Notebook>> {
+        self.shared.notebook.get()
     }
 
     fn route_to(&self, peer: &Peer) -> Route {
@@ -163,8 +178,9 @@ impl Links {
     /// # Cancel safety
     /// The frame of a dropped call is sent either not at all or completely; its answer is discarded.
     pub async fn call(&self, peer: &Peer, frame: Frame, payload: Vec<Bytes>) -> Result<(Frame, Bytes)> {
+        let timed = self.begin_timing(peer, &frame);
         let (call, left) = self.enqueue_with_payload(peer, &frame, payload).await?;
-        call.wait_for_answer(left).await
+        end_timing(timed, call.wait_for_answer(left).await)
     }
 
     /// Like `call`, for clients with slow links: the call does not time out while the connection still
@@ -175,9 +191,14 @@ impl Links {
         frame: Frame,
         payload: Vec<Bytes>,
     ) -> Result<(Frame, Bytes)> {
+        let timed = self.begin_timing(peer, &frame);
         let (call, left) = self.enqueue_with_payload(peer, &frame, payload).await?;
         let call = if is_large(&frame) { call.allow_slow_link() } else { call };
-        call.wait_for_answer(left).await
+        end_timing(timed, call.wait_for_answer(left).await)
+    }
+
+    fn begin_timing(&self, peer: &Peer, frame: &Frame) -> Option<OutgoingCall> {
+        OutgoingCall::begin(self.notebook(), frame.head.kind.name(), &Callee::Chunkserver(peer.server))
     }
 
     async fn enqueue_with_payload(
@@ -203,7 +224,7 @@ impl Links {
         };
         let (call, left) = self.enqueue(peer, &frame, body).await?;
         let ends = ends.ok_or_else(|| Error::internal("a frame was sent without a body"))?;
-        Ok(Forward::new(call, ends, left))
+        Ok(Forward::new(call, ends, left, peer.server))
     }
 
     /// Puts a frame into the queue of a connection; returns the time that is left to wait for the answer.
@@ -320,6 +341,15 @@ impl LinkPool {
         links.retain(|link| !link.is_closed());
         (links.iter().min_by_key(|link| link.calls_in_flight()).cloned(), links.len())
     }
+}
+
+fn end_timing(timed: Option<OutgoingCall>, answer: Result<(Frame, Bytes)>) -> Result<(Frame, Bytes)> {
+    match (timed, &answer) {
+        (Some(timed), Ok((frame, _))) => timed.answered(|| frame.served()),
+        (None, _) | (_, Err(Error::Unavailable { .. })) => {}
+        (Some(timed), Err(_)) => timed.refused(),
+    }
+    answer
 }
 
 /// Whether a frame uses the connections for large frames. For a read, the length of the answer counts,

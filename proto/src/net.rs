@@ -19,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOw
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::credential::{Credential, Role};
+use crate::trail::{self, Place};
 
 /// How long connecting may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -297,6 +298,7 @@ async fn send_file_tcp(tcp: &TcpStream, file: BorrowedFd<'_>, offset: u64, lengt
         let piece = usize::try_from((end - at).min(1 << 20)).unwrap_or(1 << 20);
         let sent = tcp.try_io(tokio::io::Interest::WRITABLE, || {
             let mut from = at;
+            let _waiting = trail::waiting(Place::Disk);
             // `sendfile` may block on the disk, so move other tasks off this thread.
             blocking(|| rustix::fs::sendfile(tcp, file, Some(&mut from), piece)).map_err(io::Error::from)
         });
@@ -322,7 +324,9 @@ async fn send_file_copying(
     let end = offset + length;
     while at < end {
         let piece = usize::try_from((end - at).min(COPY_BYTES as u64)).unwrap_or(COPY_BYTES);
+        let waiting = trail::waiting(Place::Disk);
         let count = blocking(|| rustix::io::pread(file, &mut buffer[..piece], at))?;
+        drop(waiting);
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -3,12 +3,13 @@
 //!
 //! These facts can't be added to [`Error::DeadlineExceeded`]: new fields would break programs that match on it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::Either;
 use parking_lot::Mutex;
 
 use crate::error::Error;
+use crate::trail::{self, Timing, TrailId};
 
 tokio::task_local! {
     static WATCH: Watch;
@@ -16,7 +17,14 @@ tokio::task_local! {
 
 /// Collects these two facts for one call, including the tasks that the call spawns.
 #[derive(Clone, Debug, Default)]
-pub struct Watch(Arc<Mutex<Observed>>);
+pub struct Watch(Arc<Watched>);
+
+#[derive(Debug, Default)]
+struct Watched {
+    observed: Mutex<Observed>,
+    /// The call's own timing, if it is no part of a command or of a request to a gateway or mount.
+    timing: OnceLock<Timing>,
+}
 
 /// Locked briefly, never across `.await`.
 #[derive(Debug, Default)]
@@ -28,15 +36,22 @@ struct Observed {
 impl Watch {
     /// Runs a call under this watch. A nested call with its own watch reports only to that one.
     pub async fn observe<F: Future>(&self, call: F) -> F::Output {
-        WATCH.scope(self.clone(), call).await
+        let own = || self.0.timing.get_or_init(|| Timing::of_operation("SDK call")).clone();
+        let timing = trail::with_timing(Timing::clone).unwrap_or_else(own);
+        timing.scope(WATCH.scope(self.clone(), call)).await
+    }
+    /// Notes that the call has failed, and returns its trail. Whoever has begun a larger operation decides whether that fails.
+    pub fn fail(&self, error: &Error) -> Option<TrailId> {
+        let own = self.0.timing.get().inspect(|timing| timing.fail(error.into()));
+        trail::current().or_else(|| own?.trail())
     }
     /// Whether the call may have happened, at least in part, although it failed.
     pub fn in_doubt(&self) -> bool {
-        self.0.lock().in_doubt
+        self.0.observed.lock().in_doubt
     }
     /// The last error before the call gave up.
     pub fn last_error(&self) -> Option<Error> {
-        self.0.lock().last.clone()
+        self.0.observed.lock().last.clone()
     }
 }
 
@@ -52,7 +67,7 @@ pub fn record_last_error(error: &Error) {
 
 fn update_watch(change: impl FnOnce(&mut Observed)) {
     // Fails if the call is not watched.
-    WATCH.try_with(|watch| change(&mut watch.0.lock())).ok();
+    WATCH.try_with(|watch| change(&mut watch.0.observed.lock())).ok();
 }
 
 /// Runs a step that changes nothing visible to the caller, such as writing a temporary file. A [`mark_in_doubt`] during
@@ -64,8 +79,9 @@ pub async fn ignore_doubt<F: Future>(step: F) -> F::Output {
     output
 }
 
-/// Makes a task that will be spawned report to the watch of the current call.
+/// Makes a task that will be spawned report to the watch of the current call, and keep its trail.
 pub fn inherit_watch<F: Future>(task: F) -> impl Future<Output = F::Output> {
+    let task = trail::inherit(task);
     match WATCH.try_with(Watch::clone) {
         Ok(watch) => Either::Left(WATCH.scope(watch, task)),
         Err(_) => Either::Right(task),

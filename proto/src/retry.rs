@@ -6,6 +6,7 @@ use crate::Environment;
 use crate::error::{Error, RETRY_PAUSE_MIN, Result};
 use crate::outcome;
 use crate::time::Moment;
+use crate::trail::{self, Place};
 
 /// Longest pause between two attempts. It is short, so that a new leader is found soon after its election
 /// (promise P10).
@@ -66,6 +67,7 @@ impl Backoff {
         if pause >= self.remaining() {
             return Err(self.deadline_error(last));
         }
+        let _waiting = trail::waiting(Place::Retries);
         tokio::time::sleep(pause).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
         Ok(())

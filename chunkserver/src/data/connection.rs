@@ -17,6 +17,7 @@ use gfs_proto::link::{GREETING_TIMEOUT, IDLE_CLOSE, Links};
 use gfs_proto::net::{Connection, ReadHalf};
 use gfs_proto::random::Random;
 use gfs_proto::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
+use gfs_proto::trail::{self, Backlog, Place, Timing};
 use gfs_proto::{Environment, Error, Result, fault, pb};
 use tokio::io::BufReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -190,6 +191,7 @@ impl<H: Handler> DataPlane<H> {
         mut guard: Guard<'_, H>,
     ) -> io::Result<()> {
         let mut reader = BufReader::with_capacity(READ_AHEAD_BYTES, reader);
+        let mut backlog = Backlog::default();
         loop {
             peer.signs.receiving.store(false, Ordering::Relaxed);
             let slot = peer.signs.requests.clone().acquire_owned().await.map_err(io::Error::other)?;
@@ -208,41 +210,62 @@ impl<H: Handler> DataPlane<H> {
             if peer.signs.peer_wants_signs && frame.head.kind != Kind::Push {
                 frame.head.deadline_ms = frame.head.deadline_ms.max(PATIENCE_MS);
             }
-            match frame.head.kind {
-                Kind::Push => self.receive_and_forward_push(frame, &mut reader, peer, slot).await?,
-                Kind::Write | Kind::Append | Kind::Apply | Kind::Draft => {
-                    self.receive_and_start_mutation(frame, &mut reader, peer, slot).await?;
-                }
-                Kind::Read | Kind::Fetch | Kind::Committed | Kind::Outcome => {
-                    push::read_and_discard_payload(
-                        &mut StallTimeoutReader::new(&mut reader),
-                        frame.head.payload_length(),
-                    )
-                    .await?;
-                    peer.signs.begin_request(&frame.head, slot, None);
-                    let data = self.clone();
-                    let peer = peer.clone();
-                    tokio::spawn(async move {
-                        let answer = data.answer_query(&frame, &peer).await;
-                        peer.end_request_and_answer(frame.head.request, answer).await;
-                    });
-                }
-                Kind::Hello
-                | Kind::Done
-                | Kind::Wrote
-                | Kind::Applied
-                | Kind::Data
-                | Kind::CommittedIs
-                | Kind::OutcomeIs
-                | Kind::Working
-                | Kind::Failed => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        "an answer came where a request was expected",
-                    ));
-                }
+            let timing = self.begin_timing(&frame).inspect(|timing| backlog.hand_to(timing));
+            trail::scope(timing.clone(), self.start_request(frame, &mut reader, peer, slot)).await?;
+            timing.inspect(|timing| backlog.learn_from(timing));
+        }
+    }
+
+    /// `None` for a request without a trail, which gets no note.
+    fn begin_timing(&self, frame: &Frame) -> Option<Timing> {
+        let timing = Timing::of_call(self.links.notebook()?, Some(frame.trail()?), frame.head.kind.name());
+        timing.set_chunk(frame.head.handle, frame.head.length);
+        Some(timing)
+    }
+
+    /// Reads the rest of a request, and leaves it to a task that answers it.
+    async fn start_request(
+        self: &Arc<Self>,
+        frame: Frame,
+        reader: &mut BufReader<ReadHalf>,
+        peer: &Arc<PeerState>,
+        slot: OwnedSemaphorePermit,
+    ) -> io::Result<()> {
+        match frame.head.kind {
+            Kind::Push => self.receive_and_forward_push(frame, reader, peer, slot).await?,
+            Kind::Write | Kind::Append | Kind::Apply | Kind::Draft => {
+                self.receive_and_start_mutation(frame, reader, peer, slot).await?;
+            }
+            Kind::Read | Kind::Fetch | Kind::Committed | Kind::Outcome => {
+                push::read_and_discard_payload(
+                    &mut StallTimeoutReader::new(reader),
+                    frame.head.payload_length(),
+                )
+                .await?;
+                peer.signs.begin_request(&frame.head, slot, None);
+                let data = self.clone();
+                let peer = peer.clone();
+                tokio::spawn(trail::inherit(async move {
+                    let answer = data.answer_query(&frame, &peer).await;
+                    peer.end_request_and_answer(frame.head.request, answer).await;
+                }));
+            }
+            Kind::Hello
+            | Kind::Done
+            | Kind::Wrote
+            | Kind::Applied
+            | Kind::Data
+            | Kind::CommittedIs
+            | Kind::OutcomeIs
+            | Kind::Working
+            | Kind::Failed => {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "an answer came where a request was expected",
+                ));
             }
         }
+        Ok(())
     }
 
     /// Answers a read, or a question about a chunk's state.
@@ -301,6 +324,7 @@ impl<H: Handler> DataPlane<H> {
             let all = if peer.is_member { &self.member_answers } else { &self.client_answers };
             Ok([own, reserve_memory(all, bytes).await?])
         };
+        let _waiting = trail::waiting(Place::Queue);
         let in_time = tokio::time::timeout(patience, room).await;
         in_time.unwrap_or_else(|_| Err(Error::Busy { what: "the memory for answers".into() }))
     }
@@ -315,7 +339,11 @@ impl<H: Handler> DataPlane<H> {
     ) -> io::Result<()> {
         let request = frame.head.request;
         let budget = if peer.is_member { &self.member_payloads } else { &self.client_payloads };
+        let waiting = (budget.available_permits() * PAGE_BYTES < frame.head.length as usize)
+            .then(|| trail::waiting(Place::Queue));
         let room = reserve_memory(budget, frame.head.length as usize).await.map_err(io::Error::other)?;
+        drop(waiting);
+        let receiving = (reader.buffer().len() < frame.head.length as usize).then(trail::receiving);
         let payload =
             match frame::read_and_verify_payload(&mut StallTimeoutReader::new(reader), &frame).await? {
                 Ok(payload) => payload,
@@ -325,6 +353,7 @@ impl<H: Handler> DataPlane<H> {
                     return Ok(());
                 }
             };
+        drop(receiving);
         let in_order = frame.head.kind == Kind::Apply;
         peer.signs.begin_request(&frame.head, slot, Some(room));
         let data = self.clone();
@@ -343,7 +372,7 @@ impl<H: Handler> DataPlane<H> {
                 return Ok(());
             }
         }
-        tokio::spawn(work);
+        tokio::spawn(trail::inherit(work));
         Ok(())
     }
 
@@ -425,6 +454,7 @@ impl<H: Handler> DataPlane<H> {
         };
         let accepted = async {
             let push = Push::parse(&frame)?;
+            let _waiting = trail::waiting(Place::Queue);
             // The data stays unread in the socket until the push is admitted. If that takes longer than `wait`,
             // the push is received anyway.
             let place = match tokio::time::timeout(wait, self.admission.admit(length, peer.is_member)).await {
@@ -436,6 +466,7 @@ impl<H: Handler> DataPlane<H> {
         let reader = &mut StallTimeoutReader::new(reader);
         let received = match accepted.await {
             Ok((push, place, reservation)) => {
+                let _receiving = trail::receiving();
                 let received = push.receive(&self.links, reservation, reader).await?;
                 place.into_iter().for_each(PushPermit::finish);
                 received
@@ -454,13 +485,13 @@ impl<H: Handler> DataPlane<H> {
         };
         let data = self.clone();
         let peer = peer.clone();
-        tokio::spawn(async move {
+        tokio::spawn(trail::inherit(async move {
             let answer = match received.await_chain_and_buffer(&data.links).await {
                 Ok(()) => Answer::new(Kind::Done, request, &()),
                 Err(error) => Answer::failed(request, &error),
             };
             peer.queue_answer(answer.with_permits([slot])).await;
-        });
+        }));
         Ok(())
     }
 }
@@ -493,7 +524,8 @@ impl PeerState {
     }
 
     /// Queues an answer for the writer; dropped if the connection has closed.
-    async fn queue_answer(&self, answer: Answer) {
+    async fn queue_answer(&self, mut answer: Answer) {
+        trail::with_timing(|timing| answer.end_timing(timing));
         self.answers.send(answer).await.ok();
     }
 }

@@ -11,6 +11,7 @@ use gfs_proto::frame::{Frame, Head, Kind};
 use gfs_proto::id::ChunkHandle;
 use gfs_proto::net::{WriteHalf, blocking};
 use gfs_proto::size::block_pieces;
+use gfs_proto::trail::{self, Timing};
 use gfs_proto::{Error, pb};
 use rustix::fs::Advice;
 use tokio::io::AsyncWriteExt;
@@ -42,14 +43,22 @@ pub(super) struct Answer {
     frame: Frame,
     parts: Vec<ReadPart>,
     permits: Vec<OwnedSemaphorePermit>,
+    /// Times the sending of a file. That waits for the disk after the head of the answer has left.
+    sending: Option<Timing>,
 }
 
 impl Answer {
     pub(super) fn new(kind: Kind, request: u64, meta: &impl prost::Message) -> Self {
-        Self { frame: Frame::new(Head::new(kind, request), meta), parts: Vec::new(), permits: Vec::new() }
+        Self {
+            frame: Frame::new(Head::new(kind, request), meta),
+            parts: Vec::new(),
+            permits: Vec::new(),
+            sending: None,
+        }
     }
     pub(super) fn failed(request: u64, error: &Error) -> Self {
-        Self { frame: Frame::failed(request, error), parts: Vec::new(), permits: Vec::new() }
+        trail::fail(error.into());
+        Self { frame: Frame::failed(request, error), parts: Vec::new(), permits: Vec::new(), sending: None }
     }
     pub(super) fn for_read(request: u64, read: &ReadRequest, plan: ReadPlan) -> Self {
         let length = plan.length();
@@ -64,7 +73,14 @@ impl Answer {
         let mut frame = Frame::new(head, &meta);
         frame.crcs = plan.parts.iter().flat_map(ReadPart::crcs).copied().collect();
         debug_assert_eq!(frame.crcs.len(), block_pieces(read.offset, length).count());
-        Self { frame, parts: plan.parts, permits: Vec::new() }
+        Self { frame, parts: plan.parts, permits: Vec::new(), sending: None }
+    }
+    /// Ends the timing of the request, and tells the peer where the time went.
+    pub(super) fn end_timing(&mut self, timing: &Timing) {
+        if self.parts.iter().any(|part| matches!(part, ReadPart::File(_))) {
+            self.sending = Some(timing.sequel(trail::SENDING));
+        }
+        timing.end().into_iter().for_each(|served| self.frame.add_served(served));
     }
     pub(super) fn with_permits(mut self, permits: impl IntoIterator<Item = OwnedSemaphorePermit>) -> Self {
         self.permits.extend(permits);
@@ -138,14 +154,14 @@ struct ReadAheadPosition {
 
 impl AnswerWriter {
     async fn write_answer_buffered<H: Handler>(&mut self, handler: &H, answer: Answer) -> io::Result<()> {
-        let Answer { frame, parts, permits: held } = answer;
+        let Answer { frame, parts, permits: held, sending } = answer;
         self.gathered.extend_from_slice(&frame.encode()?);
         for part in parts {
             match part {
                 ReadPart::Bytes(bytes, _) => self.write_buffered(&bytes).await?,
                 ReadPart::File(range) => {
                     self.write_gathered().await?;
-                    let sent = self.send_file(frame.head.handle, &range).await;
+                    let sent = trail::scope(sending.clone(), self.send_file(frame.head.handle, &range)).await;
                     if let Err(error) = &sent
                         && is_file_error(error)
                     {
@@ -158,7 +174,7 @@ impl AnswerWriter {
                 }
             }
         }
-        drop(held);
+        drop((held, sending.map(|timing| timing.end())));
         Ok(())
     }
 

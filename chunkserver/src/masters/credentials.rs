@@ -8,6 +8,7 @@ use gfs_proto::access::{
     self, Applicant, Authenticator, Fingerprint, Gate, InvitationSource, PassCheck, Role,
 };
 use gfs_proto::time::Moment;
+use gfs_proto::trail::Notebook;
 use gfs_proto::{Environment, Error, Result, pb};
 
 use crate::masters::registration::RegistrationStatus;
@@ -28,6 +29,9 @@ const REMINDER: Duration = Duration::from_secs(30);
 impl Authenticator for Chunkserver {
     fn gate(&self) -> &Gate {
         &self.gate
+    }
+    fn notebook(&self) -> Option<&Arc<Notebook>> {
+        Some(&self.notebook)
     }
 }
 

@@ -4,12 +4,16 @@ use std::sync::Arc;
 
 use gfs_proto::pb;
 use gfs_proto::pb::chunkserver_server::Chunkserver as Service;
+use gfs_proto::trail::{self, Place, keep_worst};
 use tonic::{Request, Response, Status};
 
 use crate::state::server::Chunkserver;
 
 #[derive(Clone, Debug)]
 pub(crate) struct ControlService(pub(crate) Arc<Chunkserver>);
+
+/// Maximum number of notes in an answer. The leader joins the answers of all chunkservers.
+const NOTES_MAX: usize = 256;
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -44,6 +48,7 @@ impl Service for ControlService {
     async fn copy_replica(&self, request: Request<pb::CopyReplicaRequest>) -> Reply<pb::CopyReplicaReply> {
         let server = self.0.clone();
         let copy = move || server.copy_replica(&request.into_inner());
+        let _waiting = trail::waiting(Place::Disk);
         let length = self.0.environment.workers.run(copy).await??;
         Ok(Response::new(pb::CopyReplicaReply { length }))
     }
@@ -59,6 +64,13 @@ impl Service for ControlService {
         self.0.check_order_and_note_term(request.into_inner().head)?;
         let epoch = self.0.fence.lock().epoch().raw();
         Ok(Response::new(pb::ProbeReply { epoch }))
+    }
+
+    async fn calls(&self, request: Request<pb::CallsRequest>) -> Reply<pb::CallsReply> {
+        let name = self.0.identity()?.1.to_string();
+        let mut notes = self.0.notebook.find(request.get_ref(), &name);
+        let left_out = keep_worst(&mut notes, NOTES_MAX) as u64;
+        Ok(Response::new(pb::CallsReply { notes, name, left_out, ..Default::default() }))
     }
 
     async fn collect(&self, request: Request<pb::CollectRequest>) -> Reply<pb::CollectReply> {

@@ -112,7 +112,7 @@ impl Chunkserver {
                 }
                 done.send_replace(Some(result));
             };
-            tokio::spawn(work.instrument(span));
+            tokio::spawn(gfs_proto::trail::inherit(work.instrument(span)));
             Ok::<_, Error>(Ok(running))
         })?;
         let mut running = match running {
@@ -353,7 +353,7 @@ impl Chunkserver {
             }
             Ok(())
         };
-        let work = tokio::spawn(work.in_current_span());
+        let work = tokio::spawn(gfs_proto::trail::inherit(work.in_current_span()));
         let done = async {
             work.await
                 .unwrap_or_else(|_| Err(Error::unavailable("the task that adopts the content was aborted")))

@@ -13,6 +13,7 @@ use gfs_proto::pb::chunkserver_client::ChunkserverClient;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
+use gfs_proto::trail::Notebook;
 use gfs_proto::{Environment, Error, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -49,6 +50,7 @@ pub(crate) struct LeaseUse {
 pub(crate) struct Chunkserver {
     pub(crate) store: Store,
     pub(crate) links: Links,
+    pub(crate) notebook: Arc<Notebook>,
     pub(crate) environment: Environment,
     pub(crate) gate: Arc<Gate>,
     pub(crate) policy_inbox: crate::state::policy_inbox::PolicyInbox,
@@ -107,13 +109,15 @@ impl Chunkserver {
     pub(crate) fn new(store: Store, environment: &Environment, gate: Arc<Gate>) -> Arc<Self> {
         let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
         let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
-        let links = Links::new(&environment);
+        let (links, notebook) = (Links::new(&environment), Notebook::new(&environment));
+        links.set_notebook(notebook.clone());
         let identity = store.identity().registered;
         if let Some((cluster, server)) = identity {
             links.set_identity(cluster, Some(server));
         }
         let server = Self {
             links,
+            notebook,
             gate,
             policy_inbox: Default::default(),
             identity: RwLock::new(identity),

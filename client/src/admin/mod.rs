@@ -10,3 +10,4 @@ pub(crate) mod compare_replicas;
 pub(crate) mod masters_and_backup;
 pub(crate) mod orphans;
 pub(crate) mod overview;
+pub(crate) mod trails;

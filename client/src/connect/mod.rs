@@ -4,4 +4,5 @@
 
 pub(crate) mod login;
 pub(crate) mod open_and_close;
+pub(crate) mod tell;
 pub mod tokens;

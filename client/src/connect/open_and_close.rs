@@ -8,6 +8,7 @@ use gfs_proto::link::Links;
 use gfs_proto::{Environment, Result};
 use tokio_util::sync::CancellationToken;
 
+use crate::connect::tell;
 use crate::file::hold_open;
 use crate::state::core::{Core, HeldFiles, UnsupportedCallMemo};
 use crate::state::location_cache::Cache;
@@ -28,6 +29,8 @@ pub(crate) async fn connect(
     let (cluster, chunk_bytes) = sessions.discover_cluster().await?;
     let links = Links::new(environment);
     links.set_identity(cluster, None);
+    let notebook = masters.notebook();
+    links.set_notebook(notebook.clone());
 
     let stop = CancellationToken::new();
     let background = {
@@ -44,6 +47,8 @@ pub(crate) async fn connect(
         environment: environment.clone(),
         masters,
         links,
+        notebook: notebook.clone(),
+        door: Default::default(),
         sessions,
         cache: Cache::new(),
         options,
@@ -63,19 +68,23 @@ pub(crate) async fn connect(
         draft_groups: Default::default(),
         publish_groups: Default::default(),
         look_groups: Default::default(),
-        _stop: stop.drop_guard(),
+        _stop: stop.clone().drop_guard(),
     };
     let core = Arc::new(core);
     tokio::spawn(hold_open::renew_holds(Arc::downgrade(&core), core.sessions.subscribe()));
+    tokio::spawn(stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), notebook)));
     Ok(core)
 }
 
 impl Core {
-    /// Closes the session, unless a file is held or a call is in progress. The next call opens a new one.
+    /// Tells the masters the last notes. Closes the session, unless a file is held or a call is in progress. The next call opens a new one.
     pub(crate) async fn close(&self) {
-        if self.holds.ids().is_empty() {
-            self.claims.lock().mark_all_lost();
-            self.sessions.close().await;
-        }
+        let close_session = async {
+            if self.holds.ids().is_empty() {
+                self.claims.lock().mark_all_lost();
+                self.sessions.close().await;
+            }
+        };
+        tokio::join!(close_session, self.tell(None));
     }
 }

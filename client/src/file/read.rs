@@ -117,11 +117,11 @@ fn stream_pieces(
             let core = core.clone();
             let file = file.clone();
             // A separate task keeps reading while the consumer is busy. Dropping the stream aborts it.
-            AbortOnDropHandle::new(tokio::spawn(async move {
+            AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(async move {
                 let watch = Watch::default();
                 let read = watch.observe(read_full_piece(&core, &file, piece)).await;
                 read.map_err(|error| (error, watch.last_error()))
-            }))
+            })))
         })
         .buffered(window)
         .map(|joined| {

@@ -12,7 +12,7 @@ use gfs_proto::pb::{
     SurveyCursor, SurveyReply,
 };
 
-use super::{File, Invitation, Result, Token, run_change, run_read};
+use super::{File, Invitation, Result, Token, TrailId, run_change, run_read};
 use crate::admin::access::{AccessChange, AccessStatus, User};
 use crate::admin::chunkservers::{ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
@@ -20,6 +20,7 @@ use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
 use crate::admin::masters_and_backup::Backup;
 use crate::admin::orphans::Orphan;
 use crate::admin::overview::Span;
+use crate::admin::trails::TrailNotes;
 use crate::state::core::Core;
 use crate::values::entry::{Chunk, Server};
 
@@ -96,6 +97,11 @@ impl Admin {
         finding_changes(age: Duration) -> Vec<FindingChange>, fails "`Unsupported`.";
         /// The paths of the directories whose quotas have refused a change lately, and still would.
         full_quotas() -> Vec<String>, fails "`Unsupported`.";
+        /// The notes about the slowest and the failed calls that ended within `age`, at most an hour. Monitors may call this,
+        /// and the next one.
+        slow_calls(age: Duration) -> TrailNotes, fails "`Unsupported`.";
+        /// All notes that are left about these trails.
+        calls_of_trails(trails: &[TrailId]) -> TrailNotes, fails "`InvalidInput` for more than 64 trails; `Unsupported`.";
         /// The state of the cluster as the leader sees it.
         cluster_status() -> ClusterStatusReply, fails "`Unavailable`.";
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::outcome::Watch;
+use gfs_proto::trail::TrailId;
 use gfs_proto::{Error as Cause, Retry};
 
 use crate::record::RecordId;
@@ -88,6 +89,7 @@ struct ErrorDetails {
     is_replaced: bool,
     path: String,
     record: Option<RecordId>,
+    trail: Option<TrailId>,
 }
 
 #[derive(Clone)]
@@ -121,6 +123,11 @@ impl Error {
     /// return it once.
     pub fn record_id(&self) -> Option<RecordId> {
         self.0.record
+    }
+    /// The id under which the servers have noted the call: `gfs slow TRAIL` shows their notes. `None` if no server was
+    /// called. The text of the error ends with it if the cluster is at fault.
+    pub fn trail(&self) -> Option<TrailId> {
+        self.0.trail
     }
     /// The error of the server or, if the client gave up, the last one before that. `None` for
     /// [`ErrorKind::Local`].
@@ -169,6 +176,7 @@ impl Error {
             is_replaced: false,
             path: String::new(),
             record: None,
+            trail: None,
         };
         Self(Box::new(inner))
     }
@@ -181,7 +189,9 @@ impl Error {
     }
     /// The error of a call that changes nothing.
     pub(super) fn from_read(cause: Cause, watch: &Watch) -> Self {
+        let trail = watch.fail(&cause);
         let mut error = Self::new(ErrorSource::Cluster(cause));
+        error.0.trail = trail;
         error.0.reason = error.last_reason(watch);
         error
     }
@@ -317,7 +327,12 @@ impl fmt::Display for Error {
             write!(f, "{path}: ")?;
         }
         f.write_str(&text)?;
-        if self.0.may_have_happened { f.write_str("; the change may have been made") } else { Ok(()) }
+        if self.0.may_have_happened {
+            f.write_str("; the change may have been made")?;
+        }
+        let is_fault =
+            matches!(self.kind(), ErrorKind::Unavailable | ErrorKind::Damaged | ErrorKind::Internal);
+        self.0.trail.filter(|_| is_fault).map_or(Ok(()), |trail| write!(f, " (trail {trail})"))
     }
 }
 

@@ -29,6 +29,7 @@
 mod admin;
 mod connect;
 mod content;
+mod door;
 mod error;
 mod file;
 mod log;
@@ -52,6 +53,8 @@ use crate::state::handle::Client;
 pub use admin::Admin;
 pub use connect::{Connect, Masters};
 pub use content::Content;
+#[doc(hidden)]
+pub use door::{Door, DoorKind};
 pub use error::{Error, ErrorKind, Result};
 pub use file::open_file::File;
 pub use file::reader::{Reader, RecordReader};
@@ -74,6 +77,7 @@ pub use crate::admin::access::{
     AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
 };
 pub use crate::admin::overview::Span;
+pub use crate::admin::trails::TrailNotes;
 pub use crate::file::directory_usage::Usage;
 pub use crate::file::unpadded_append::Appending;
 pub use crate::namespace::search::{Found, Search};
@@ -90,6 +94,7 @@ pub use gfs_proto::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
+pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.
 #[derive(Clone, Debug)]

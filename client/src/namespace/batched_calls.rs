@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gfs_proto::leader::Master;
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::time::Moment;
-use gfs_proto::{Error, Result, pb};
+use gfs_proto::{Error, Result, pb, trail};
 use prost::Message;
 
 use crate::state::call_batching::{Group, GroupAnswer, GroupFailure, Joined, Turn, answer_callers};
@@ -43,10 +43,14 @@ impl Core {
         }
         let (sessions, support, patience) =
             (self.sessions.clone(), self.groups_support.clone(), self.patience());
-        let send = async move |Group { requests: files, callers, turn }: Group<pb::PublishRequest, _>| {
+        let send = async move |Group { requests: files, trails, callers, turn }: Group<
+            pb::PublishRequest,
+            _,
+        >| {
             let _turn = turn;
             let call = |master: Master, id| {
-                let request = pb::PublishAllRequest { request: Some(id), files: files.clone() };
+                let request =
+                    pb::PublishAllRequest { request: Some(id), files: files.clone(), trails: trails.clone() };
                 async move { unimplemented_to_not_upgraded(master.drafts().publish_all(request).await) }
             };
             let published = async {
@@ -57,6 +61,7 @@ impl Core {
             };
             answer_callers(callers, published).await;
         };
+        trail::with_timing(|timing| timing.begin_trail(&self.notebook));
         await_answer(self.publish_groups.join(file, file.encoded_len(), send)).await.unwrap_or_else(|| {
             mark_in_doubt();
             let what = "the runtime that sent this call has shut down: the outcome is unknown";
@@ -74,29 +79,32 @@ impl Core {
         }
         let (sessions, support, patience) =
             (self.sessions.clone(), self.groups_support.clone(), self.patience());
-        let send = async move |Group { requests: lookups, callers, turn }: Group<pb::LookRequest, _>| {
-            let _turn = turn;
-            let call = |master: Master| {
-                let request = pb::LookAllRequest { lookups: lookups.clone() };
-                async move {
-                    Ok(unimplemented_to_not_upgraded(master.files().look_all(request).await)?.into_inner())
-                }
+        let send =
+            async move |Group { requests: lookups, trails, callers, turn }: Group<pb::LookRequest, _>| {
+                let _turn = turn;
+                let call = |master: Master| {
+                    let request = pb::LookAllRequest { lookups: lookups.clone(), trails: trails.clone() };
+                    async move {
+                        Ok(unimplemented_to_not_upgraded(master.files().look_all(request).await)?
+                            .into_inner())
+                    }
+                };
+                let part = |result: pb::LookResult| {
+                    sessions.observe_rev(result.rev);
+                    let refusal = (!result.error.is_empty()).then(|| Err(Error::from_wire(&result.error)));
+                    result.found.map(Ok).or(refusal)
+                };
+                let looked = async {
+                    let reply: Result<pb::LookAllReply> = sessions.masters().call(patience, call).await;
+                    alone_if_refused(
+                        reply.map(|reply| reply.results.into_iter().map(part).collect()),
+                        &support,
+                        now,
+                    )
+                };
+                answer_callers(callers, looked).await;
             };
-            let part = |result: pb::LookResult| {
-                sessions.observe_rev(result.rev);
-                let refusal = (!result.error.is_empty()).then(|| Err(Error::from_wire(&result.error)));
-                result.found.map(Ok).or(refusal)
-            };
-            let looked = async {
-                let reply: Result<pb::LookAllReply> = sessions.masters().call(patience, call).await;
-                alone_if_refused(
-                    reply.map(|reply| reply.results.into_iter().map(part).collect()),
-                    &support,
-                    now,
-                )
-            };
-            answer_callers(callers, looked).await;
-        };
+        trail::with_timing(|timing| timing.begin_trail(&self.notebook));
         await_answer(self.look_groups.join(lookup, lookup.encoded_len(), send))
             .await
             .unwrap_or(Grouped::Alone(None))

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gfs_proto::outcome::{Watch, mark_in_doubt, record_last_error};
 use gfs_proto::size::GROUP_MAX;
+use gfs_proto::trail::{self, Timing, TrailId};
 use gfs_proto::{Error, Result};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -29,6 +30,8 @@ pub(crate) type Caller<Answer> = oneshot::Sender<Option<Answer>>;
 /// The requests of a group, and where their answers go.
 pub(crate) struct Group<Request, Answer> {
     pub(crate) requests: Vec<Request>,
+    /// The trail of each request, or 0.
+    pub(crate) trails: Vec<u64>,
     pub(crate) callers: Vec<Caller<Answer>>,
     pub(crate) turn: Turn,
 }
@@ -44,8 +47,14 @@ pub(crate) enum Joined<Answer> {
 /// The calls that wait for one turn. Locked briefly, never across `.await`.
 type Waiting<Request, Answer> = Arc<Mutex<Forming<Request, Answer>>>;
 
+struct Member<Request, Answer> {
+    request: Request,
+    caller: Caller<Answer>,
+    timing: Option<Timing>,
+}
+
 struct Forming<Request, Answer> {
-    members: Vec<(Request, Caller<Answer>)>,
+    members: Vec<Member<Request, Answer>>,
     bytes: usize,
     has_left: bool,
 }
@@ -54,7 +63,7 @@ struct Forming<Request, Answer> {
 struct Unsent<Request, Answer>(Waiting<Request, Answer>);
 
 impl<Request, Answer> Unsent<Request, Answer> {
-    fn take_members(&self) -> Vec<(Request, Caller<Answer>)> {
+    fn take_members(&self) -> Vec<Member<Request, Answer>> {
         let mut group = self.0.lock();
         group.has_left = true;
         std::mem::take(&mut group.members)
@@ -64,7 +73,7 @@ impl<Request, Answer> Unsent<Request, Answer> {
 impl<Request, Answer> Drop for Unsent<Request, Answer> {
     /// The task can end with its runtime. Members from other runtimes then go alone.
     fn drop(&mut self) {
-        self.take_members().into_iter().for_each(|(_, caller)| drop(caller.send(None)));
+        self.take_members().into_iter().for_each(|member| drop(member.caller.send(None)));
     }
 }
 
@@ -98,7 +107,7 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
             return Joined::Alone(Some(turn));
         }
         let (caller, answer) = oneshot::channel();
-        let member = (request.clone(), caller);
+        let member = Member { request: request.clone(), caller, timing: trail::with_timing(Timing::clone) };
         let mut newest = self.newest.lock();
         if let Some(mut group) = newest.as_ref().map(|group| group.lock())
             && !group.has_left
@@ -115,10 +124,17 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
         let (unsent, turn) = (Unsent(waiting), self.turns.clone().acquire_many_owned(TURNS.into()));
         tokio::spawn(async move {
             let turn = tokio::time::timeout(WAIT_MAX, turn).await.ok().and_then(Result::ok);
+            let mut members = unsent.take_members();
+            members.retain(|member| !member.caller.is_closed());
+            let trail_of = |member: &Member<_, _>| member.timing.as_ref()?.trail();
+            let trails = members.iter().map(|member| trail_of(member).map_or(0, TrailId::raw)).collect();
+            // The group's call has no trail of its own. Its time counts for each member.
+            let timing =
+                Timing::of_group(members.iter_mut().filter_map(|member| member.timing.take()).collect());
             let (requests, callers): (Vec<_>, _) =
-                unsent.take_members().into_iter().filter(|(_, caller)| !caller.is_closed()).unzip();
+                members.into_iter().map(|it| (it.request, it.caller)).unzip();
             if !requests.is_empty() {
-                send(Group { requests, callers, turn }).await;
+                timing.scope(send(Group { requests, trails, callers, turn })).await;
             }
         });
         Joined::InGroup(answer)

@@ -14,6 +14,7 @@ use gfs_proto::link::Links;
 use gfs_proto::retry::Backoff;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::Moment;
+use gfs_proto::trail::Notebook;
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 use tokio_util::sync::DropGuard;
@@ -31,6 +32,9 @@ pub(crate) struct Core {
     pub(crate) environment: Environment,
     pub(crate) masters: MasterChannel,
     pub(crate) links: Links,
+    pub(crate) notebook: Arc<Notebook>,
+    /// Set if this client is a gateway or a mount, and reports as one.
+    pub(crate) door: Mutex<Option<pb::DoorReport>>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) cache: Cache,
     pub(crate) options: Options,

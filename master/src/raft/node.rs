@@ -6,6 +6,7 @@ use std::time::Duration;
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{Clock, UnixMs};
+use gfs_proto::trail::{self, Place, Waiting};
 use gfs_proto::{Environment, Error, Result, fault, pb};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -202,7 +203,16 @@ impl Node {
         self.check_ids_are_safe()?;
         // Guard level: a master stops at a command that it doesn't know, so none may enter the log too early.
         self.require_level(proposal.command.required_level()).await?;
-        propose(&self.inner.raft, &proposal).await
+        let waiting = trail::waiting(Place::Commit);
+        let decided = propose(&self.inner.raft, &proposal).await;
+        self.end_wait_for_masters(waiting);
+        decided
+    }
+
+    /// Tells this master's own disk from the other masters in the current call's note.
+    fn end_wait_for_masters(&self, waiting: Waiting) {
+        let log = &self.inner.log;
+        waiting.end_with_disk(|began| log.upgrade().map_or(Duration::ZERO, |log| log.disk_time_since(began)));
     }
 
     /// Checks that the cluster version is at least `level`. Raises it first if all masters allow that, as they do right
@@ -262,12 +272,15 @@ impl Node {
     /// [`Error::NotLeader`] or [`Error::Unavailable`] if no leader with a quorum answers.
     pub async fn read_index(&self) -> Result<LogIndex> {
         let leadership = self.inner.leadership.borrow().clone();
+        let waiting = trail::waiting(Place::Commit);
         let confirmed = match leadership.leader {
             _ if leadership.leading => self.leader_read_index().await?,
             Some(_) => self.ask_leader_for_read_index().await?,
             None => return Err(Error::NotLeader { leader: None }),
         };
-        self.until_applied(confirmed.index).await
+        let applied = self.until_applied(confirmed.index).await;
+        self.end_wait_for_masters(waiting);
+        applied
     }
 
     /// Waits until this node has applied the log up to `index`; returns the last applied index. Fails with

@@ -8,6 +8,7 @@ use gfs_proto::Error;
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Lookup, Subject, current_call, with_call_notes};
 use gfs_proto::id::{EntryId, LogIndex};
+use gfs_proto::trail::{self, TrailId};
 
 use super::Service;
 use crate::audit::Audited;
@@ -115,6 +116,9 @@ fn audited(method: Method) -> Audited {
         | InsightTraffic
         | InsightFindingChanges
         | InsightExchange
+        | TrailsTell
+        | TrailsCalls
+        | ChunkserverCalls
         | RegistryReport
         | RegistryHeartbeat
         | RegistryExpiredClients
@@ -176,8 +180,9 @@ fn named_entries(command: &Command) -> NamedEntries {
     }
 }
 
-/// Notes, for the audit log, the index of the log entry that decided the call.
+/// Notes, for the audit log and the trail, the index of the log entry that decided the call.
 pub(super) fn note_index(index: LogIndex) {
+    trail::with_timing(|timing| timing.set_index(index));
     with_call_notes(|notes| notes.index.store(index.raw(), Ordering::Relaxed));
 }
 
@@ -212,7 +217,12 @@ impl Service {
     }
 
     /// Writes a line for a file of `PublishAll`, as if it had been sent alone. `result` has the index of the log entry.
-    pub(super) fn record_publication(&self, file: &SmallFile, result: Result<u64, &Error>) {
+    pub(super) fn record_publication(
+        &self,
+        file: &SmallFile,
+        trail: Option<TrailId>,
+        result: Result<u64, &Error>,
+    ) {
         with_call_notes(|_| {
             let SmallFile { at, length, handle, members, changes, .. } = file.clone();
             let path = self.real_path(&address_of_name(&at));
@@ -222,6 +232,7 @@ impl Service {
             let notes = CallNotes {
                 subject: subject.into(),
                 index: result.unwrap_or_default().into(),
+                trail,
                 ..CallNotes::default()
             };
             self.record_in_audit_log(&current_call(), Method::DraftsPublish, Some(&notes), result.err());

@@ -11,6 +11,7 @@ pub(crate) mod fuzz;
 mod members;
 mod messages;
 mod monitor;
+mod trails;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +31,10 @@ use gfs_proto::pb::masters_server::MastersServer;
 use gfs_proto::pb::peer_server::PeerServer;
 use gfs_proto::pb::registry_server::RegistryServer;
 use gfs_proto::pb::servers_server::ServersServer;
+use gfs_proto::pb::trails_server::TrailsServer;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
+use gfs_proto::trail::{self, Notebook, Place};
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -92,6 +95,8 @@ pub(crate) struct Service {
     fresh_at: Arc<Mutex<Option<Moment>>>,
     claim_holders: Arc<ClaimHolders>,
     searched: Arc<SearchedDirectories>,
+    notebook: Arc<Notebook>,
+    told: Arc<Mutex<trails::Told>>,
 }
 
 impl Service {
@@ -108,6 +113,8 @@ impl Service {
             soft: leader.soft.clone(),
             parts: leader.parts.clone(),
             leader,
+            notebook: Notebook::new(&environment),
+            told: Arc::default(),
             environment,
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             hashing: Arc::new(Semaphore::new(1)),
@@ -141,6 +148,7 @@ impl Service {
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let trails = TrailsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         // The router clones this closure for each call, so it holds no `Service`.
         let cluster = self.node.cluster();
         let check = move |request| check_request_cluster(cluster, request);
@@ -151,6 +159,7 @@ impl Service {
             .add_service(InterceptedService::new(servers, check))
             .add_service(InterceptedService::new(access, check))
             .add_service(InterceptedService::new(masters, check))
+            .add_service(InterceptedService::new(trails, check))
             .add_service(
                 RegistryServer::new(self.clone())
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -259,6 +268,8 @@ impl Service {
         &self,
         lookup: impl FnOnce(&ReadView) -> Result<T, Rejected>,
     ) -> Result<(T, u64), Refusal> {
+        // A lookup takes long only if its rows are not in memory.
+        let _waiting = trail::waiting(Place::Disk);
         let view = self.caller_view();
         let applied = view.applied();
         audit::note_index(applied);

@@ -19,6 +19,7 @@ use crate::id::EntryId;
 use crate::monitor::MonitoredRoutes;
 use crate::net::Origin;
 use crate::path::FilePath;
+use crate::trail::{Notebook, TrailId, answer_with_note};
 use crate::{Error, Result};
 
 /// The call that a task is answering.
@@ -57,6 +58,8 @@ pub struct CallNotes {
     pub lookup: OnceLock<Lookup>,
     /// The log index at which the call's result was decided, or 0.
     pub index: AtomicU64,
+    /// The trail of a part of a group. Other calls have the trail of their task.
+    pub trail: Option<TrailId>,
 }
 
 tokio::task_local! {
@@ -70,11 +73,14 @@ pub fn with_call_notes(note: impl FnOnce(&CallNotes)) {
 }
 
 /// Runs a part of the current call that has notes of its own. Returns `None` for them where calls have no notes.
-pub async fn with_own_notes<F: Future>(part: F) -> (F::Output, Option<Arc<CallNotes>>) {
+pub async fn with_own_notes<F: Future>(
+    trail: Option<TrailId>,
+    part: F,
+) -> (F::Output, Option<Arc<CallNotes>>) {
     if NOTES.try_with(|_| ()).is_err() {
         return (part.await, None);
     }
-    let notes = Arc::<CallNotes>::default();
+    let notes = Arc::new(CallNotes { trail, ..CallNotes::default() });
     (NOTES.scope(notes.clone(), part).await, Some(notes))
 }
 
@@ -109,6 +115,11 @@ impl Call {
 /// A server's hooks for identifying callers and recording their calls, in addition to its [`Gate`].
 pub trait Authenticator: Send + Sync + 'static {
     fn gate(&self) -> &Gate;
+
+    /// Where calls with a trail leave their notes.
+    fn notebook(&self) -> Option<&Arc<Notebook>> {
+        None
+    }
 
     /// Identifies the caller who has presented this credential. Fails if the credential is no longer valid.
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
@@ -151,13 +162,17 @@ impl Service<Request<Body>> for CheckedRoutes {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let front = self.0.clone();
+        let (front, notebook) = (self.0.clone(), self.0.server.notebook());
         match (Method::from_path(request.uri().path()), front.server.gate().mode()) {
             (None, _) => Box::pin(async move { Ok(front.check_and_answer_page(request).await) }),
             (Some(method), Mode::Open) => {
-                Box::pin(async move { Ok(front.routes.answer_call(method, request).await) })
+                let answer = move |request| async move { front.routes.answer_call(method, request).await };
+                Box::pin(answer_with_note(notebook, method, request, answer).map(Ok))
             }
-            (Some(method), mode) => Box::pin(front.check_and_answer_call(method, mode, request).map(Ok)),
+            (Some(method), mode) => {
+                let answer = move |request| front.check_and_answer_call(method, mode, request);
+                Box::pin(answer_with_note(notebook, method, request, answer).map(Ok))
+            }
         }
     }
 }

@@ -15,6 +15,8 @@ pub enum Allowed {
     Tokens,
     /// All tokens but those of monitors. Owners and modes decide the rest.
     FileUsers,
+    /// Administrators and monitors.
+    Monitors,
     Admins,
     /// Administrators. Callers without credentials are refused as soon as the cluster has keys, even before it is
     /// closed, because these calls give access to its secrets.
@@ -37,7 +39,9 @@ impl Method {
             | Self::InsightOverview
             | Self::InsightTraffic
             | Self::InsightFindingChanges
+            | Self::TrailsTell
             | Self::ServersList => Allowed::Tokens,
+            Self::TrailsCalls => Allowed::Monitors,
             Self::MasterOpenSession
             | Self::MasterRenewSession
             | Self::MasterCloseSession
@@ -127,6 +131,7 @@ impl Method {
             | Self::ChunkserverDeleteReplica
             | Self::ChunkserverCopyReplica
             | Self::ChunkserverInspectReplica
+            | Self::ChunkserverCalls
             | Self::ChunkserverProbe => Allowed::Masters,
             Self::RegistryRegister
             | Self::RegistryReport
@@ -157,6 +162,7 @@ impl Method {
                 Allowed::Everybody | Allowed::Members | Allowed::Tokens => true,
                 Allowed::FileUsers => user.kind != UserKind::Monitor,
                 Allowed::Admins | Allowed::KeyHolders => user.kind == UserKind::Admin,
+                Allowed::Monitors => matches!(user.kind, UserKind::Monitor | UserKind::Admin),
                 Allowed::Gateways => matches!(user.kind, UserKind::Gateway | UserKind::Admin),
                 Allowed::Masters | Allowed::Chunkservers => false,
             },
@@ -166,6 +172,7 @@ impl Method {
             Allowed::Everybody | Allowed::Members | Allowed::Tokens => "it needs a token",
             Allowed::FileUsers => "it needs a token that may use files",
             Allowed::Admins | Allowed::KeyHolders => "it needs the token of an administrator",
+            Allowed::Monitors => "it needs the token of an administrator or a monitor",
             Allowed::Gateways => "it needs the token of a gateway",
             Allowed::Masters => "only masters may",
             Allowed::Chunkservers => "only chunkservers may",

@@ -3,10 +3,9 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock};
 
-use tonic::metadata::MetadataValue;
+use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::error::{Error, Result};
@@ -19,7 +18,9 @@ use crate::pb::insight_client::InsightClient;
 use crate::pb::master_client::MasterClient;
 use crate::pb::masters_client::MastersClient;
 use crate::pb::servers_client::ServersClient;
+use crate::pb::trails_client::TrailsClient;
 use crate::size::MESSAGE_BYTES_MAX;
+use crate::trail::{Callee, TrailedChannel as Channel};
 
 /// Metadata of a call to the Master service: the cluster that the call is meant for, as text. A master of another
 /// cluster refuses the call with [`Error::WrongCluster`]. Without this metadata, every master answers.
@@ -57,7 +58,8 @@ pub struct Master {
 
 impl Master {
     /// Creates a client for the master at this channel. The cluster is not checked.
-    pub fn new(channel: Channel) -> Self {
+    pub fn new(channel: tonic::transport::Channel) -> Self {
+        let channel = Channel::new(channel, Callee::Master("a master".into()), None);
         Self::for_cluster(channel, ExpectedCluster::default())
     }
 
@@ -90,6 +92,10 @@ impl Master {
         InsightClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
+    pub fn trails(self) -> TrailsClient<InterceptedService<Channel, ExpectedCluster>> {
+        TrailsClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
     pub fn masters(self) -> Masters {
         MastersClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -108,14 +114,14 @@ impl DerefMut for Master {
     }
 }
 
-/// The cluster that calls are meant for, once it is known. Clones share this value.
+/// The cluster that calls are meant for, once it is known, and its text for the metadata. Clones share this value.
 #[derive(Clone, Debug, Default)]
-pub struct ExpectedCluster(Arc<OnceLock<ClusterId>>);
+pub struct ExpectedCluster(Arc<OnceLock<(ClusterId, Option<AsciiMetadataValue>)>>);
 
 impl ExpectedCluster {
     /// Sets the cluster. Fails with [`Error::WrongCluster`] if another cluster was set before.
     pub(super) fn bind_to_cluster(&self, cluster: ClusterId) -> Result<()> {
-        let ours = *self.0.get_or_init(|| cluster);
+        let ours = self.0.get_or_init(|| (cluster, MetadataValue::try_from(cluster.to_string()).ok())).0;
         if ours == cluster {
             return Ok(());
         }
@@ -132,9 +138,8 @@ impl ExpectedCluster {
 }
 impl Interceptor for ExpectedCluster {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(cluster) = self.0.get() {
-            let value = MetadataValue::try_from(cluster.to_string()).map_err(Error::internal)?;
-            request.metadata_mut().insert(CLUSTER_KEY, value);
+        if let Some((_, Some(value))) = self.0.get() {
+            request.metadata_mut().insert(CLUSTER_KEY, value.clone());
         }
         Ok(request)
     }

@@ -182,7 +182,9 @@ impl Link {
         if let Some((pass, challenge)) = pass.zip(self.challenge) {
             frame.meta = pass.add_to(&frame.meta, challenge);
         }
-        let head = frame.encode().map_err(|error| SendError::Refused(Error::bad_argument(error)))?;
+        let head = frame
+            .encode_with_trail(crate::trail::current())
+            .map_err(|error| SendError::Refused(Error::bad_argument(error)))?;
         let (sender, answer) = oneshot::channel();
         {
             let mut waiting = self.shared.waiting.lock();

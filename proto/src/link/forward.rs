@@ -8,9 +8,12 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use crate::error::{Error, Result};
-use crate::frame::Frame;
+use crate::frame::{Frame, Kind};
+use crate::id::ServerId;
 use crate::link::connection::{Body, Call, SILENCE_MAX};
+use crate::link::end_timing;
 use crate::size::{BLOCK_BYTES, PAYLOAD_BYTES_MAX};
+use crate::trail::{Callee, OutgoingCall};
 
 /// Maximum number of pieces buffered between the receiver and the sender.
 const PIECES_WAITING_MAX: usize = 4;
@@ -77,6 +80,7 @@ pub struct Forward {
     call: Call,
     ends: PieceSender,
     patience: Duration,
+    callee: Callee,
 }
 
 impl std::fmt::Debug for Forward {
@@ -86,13 +90,16 @@ impl std::fmt::Debug for Forward {
 }
 
 impl Forward {
-    pub(super) fn new(call: Call, ends: PieceSender, patience: Duration) -> Self {
-        Self { call, ends, patience }
+    pub(super) fn new(call: Call, ends: PieceSender, patience: Duration, server: ServerId) -> Self {
+        Self { call, ends, patience, callee: Callee::Chunkserver(server) }
     }
 
     /// Sends the next piece. Fails for good if the connection has failed or stalls.
     pub async fn send(&mut self, piece: BytesMut) -> Result<()> {
-        match self.call.wait(SILENCE_MAX, self.ends.pieces.send(piece)).await {
+        let timed = OutgoingCall::begin(None, Kind::Push.name(), &self.callee);
+        let sent = self.call.wait(SILENCE_MAX, self.ends.pieces.send(piece)).await;
+        timed.into_iter().for_each(OutgoingCall::sent);
+        match sent {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(Error::unavailable("the connection to the next server failed")),
             None => Err(Error::unavailable("the connection to the next server stalls")),
@@ -102,7 +109,9 @@ impl Forward {
     /// Call after the last piece. Waits until all pieces are written, and returns them joined, with the server's
     /// answer.
     pub async fn finish(self) -> Result<(Bytes, Frame)> {
-        let Self { call, ends: PieceSender { pieces, mut written }, patience } = self;
+        let Self { call, ends: PieceSender { pieces, mut written }, patience, callee } = self;
+        // The call counts from here: until now it has waited for the pieces, which is not the fault of the next link.
+        let timed = OutgoingCall::begin(None, Kind::Push.name(), &callee);
         drop(pieces);
         let whole = async {
             let mut whole = BytesMut::new();
@@ -112,8 +121,9 @@ impl Forward {
             }
             whole.freeze()
         };
-        let (whole, (answer, _)) =
-            tokio::try_join!(async { Ok(whole.await) }, call.wait_for_answer(patience))?;
+        let (whole, (answer, _)) = tokio::try_join!(async { Ok(whole.await) }, async {
+            end_timing(timed, call.wait_for_answer(patience).await)
+        })?;
         Ok((whole, answer))
     }
 }

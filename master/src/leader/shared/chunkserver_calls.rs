@@ -37,6 +37,14 @@ impl Chunkservers {
         })
     }
 
+    pub(crate) fn calls(
+        &self,
+        server: ServerId,
+        request: pb::CallsRequest,
+    ) -> Reply<'_, Option<pb::CallsReply>> {
+        self.orders.calls(self.soft.address_of(server), request)
+    }
+
     pub(crate) fn store_version(
         &self,
         reign: &Reign,

@@ -10,9 +10,9 @@ use gfs_proto::net::{self, Net};
 use gfs_proto::pb::chunkserver_client::ChunkserverClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::RECONCILE_TIMEOUT;
+use gfs_proto::trail::{Callee, TrailedChannel};
 use gfs_proto::{Error, Result, pb};
 use parking_lot::Mutex;
-use tonic::transport::Channel;
 
 use super::interfaces::{Orders, Reply, ServerAddress};
 
@@ -20,8 +20,10 @@ use super::interfaces::{Orders, Reply, ServerAddress};
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of requests for which a chunkserver syncs no file.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the leader waits for notes: a client waits [`REQUEST_TIMEOUT`](gfs_proto::leader::REQUEST_TIMEOUT) for those of all.
+const NOTES_TIMEOUT: Duration = Duration::from_millis(1200);
 
-type Client = ChunkserverClient<Channel>;
+type Client = ChunkserverClient<TrailedChannel>;
 
 /// Keeps one connection per server, made at the first order.
 pub(crate) struct GrpcOrders {
@@ -48,9 +50,10 @@ impl GrpcOrders {
             &to.address,
             RECONCILE_TIMEOUT,
         )?;
-        let client = ChunkserverClient::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let client =
+            ChunkserverClient::new(TrailedChannel::new(channel, Callee::Chunkserver(to.server), None))
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(MESSAGE_BYTES_MAX);
         clients.insert(to.server, (to.address.clone(), client.clone()));
         Ok(client)
     }
@@ -109,6 +112,13 @@ impl Orders for GrpcOrders {
     ) -> Reply<'_, pb::InspectReplicaReply> {
         let send = async move |mut client: Client| client.inspect_replica(request).await;
         Box::pin(self.call_with_timeout(to, PROBE_TIMEOUT, send))
+    }
+    fn calls(&self, to: ServerAddress, request: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>> {
+        let send = async move |mut client: Client| match client.calls(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(tonic::Response::new(None)),
+            answer => answer.map(|reply| reply.map(Some)),
+        };
+        Box::pin(self.call_with_timeout(to, NOTES_TIMEOUT, send))
     }
     fn probe(&self, to: ServerAddress, request: pb::ProbeRequest) -> Reply<'_, ()> {
         let send = async move |mut client: Client| client.probe(request).await;

@@ -299,6 +299,9 @@ impl Orders for Servers {
             })
         })
     }
+    fn calls(&self, _: ServerAddress, _: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     fn probe(&self, target: ServerAddress, _request: pb::ProbeRequest) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move { self.reach(&target).await.map(drop) })
     }

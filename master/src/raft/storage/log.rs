@@ -98,6 +98,8 @@ pub(crate) struct SharedLog {
     /// older value on the disk, some entries are merely applied later after the restart.
     committed: Mutex<Option<LogId>>,
     pub(crate) poison: Arc<Poison>,
+    /// The beginning and the end of the last sync that was slow.
+    slow_sync: Mutex<Option<std::ops::Range<tokio::time::Instant>>>,
     /// Additional duration of each sync, to simulate a slow disk.
     #[cfg(test)]
     pub(crate) sync_takes: Mutex<std::time::Duration>,
@@ -230,6 +232,7 @@ impl LogStore {
             newest_vote: Mutex::new(vote),
             committed: Mutex::new(committed),
             poison: Arc::new(Poison::new()),
+            slow_sync: Mutex::default(),
             #[cfg(test)]
             sync_takes: Mutex::default(),
             #[cfg(test)]

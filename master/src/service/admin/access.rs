@@ -30,6 +30,9 @@ impl Authenticator for Service {
     fn gate(&self) -> &Gate {
         &self.access.gate
     }
+    fn notebook(&self) -> Option<&Arc<gfs_proto::trail::Notebook>> {
+        Some(&self.notebook)
+    }
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
         Box::pin(self.access.authenticate(credential))
     }

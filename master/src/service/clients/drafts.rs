@@ -1,11 +1,11 @@
 //! The service `Drafts` creates or fills small files with one commit (docs/develop/protocol.md, Small files).
 
 use gfs_proto::id::{ChunkHandle, EntryId, ServerId};
-use gfs_proto::{Error, Result, pb};
+use gfs_proto::{Error, Result, pb, trail};
 use tonic::{Request, Response};
 
 use crate::service::messages::attributes;
-use crate::service::messages::convert::{self, check_group_size};
+use crate::service::messages::convert::{self, check_group_size, trail_of_part};
 use crate::service::{Answer, CommittedCommand, Service};
 use crate::state::namespace::small_files;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
@@ -46,13 +46,19 @@ impl pb::drafts_server::Drafts for Service {
     async fn publish_all(&self, request: Request<pb::PublishAllRequest>) -> Answer<pb::PublishAllReply> {
         let request = request.into_inner();
         check_group_size(request.files.len())?;
+        let trails = &request.trails;
+        trail::with_timing(|timing| timing.set_group(trails));
         self.leader.require_leadership()?;
         let files =
             request.files.into_iter().map(|file| self.parse_small_file(file)).collect::<Result<Vec<_>>>()?;
         let files = mixed_up_if_bug(files);
         let command = Command::PublishAll { files: files.iter().cloned().map(Framed).collect() };
-        let mut unaudited =
-            UnauditedFiles { service: self, files: &files, error: Error::unavailable("the caller has left") };
+        let mut unaudited = UnauditedFiles {
+            service: self,
+            files: &files,
+            trails,
+            error: Error::unavailable("the caller has left"),
+        };
         let committed = self.propose_mutation(request.request, command).await;
         let CommittedCommand { rev, applied } =
             committed.inspect_err(|refusal| unaudited.error = refusal.error().clone())?;
@@ -60,9 +66,10 @@ impl pb::drafts_server::Drafts for Service {
             return Err(convert::unexpected_answer_error(&applied).into());
         };
         unaudited.files = &[];
-        let published = || files.iter().zip(&made).filter(|(_, entry)| entry.is_some()).map(|(file, _)| file);
-        published().for_each(|file| self.record_publication(file, Ok(rev)));
-        self.parts.drafts.record_published(published().map(|file| (file.handle, &*file.members)));
+        let published =
+            || files.iter().enumerate().zip(&made).filter(|(_, entry)| entry.is_some()).map(|(file, _)| file);
+        published().for_each(|(at, file)| self.record_publication(file, trail_of_part(trails, at), Ok(rev)));
+        self.parts.drafts.record_published(published().map(|(_, file)| (file.handle, &*file.members)));
         let view = self.caller_view();
         let describe = |entry: &Option<Framed<Entry>>| {
             let file = entry.as_ref().map(|entry| attributes::describe_committed_entry(&view, &entry.0));
@@ -134,12 +141,15 @@ fn mixed_up_if_bug(mut files: Vec<SmallFile>) -> Vec<SmallFile> {
 struct UnauditedFiles<'a> {
     service: &'a Service,
     files: &'a [SmallFile],
+    trails: &'a [u64],
     error: Error,
 }
 
 impl Drop for UnauditedFiles<'_> {
     fn drop(&mut self) {
-        self.files.iter().for_each(|file| self.service.record_publication(file, Err(&self.error)));
+        for (at, file) in self.files.iter().enumerate() {
+            self.service.record_publication(file, trail_of_part(self.trails, at), Err(&self.error));
+        }
     }
 }
 

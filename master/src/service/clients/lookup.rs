@@ -4,7 +4,7 @@ use gfs_proto::access::table::Method;
 use gfs_proto::access::{current_call, with_own_notes};
 use gfs_proto::id::ChunkIndex;
 use gfs_proto::size::{GROUP_MAX, MESSAGE_BYTES_MAX};
-use gfs_proto::{Result, Retry, pb};
+use gfs_proto::{Result, Retry, pb, trail};
 use prost::Message;
 
 use super::master::LOCATE_MAX;
@@ -67,11 +67,13 @@ impl Service {
 
     pub(crate) async fn look_up_all(&self, request: pb::LookAllRequest) -> Result<pb::LookAllReply> {
         convert::check_group_size(request.lookups.len())?;
+        trail::with_timing(|timing| timing.set_group(&request.trails));
         let _permit = self.acquire_call_permit()?;
         self.catch_up_with_leader().await?;
         let mut results = Vec::new();
-        for lookup in request.lookups {
-            let (found, notes) = with_own_notes(self.look_up(lookup, StateAge::Checked)).await;
+        for (at, lookup) in request.lookups.into_iter().enumerate() {
+            let trail = convert::trail_of_part(&request.trails, at);
+            let (found, notes) = with_own_notes(trail, self.look_up(lookup, StateAge::Checked)).await;
             if let Some(notes) = notes {
                 let error = found.as_ref().err().map(Refusal::error);
                 self.record_in_audit_log(&current_call(), Method::FilesLook, Some(&notes), error);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, Epoch, ServerId, Uuid};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::{GROUP_MAX, TIMED_SERVERS_MAX};
+use gfs_proto::trail::TrailId;
 use gfs_proto::{Error, Result, pb};
 
 use crate::cluster::{Disk, DiskSpace, Pace, Report, ReportPart, ReportedReplica};
@@ -37,6 +38,11 @@ pub(crate) fn check_group_size(files: usize) -> Result<()> {
         });
     }
     Ok(())
+}
+
+/// The trail of one part of a group. Older clients send none.
+pub(crate) fn trail_of_part(trails: &[u64], at: usize) -> Option<TrailId> {
+    trails.get(at).copied().and_then(TrailId::from_raw)
 }
 
 pub(crate) fn parse_path(text: &str) -> Result<FilePath> {

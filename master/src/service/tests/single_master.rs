@@ -322,8 +322,11 @@ async fn repeated_change_succeeds_after_its_file_is_gone() {
     // Each call of this closure sends the same requests.
     let change_all = async || {
         let service = &alone.service;
-        let group =
-            pb::PublishAllRequest { request: id(client, 1), files: vec![small("/a", 0), small("/kept", 1)] };
+        let group = pb::PublishAllRequest {
+            request: id(client, 1),
+            files: vec![small("/a", 0), small("/kept", 1)],
+            trails: Vec::new(),
+        };
         let mut replies = service.publish_all(Request::new(group)).await.unwrap().into_inner().files;
         let single = pb::PublishRequest { request: id(client, 2), ..small("/b", 2) };
         replies.push(service.publish(Request::new(single)).await.unwrap().into_inner());

@@ -2,11 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gfs_proto::work::Pace;
 use openraft::storage::IOFlushed;
 use rocksdb::WriteBatch;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::{ENTRIES, KEY_COMMITTED, KEY_PURGED, KEY_VOTE, META, SharedLog, column_family};
 use crate::raft::fault;
@@ -17,6 +19,8 @@ use crate::raft::storage::types::{LogId, TypeConfig, Vote};
 const BATCH_COMMANDS_MAX: usize = 4096;
 /// A batch that has reached this size takes no more commands.
 const BATCH_BYTES_MAX: usize = 8 << 20;
+/// A batch that takes longer than this to write and sync is remembered, for the notes of the calls that have waited for it.
+const SLOW_SYNC: Duration = Duration::from_millis(5);
 
 pub(crate) enum LogCommand {
     /// Adds encoded entries, each with its index. `generation` is the number of truncations before this
@@ -97,13 +101,26 @@ fn write_next_batch(
     }
     // If the batch is full, some entries up to `now` may still be queued, so keep the previous committed index.
     let now = if batch.is_full() { *committed } else { now };
+    let began = Instant::now();
     let result = result
         .and_then(|()| shared.poison.check())
         .and_then(|()| batch.write(shared, now, committed))
         // Refuse all further work: after a failed sync the content of the disk is unknown, and a later
         // successful sync would not change that.
         .map_err(|error| shared.poison.record_failure(error));
+    if began.elapsed() >= SLOW_SYNC {
+        *shared.slow_sync.lock() = Some(began..Instant::now());
+    }
     batch.finish_and_notify_waiters(shared, &result);
+}
+
+impl SharedLog {
+    /// For how long a call that began to wait at this moment may have waited for this disk: for the sync that was
+    /// running, and for its own.
+    pub(crate) fn disk_time_since(&self, began: Instant) -> Duration {
+        let sync = self.slow_sync.lock().clone().filter(|sync| sync.end > began);
+        sync.map_or(Duration::ZERO, |sync| 2 * sync.end.duration_since(sync.start))
+    }
 }
 
 impl Batch {

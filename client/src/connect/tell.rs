@@ -1,0 +1,80 @@
+//! Tells the leader the notes of slow and failed operations, and the reports of a gateway or mount. Nothing waits for that
+//! but [`Core::close`], and notes that can't be told are dropped.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use gfs_proto::leader::Master;
+use gfs_proto::trail::{self, Notebook};
+use gfs_proto::{Error, pb};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::state::core::{Core, unimplemented_to_not_upgraded};
+
+/// A client waits this long after a report, however much goes wrong.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How often a door reports without news: while it has recent errors or losses, so that a new leader hears of them; and else.
+const TROUBLED_PERIOD: Duration = Duration::from_secs(10);
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
+/// How long a report may take. After a failure the masters may be silent, and a program should not wait long for its end.
+const PATIENCE: Duration = Duration::from_secs(3);
+const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// Ends with the client.
+pub(crate) async fn keep_telling(core: Weak<Core>, notebook: Arc<Notebook>) {
+    let mut period = IDLE_PERIOD;
+    loop {
+        let began = Instant::now();
+        timeout(period, notebook.until_news()).await.ok();
+        // A command that is about to end tells its own note, and waits for the answer.
+        sleep(PAUSE.saturating_sub(began.elapsed()).max(PAUSE / 10)).await;
+        let Some(core) = core.upgrade() else { return };
+        let door = core.door_report();
+        let is_troubled = door.as_ref().is_some_and(|door| door.recent_errors + door.lost_files > 0);
+        period = if core.tell(door).await && !is_troubled { IDLE_PERIOD } else { TROUBLED_PERIOD };
+    }
+}
+
+pub(crate) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+impl Core {
+    pub(crate) fn door_report(&self) -> Option<pb::DoorReport> {
+        let door = self.door.lock().clone()?;
+        let counts = self.notebook.request_counts();
+        Some(pb::DoorReport {
+            calls: counts.totals.iter().map(|totals| totals.count).sum(),
+            errors: counts.totals.iter().map(|totals| totals.errors).sum(),
+            recent_errors: counts.recent_errors,
+            lost_files: counts.recently_lost_files,
+            ..door
+        })
+    }
+
+    /// This client's name in its notes.
+    pub(crate) fn name_in_notes(&self) -> String {
+        let door = self.door.lock().as_ref().map(|door| format!("{} {}", door.kind, door.name));
+        door.unwrap_or_else(|| format!("client {}", host_name()))
+    }
+
+    /// Sends the untold notes and this report, if there is anything to send. False if that is worth another try.
+    #[gfs_proto::boxed]
+    pub(crate) async fn tell(&self, door: Option<pb::DoorReport>) -> bool {
+        let request = pb::TellRequest { notes: self.notebook.take_untold(&self.name_in_notes()), door };
+        if request == pb::TellRequest::default() {
+            return true;
+        }
+        let is_last = request.door.as_ref().is_some_and(|door| door.ends);
+        let has_failed = request.notes.iter().any(|note| note.is_fault);
+        let patience = if is_last || has_failed { PATIENCE_AFTER_FAILURE } else { PATIENCE };
+        let tell = |master: Master| {
+            let request = request.clone();
+            async move { Ok(unimplemented_to_not_upgraded(master.trails().tell(request).await)?) }
+        };
+        let told = trail::scope(None, self.masters.call(patience.min(self.patience()), tell)).await;
+        let told =
+            told.inspect_err(|error| tracing::debug!(%error, "can't tell the masters about slow operations"));
+        !matches!(told, Err(Error::DeadlineExceeded { .. }))
+    }
+}

@@ -1,0 +1,70 @@
+//! Lets a gateway or a mount time its requests, and report to the masters. Not a part of the SDK.
+
+use std::time::Duration;
+
+use gfs_proto::pb;
+use gfs_proto::trail::{RequestCounts, Timing, TrailNote};
+
+use super::Gfs;
+use crate::connect::tell::host_name;
+
+/// Which kind of program serves others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DoorKind {
+    /// An S3 gateway on this port.
+    Gateway(u16),
+    /// A mount. It is known by its process, because its directory may name a user.
+    Mount,
+}
+
+/// A connection that reports as a gateway or mount.
+#[derive(Clone, Debug)]
+pub struct Door(Gfs);
+
+impl Door {
+    /// Begins to report on this connection.
+    pub fn open(fs: &Gfs, kind: DoorKind, release: &str) -> Self {
+        let (kind, name) = match kind {
+            DoorKind::Gateway(port) => ("gateway", format!("{}:{port}", host_name())),
+            DoorKind::Mount => ("mount", format!("{}/{}", host_name(), std::process::id())),
+        };
+        let report =
+            pb::DoorReport { kind: kind.to_owned(), name, release: release.to_owned(), ..Default::default() };
+        *fs.core().door.lock() = Some(report);
+        fs.core().notebook.announce_news();
+        Self(fs.clone())
+    }
+
+    /// The kind and the name, as in `mount web1/812`.
+    pub fn name(&self) -> String {
+        self.0.core().name_in_notes()
+    }
+
+    /// Begins a request of this kind, with a new trail.
+    pub fn begin_request(&self, request: &'static str) -> Timing {
+        Timing::of_request(&self.0.core().notebook, request)
+    }
+
+    /// Counts a file whose writes were lost.
+    pub fn count_lost_file(&self) {
+        self.0.core().notebook.count_lost_file();
+    }
+
+    /// The requests since the start.
+    pub fn counts(&self) -> RequestCounts {
+        self.0.core().notebook.request_counts()
+    }
+
+    /// The notes of the slowest and the failed requests within this time.
+    pub fn worst(&self, age: Duration) -> Vec<TrailNote> {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        self.0.core().notebook.find(&pb::CallsRequest { age_ms, ..Default::default() }, &self.name())
+    }
+
+    /// Sends the last report. Waits at most a second for the masters.
+    pub async fn close(&self) {
+        let core = self.0.core();
+        core.tell(core.door_report().map(|report| pb::DoorReport { ends: true, ..report })).await;
+        *core.door.lock() = None;
+    }
+}

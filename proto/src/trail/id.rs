@@ -1,0 +1,59 @@
+//! The id of a trail.
+
+use std::fmt;
+use std::num::NonZeroU64;
+use std::str::FromStr;
+
+use crate::random::Random;
+
+/// The id of one operation, which all servers note. It is shown as 16 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TrailId(NonZeroU64);
+
+impl TrailId {
+    pub(super) fn random(random: &dyn Random) -> Self {
+        Self(NonZeroU64::new(random.bits64()).unwrap_or(NonZeroU64::MIN))
+    }
+    /// The id with this number. 0 stands for no trail.
+    pub fn from_raw(raw: u64) -> Option<Self> {
+        NonZeroU64::new(raw).map(Self)
+    }
+    /// The number, to write to the network.
+    pub fn raw(self) -> u64 {
+        self.0.get()
+    }
+
+    pub(super) fn digits(self) -> [u8; 16] {
+        std::array::from_fn(|at| b"0123456789abcdef"[usize::from((self.raw() >> (60 - 4 * at)) as u8 & 15)])
+    }
+
+    pub(super) fn from_digits(digits: &[u8]) -> Option<Self> {
+        let digits: &[u8; 16] = digits.try_into().ok()?;
+        let add = |raw: u64, digit: &u8| Some(raw << 4 | u64::from(char::from(*digit).to_digit(16)?));
+        Self::from_raw(digits.iter().try_fold(0, add)?)
+    }
+}
+
+impl FromStr for TrailId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::from_digits(text.as_bytes())
+            .ok_or("a trail has 16 hexadecimal digits, as in 5f0c9a31d27be846; `gfs slow` lists trails")
+    }
+}
+impl fmt::Display for TrailId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+impl fmt::Debug for TrailId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+impl serde::Serialize for TrailId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}

@@ -1,0 +1,161 @@
+//! Finds the times in which this process could not take up a call. A call that waits in the socket of a busy server would
+//! otherwise look like a slow link.
+//!
+//! Two tickers note when they are late. A thread is late only if the whole process gets no processor. A task is also late
+//! if the runtime has too much to do, or if its threads wait for a disk.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::to_micros;
+
+/// The tickers' period. A stall is measured up to this much too short.
+const PERIOD: Duration = Duration::from_millis(50);
+/// A tick that is later than this was stalled.
+const LATE_US: u64 = 25_000;
+/// Stalls that are less than this apart may hold up the same request.
+const GAP_US: u64 = 150_000;
+/// A request passes this many tasks, at most, before its timing begins. Each may meet a stall.
+const HOPS: usize = 4;
+/// Stalls that are remembered: those of ten seconds, at least.
+const STALLS_MAX: usize = 128;
+
+/// Set only in a process that watches. So tests and the simulation see no stalls.
+static START: OnceLock<Instant> = OnceLock::new();
+static OF_THREAD: Stalls = Stalls::new();
+static OF_TASK: Stalls = Stalls::new();
+
+/// Starts the tickers, which run until the process ends. Call it inside the runtime.
+pub fn watch_for_stalls() {
+    if START.set(Instant::now()).is_err() {
+        return;
+    }
+    let tick = |stalls: &Stalls| stalls.tick(since_start(Instant::now()).unwrap_or_default());
+    tokio::spawn(async move {
+        loop {
+            tick(&OF_TASK);
+            tokio::time::sleep(PERIOD).await;
+        }
+    });
+    let ticker = std::thread::Builder::new().name("stalls".to_owned()).spawn(move || {
+        loop {
+            tick(&OF_THREAD);
+            std::thread::sleep(PERIOD);
+        }
+    });
+    if let Err(error) = ticker {
+        tracing::debug!(%error, "can't start the thread that looks for stalls");
+    }
+}
+
+fn since_start(moment: Instant) -> Option<u64> {
+    START.get().map(|start| to_micros(moment.duration_since(*start)))
+}
+
+fn measure(time: Range<Instant>, stalled: impl FnOnce(Range<u64>) -> u64) -> Duration {
+    let time = since_start(time.start).zip(since_start(time.end));
+    Duration::from_micros(time.map_or(0, |(start, end)| stalled(start..end)))
+}
+
+/// For how much of this time the whole process stood still.
+pub(super) fn frozen(time: Range<Instant>) -> Duration {
+    measure(time, |time| OF_THREAD.within(time))
+}
+
+/// For how much of this time the runtime was behind.
+pub(super) fn behind(time: Range<Instant>) -> Duration {
+    measure(time, |time| OF_TASK.within(time))
+}
+
+/// How long a request may have waited that was taken up at this moment.
+pub(super) fn before(moment: Instant) -> Duration {
+    Duration::from_micros(since_start(moment).map_or(0, |moment| OF_TASK.before(moment)))
+}
+
+/// The stalls of one ticker. Times are microseconds since the start.
+struct Stalls {
+    /// When the next tick is due. With `last_end`, it spares calls the lock while there are no stalls.
+    due: AtomicU64,
+    last_end: AtomicU64,
+    recent: Mutex<VecDeque<Range<u64>>>,
+}
+
+impl Stalls {
+    const fn new() -> Self {
+        Self {
+            due: AtomicU64::new(u64::MAX),
+            last_end: AtomicU64::new(0),
+            recent: Mutex::new(VecDeque::new()),
+        }
+    }
+
+    fn tick(&self, now: u64) {
+        let mut recent = self.recent.lock();
+        if let Some(stall) = self.overdue(now) {
+            if recent.len() == STALLS_MAX {
+                recent.pop_front();
+            }
+            recent.push_back(stall);
+            self.last_end.store(now, Ordering::Release);
+        }
+        self.due.store(now + to_micros(PERIOD), Ordering::Release);
+    }
+
+    /// The stall that the ticker has not noted yet: after a stall, calls may run before it does.
+    fn overdue(&self, now: u64) -> Option<Range<u64>> {
+        let due = self.due.load(Ordering::Acquire);
+        (now > due.saturating_add(LATE_US)).then_some(due..now)
+    }
+
+    /// The stalls that touch this time, the latest first.
+    fn touching(&self, time: &Range<u64>) -> Vec<Range<u64>> {
+        if self.overdue(time.end).is_none() && self.last_end.load(Ordering::Acquire) <= time.start {
+            return Vec::new();
+        }
+        let recent = self.recent.lock();
+        let all = self.overdue(time.end).into_iter().chain(recent.iter().rev().cloned());
+        all.filter(|stall| stall.start < time.end && stall.end > time.start).collect()
+    }
+
+    fn within(&self, time: Range<u64>) -> u64 {
+        self.touching(&time).iter().map(|stall| stall.end.min(time.end) - stall.start.max(time.start)).sum()
+    }
+
+    fn before(&self, moment: u64) -> u64 {
+        let (mut sum, mut reached) = (0, moment);
+        for _ in 0..HOPS {
+            let Some(stall) = self.touching(&(reached.saturating_sub(GAP_US)..reached)).into_iter().next()
+            else {
+                break;
+            };
+            sum += stall.end.min(reached) - stall.start;
+            reached = stall.start;
+        }
+        sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_ticks_are_stalls_even_before_they_happen() {
+        let stalls = Stalls::new();
+        for ms in [0, 50, 110, 560, 1010] {
+            stalls.tick(ms * 1000);
+        }
+        assert_eq!(stalls.within(0..160_000), 0, "ten milliseconds are not late");
+        assert_eq!(stalls.within(500_000..700_000), 60_000 + 90_000);
+        assert_eq!(stalls.before(1_020_000), 800_000, "stalls in a row add up");
+        assert_eq!(stalls.before(1_360_000), 800_000 + 300_000, "the ticker has not run yet");
+        (1060..1300).step_by(50).for_each(|ms| stalls.tick(ms * 1000));
+        assert_eq!(stalls.before(1_300_000), 0, "a request that comes later has not waited");
+    }
+}
