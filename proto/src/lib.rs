@@ -14,6 +14,7 @@ pub mod id;
 pub mod leader;
 pub mod limits;
 pub mod link;
+pub mod lock_ranges;
 mod method;
 pub mod monitor;
 pub mod net;
