@@ -167,6 +167,7 @@ model:
 	$(RUN) gfs-model -- variants
 	$(RUN) gfs-model -- fence
 	$(RUN) gfs-model -- claims
+	$(RUN) gfs-model -- locks
 
 # Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
 # each of them on a few inputs.

@@ -10,6 +10,7 @@
 //! variants                 changed rules that must be as safe as the protocol
 //! fence                    the fence, in a small model of its own with a clock
 //! claims                   claimed directories, in a similar model
+//! locks                    a lock that passes to another host, in a similar model
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
 //! ```
 //!
@@ -44,6 +45,7 @@ mod claims;
 mod config;
 mod effect;
 mod fence;
+mod locks;
 mod search;
 mod small;
 mod state;
@@ -145,6 +147,10 @@ fn claimed_directories() -> bool {
     judge(&[&[RIGHT], claims::BUGS].concat(), &["right"], claims::explore)
 }
 
+fn host_locks() -> bool {
+    judge(&[&[RIGHT], locks::BUGS].concat(), &["right"], locks::explore)
+}
+
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let word = |i: usize| arguments.get(i).map(String::as_str);
@@ -173,6 +179,7 @@ fn main() {
         }
         Some("fence") => fences(),
         Some("claims") => claimed_directories(),
+        Some("locks") => host_locks(),
         Some("walk") => {
             let number = |i: usize| word(i).and_then(|w| w.parse().ok());
             walk(
@@ -183,7 +190,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | locks | walk SECONDS [SEED]"
             );
             false
         }
@@ -230,5 +237,10 @@ mod tests {
     #[test]
     fn claims_are_safe_and_every_seeded_bug_is_caught() {
         assert!(claimed_directories());
+    }
+
+    #[test]
+    fn locks_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(host_locks());
     }
 }
