@@ -239,6 +239,7 @@ async fn accept_connections(
             }
         };
         let Ok(permit) = room.clone().try_acquire_owned() else {
+            gfs_proto::monitor::count_refused_connection();
             tracing::warn!("too many connections: dropping a new one");
             continue;
         };

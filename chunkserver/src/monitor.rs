@@ -19,8 +19,9 @@ impl Chunkserver {
         let result = work.await;
         let seconds = self.now().since(started).as_secs_f64();
         metrics::histogram!(REQUEST_SECONDS, "request" => request).record(seconds);
-        if result.is_err() {
-            metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => "").increment(1);
+        self.traffic.count_call(result.as_ref().is_err_and(gfs_proto::Error::is_fault));
+        if let Err(error) = &result {
+            metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => format!("{:?}", error.grpc_code())).increment(1);
         }
         result
     }
@@ -59,6 +60,9 @@ impl Monitored for Chunkserver {
                 gauge!("gfs_disk_pack_freed_bytes", "directory" => directory)
                     .set(gauge_value(totals.freed_bytes));
             }
+            let traffic = self.traffic.totals();
+            metrics::counter!("gfs_read_bytes_total").absolute(traffic.read_bytes);
+            metrics::counter!("gfs_written_bytes_total").absolute(traffic.written_bytes);
             gauge!("gfs_chunkserver_ready").set(gauge_value(self.reason_not_ready().is_none().into()));
         };
         async move { measure() }.boxed()

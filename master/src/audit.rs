@@ -3,7 +3,7 @@
 mod files;
 
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -110,7 +110,15 @@ impl StrangerLimit {
     }
 }
 
+/// Lines that this process has lost. It runs one master.
+static LOST_LINES: AtomicU64 = AtomicU64::new(0);
+
+pub(crate) fn lost_lines() -> u64 {
+    LOST_LINES.load(Ordering::Relaxed)
+}
+
 fn count_lost_lines(count: u64) {
+    LOST_LINES.fetch_add(count, Ordering::Relaxed);
     metrics::counter!("gfs_audit_lost_lines_total").increment(count);
 }
 

@@ -12,6 +12,7 @@ pub mod fuzz;
 pub mod identity;
 mod leader;
 mod new_keys;
+mod overview;
 mod plan;
 pub mod raft;
 mod service;
@@ -245,6 +246,7 @@ async fn serve_until(
         tokio::join!(
             leader.run(ending.clone()),
             every("refresh", REFRESH_PERIOD, ending.clone(), refresh),
+            service.keep_overview(ending.clone()),
             every("access", ACCESS_PERIOD, ending.clone(), tick_access),
         );
     };

@@ -335,6 +335,24 @@ impl Error {
         matches!(self, Self::Corrupt { .. } | Self::NotValidated { damaged: true, .. })
     }
 
+    /// Whether the cluster has failed the caller. A caller's mistake is no fault, nor is an answer that is part of the
+    /// protocol, such as the name of the leader.
+    pub fn is_fault(&self) -> bool {
+        match self.retry() {
+            Retry::Later => !matches!(self, Self::GrantPending { .. } | Self::SnapshotRuns { .. }),
+            Retry::Never | Retry::Refresh | Retry::OtherReplica => {
+                self.is_damage()
+                    || matches!(self, Self::Internal { .. } | Self::MemberFailed { .. } | Self::CutOff { .. })
+            }
+            Retry::OtherMaster | Retry::PushAgain | Retry::NextChunk => false,
+        }
+    }
+
+    /// The name of the variant, such as `NotFound`. Unlike the text, it names no file.
+    pub fn kind_name(&self) -> String {
+        format!("{self:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
+    }
+
     pub fn unavailable(what: impl std::fmt::Display) -> Self {
         Self::Unavailable { what: truncate_text(&what.to_string()) }
     }
@@ -356,7 +374,7 @@ impl Error {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other mistake of the caller has one code")]
-    fn grpc_code(&self) -> Code {
+    pub fn grpc_code(&self) -> Code {
         match self.retry() {
             Retry::Later | Retry::OtherMaster => Code::Unavailable,
             Retry::Refresh | Retry::OtherReplica | Retry::PushAgain | Retry::NextChunk => Code::Aborted,

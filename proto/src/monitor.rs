@@ -7,6 +7,7 @@
 //! Code records values with the macros of the crate `metrics`. They cost next to nothing in a process that
 //! has not called [`set_metrics_renderer`].
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -46,11 +47,51 @@ pub fn gauge_value(value: u64) -> f64 {
     value as f64
 }
 
+/// Counts a connection that was closed at once, because the server has too many.
+pub fn count_refused_connection() {
+    metrics::counter!("gfs_refused_connections_total").increment(1);
+}
+
+/// What a server has done for clients since its start. The masters make the cluster's curves of traffic from it.
+#[derive(Debug, Default)]
+pub struct TrafficCounters {
+    read_bytes: AtomicU64,
+    written_bytes: AtomicU64,
+    calls: AtomicU64,
+    errors: AtomicU64,
+}
+
+impl TrafficCounters {
+    pub fn count_call(&self, is_fault: bool) {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        if is_fault {
+            self.errors.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    pub fn count_read(&self, bytes: u64) {
+        self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+    pub fn count_written(&self, bytes: u64) {
+        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn totals(&self) -> crate::pb::TrafficTotals {
+        crate::pb::TrafficTotals {
+            read_bytes: self.read_bytes.load(Ordering::Relaxed),
+            written_bytes: self.written_bytes.load(Ordering::Relaxed),
+            calls: self.calls.load(Ordering::Relaxed),
+            errors: self.errors.load(Ordering::Relaxed),
+        }
+    }
+}
+
 pub trait Monitored: Send + Sync + 'static {
     /// Sets the gauges. Called before each answer of `/metrics`.
     fn update_gauges(&self) -> BoxFuture<'_, ()>;
     /// Checks that the server can do its work; the error says why not.
     fn check_ready(&self) -> BoxFuture<'_, Result<(), String>>;
+    /// Called after each gRPC call. [`crate::Error::is_fault`] says what a fault is.
+    fn count_call(&self, _method: Method, _is_fault: bool) {}
 }
 
 /// Adds the pages to the gRPC services of a server, and records the time of each call.
@@ -83,14 +124,15 @@ pub fn with_monitoring_pages(
         .route("/metrics", get(metrics))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready));
-    let routes = Routes::from(router).add_service(HealthServer::new(HealthService(server))).prepare();
-    MonitoredRoutes { routes, clock, times: Method::ALL.iter().map(|_| OnceLock::new()).collect() }
+    let routes = Routes::from(router).add_service(HealthServer::new(HealthService(server.clone()))).prepare();
+    MonitoredRoutes { routes, clock, server, times: Method::ALL.iter().map(|_| OnceLock::new()).collect() }
 }
 
 /// The services and the pages of a server.
 pub struct MonitoredRoutes {
     routes: Routes,
     clock: Arc<dyn Clock>,
+    server: Arc<dyn Monitored>,
     /// The times of each of [`Method::ALL`], from its first call on.
     times: Box<[OnceLock<Histogram>]>,
 }
@@ -123,11 +165,14 @@ impl MonitoredRoutes {
     }
 
     fn record(&self, method: Method, time: Duration, response: &Response<Body>) {
-        let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
+        let status = Status::from_header_map(response.headers());
+        let code = status.as_ref().map_or(Code::Ok, Status::code);
         if code == Code::Unimplemented {
             // The call is meant for another kind of server.
             return;
         }
+        let status = status.filter(|_| matches!(code, Code::Unavailable | Code::Internal));
+        self.server.count_call(method, status.is_some_and(|status| crate::Error::from(status).is_fault()));
         if code != Code::Ok {
             metrics::counter!(REQUEST_ERRORS, "request" => method.name(), "code" => format!("{code:?}"))
                 .increment(1);

@@ -139,6 +139,7 @@ impl<H: Handler> DataPlane<H> {
     pub(crate) async fn serve(self: Arc<Self>, mut connection: Connection, stop: CancellationToken) {
         let peer = connection.peer();
         let Ok(_one_of_many) = self.connections.try_acquire() else {
+            gfs_proto::monitor::count_refused_connection();
             tracing::warn!(?peer, "too many data connections: closing a new one");
             return;
         };

@@ -66,6 +66,8 @@ pub(crate) struct DraftRequest {
     pub(crate) handle: ChunkHandle,
     /// The other servers that must store the content.
     pub(crate) others: Vec<Peer>,
+    /// Whether another member has forwarded the draft.
+    pub(crate) is_from_member: bool,
     /// How long the sender waits for the answer.
     pub(crate) patience: Duration,
 }
@@ -177,7 +179,7 @@ pub(super) fn parse_draft(frame: &Frame, is_from_member: bool) -> Result<DraftRe
         return Err(Error::TooLarge { what: "a draft".into(), size, limit });
     }
     let others = meta.others.iter().map(Peer::from).collect();
-    Ok(DraftRequest { handle, others, patience: timeout_of(&frame.head) })
+    Ok(DraftRequest { handle, others, is_from_member, patience: timeout_of(&frame.head) })
 }
 
 /// Parses a client's read, or a fetch: the read of a member that adopts content. A fetch always has `verify` set.

@@ -28,7 +28,7 @@ impl Handler for ReplicaHandler {
     }
 
     async fn mutate(&self, request: WriteRequest, payload: Result<Payload>) -> Result<pb::WriteReplyMeta> {
-        metrics::counter!("gfs_written_bytes_total").increment(request.length.into());
+        self.0.traffic.count_written(request.length.into());
         self.0.run_with_request_metrics("write", self.0.mutate_chunk(request, payload)).await
     }
 
@@ -37,13 +37,18 @@ impl Handler for ReplicaHandler {
     }
 
     async fn store_draft(&self, request: DraftRequest, payload: Payload) -> Result<()> {
+        if !request.is_from_member {
+            self.0.traffic.count_written(payload.bytes.len() as u64);
+        }
         self.0.run_with_request_metrics("draft", self.0.store_and_replicate_draft(&request, &payload)).await
     }
 
     async fn read(&self, request: ReadRequest) -> Result<Option<ReadPlan>> {
         let plan = self.0.run_with_request_metrics("read", self.0.read_chunk(&request)).await;
-        if matches!(plan, Ok(Some(_))) {
-            metrics::counter!("gfs_read_bytes_total").increment(request.length.into());
+        if let Ok(Some(plan)) = &plan {
+            self.0
+                .traffic
+                .count_read(request.length.min(plan.committed_length.saturating_sub(request.offset)).into());
         }
         plan
     }

@@ -113,7 +113,12 @@ mod tests {
         let (_files, server) = server_on(&["/a"]);
         let (member, handle) = (frozen().await, ChunkHandle::from_raw(1));
         let failed = Error::MemberFailed { handle, server: member.server };
-        let request = DraftRequest { handle, others: vec![member], patience: Duration::from_secs(60) };
+        let request = DraftRequest {
+            handle,
+            others: vec![member],
+            is_from_member: false,
+            patience: Duration::from_secs(60),
+        };
         let payload = Payload::new(0, Bytes::from_static(b"small"));
         let kept = tokio::time::timeout(
             Duration::from_secs(10),

@@ -436,6 +436,7 @@ impl Chunkserver {
         });
         let mut fetches = fetches.buffered(FETCHES);
         while let Some((offset, bytes)) = fetches.try_next().await? {
+            metrics::counter!("gfs_repaired_bytes_total").increment(bytes.len() as u64);
             let write = || blocking(|| adoption.write(offset, &bytes));
             self.run_watching_for_disk_hang(handle, write).map_err(|error| self.to_wire_error(&error))?;
         }

@@ -89,6 +89,7 @@ pub(crate) struct Chunkserver {
     pub(crate) deleted_count: AtomicU64,
     /// How long the members of this server's chunks take to apply mutations.
     pub(crate) paces: MemberTimings,
+    pub(crate) traffic: gfs_proto::monitor::TrafficCounters,
     /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
     /// of a directory (`masters/stamp_renewal.rs`).
     pub(crate) stamp_count: AtomicU64,
@@ -138,6 +139,7 @@ impl Chunkserver {
             disk_waits: DiskHangDetector::default(),
             deleted_count: AtomicU64::new(0),
             paces: MemberTimings::default(),
+            traffic: Default::default(),
             stamp_count: AtomicU64::new(0),
             packs_allowed: tokio::sync::Notify::new(),
             urgent: watch::Sender::new(0),

@@ -207,6 +207,7 @@ impl Chunkserver {
             paces,
             pace_period,
             access: Some(self.gate.report()),
+            traffic: Some(self.traffic.totals()),
         })
     }
 

@@ -17,6 +17,7 @@ mod namespace;
 mod serve;
 mod transfer;
 mod trash;
+mod watch;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -48,6 +49,7 @@ pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, 
 pub(crate) use serve::mount::Mount;
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
+pub(crate) use watch::{Notify, Top};
 
 static VERSION: OnceLock<String> = OnceLock::new();
 
@@ -77,7 +79,7 @@ Examples:
   gfs ls -l /photos                              list it
   gfs get -r /photos ./copy                      fetch it
   tar c . | gfs put - /backup.tar                store the output of a command
-  gfs cluster status                             show the leader and the live servers
+  gfs cluster status                             show what is wrong, and what to do
 
 Exit codes:
   0  done
@@ -194,6 +196,10 @@ pub(crate) enum Command {
     /// Show the state of the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Watch the findings, the traffic and the servers
+    Top(Top),
+    /// Report findings to a webhook or a command when they begin and end
+    Notify(Notify),
     /// Save a token, with which commands and programs use a closed cluster
     Login(Login),
     /// Remove a saved token from this machine

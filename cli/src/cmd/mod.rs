@@ -12,6 +12,7 @@ mod listing;
 mod namespace;
 pub(crate) mod serve;
 mod transfer;
+mod watch;
 
 use anyhow::Result;
 
@@ -84,6 +85,8 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Cluster(args::Cluster::Status(args)) => {
             run_connected(&top, &args.settings, status::print_status, &args).await
         }
+        Command::Top(args) => watch::top::run(&top, &args).await,
+        Command::Notify(args) => watch::notify::run(&top, &args).await,
         Command::Login(args) => login::login(&top, &args).await,
         Command::Logout(args) => login::logout(&top, &args),
         Command::Whoami(args) => run_connected(&top, &args.settings, login::whoami, &args).await,

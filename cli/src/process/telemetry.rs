@@ -60,7 +60,7 @@ pub(crate) fn publish_metrics() -> anyhow::Result<()> {
     });
     gfs_proto::monitor::set_metrics_renderer(move || {
         metrics::gauge!("gfs_info", "version" => crate::args::version()).set(1.0);
-        values.render()
+        values.render() + &super::process_metrics::render()
     });
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use gfs_proto::leader::Master;
-use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Light, TrafficCurve};
+use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::{Error, Result, Retry, pb};
 
 use crate::admin::cluster_status::none_if_unimplemented;
@@ -51,7 +51,7 @@ impl Core {
                 pb::ClusterDetailsReply { status: Some(self.cluster_status().await?), ..Default::default() }
             }
         };
-        Ok(overview_of_older_leader(&details, self.environment.clock.wall()))
+        Ok(ClusterOverview::of_older_leader(&details, self.environment.clock.wall()))
     }
 
     #[gfs_proto::boxed]
@@ -75,20 +75,4 @@ impl Core {
             |master: Master| async move { master.insight().full_quotas(pb::FullQuotasRequest {}).await };
         Ok(self.ask_upgraded_leader(ask).await?.directories)
     }
-}
-
-/// An older leader makes no findings, so nothing is green.
-fn overview_of_older_leader(
-    details: &pb::ClusterDetailsReply,
-    now: gfs_proto::time::UnixMs,
-) -> ClusterOverview {
-    let mut overview = ClusterOverview::from_details(details, now);
-    let text = "The leader runs an older release, which does not look for faults.";
-    let mut finding = Finding::new(Light::Unmeasured, Color::Grey, text)
-        .advise("Upgrade the masters. Until then, check the files with:", "gfs fsck");
-    finding.since_ms = now.raw();
-    overview.findings.push(finding);
-    overview.masters.iter_mut().for_each(|master| master.set_color(Color::Grey));
-    overview.chunkservers.iter_mut().for_each(|server| server.set_color(Color::Grey));
-    overview
 }

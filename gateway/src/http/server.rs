@@ -71,6 +71,7 @@ impl Server {
         let tasks = TaskTracker::new();
         while let Some((mut socket, _)) = next_connection(|| listener.accept(), &stop).await {
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
+                gfs_proto::monitor::count_refused_connection();
                 // Too many connections. An HTTPS client gets no 503, which would need a TLS handshake first.
                 if self.https.is_none() {
                     // This does not block: the answer fits into the kernel's buffer.

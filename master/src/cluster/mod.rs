@@ -3,6 +3,7 @@
 //!
 //! May use: `plan`, `state`.
 
+mod chunk_faults;
 mod drain;
 mod duplicate_servers;
 mod fence;
@@ -79,6 +80,7 @@ pub(crate) struct Cluster {
     has_scanned_all: bool,
     /// Whether the scan over all chunks takes larger steps, because the racks or the drained servers have changed.
     scans_fast: bool,
+    lowest_goal: chunk_faults::LowestGoal,
     /// Which servers are far slower than their peers.
     paces: slow_servers::PaceTracker,
     last_tick: Option<Moment>,

@@ -130,6 +130,7 @@ impl Cluster {
                 self.has_scanned_all = true;
                 self.scans_fast = false;
                 self.plans.mark_counted();
+                self.lowest_goal.end_scan();
             }
         }
     }

@@ -214,6 +214,9 @@ impl Cluster {
     ) {
         // A chunk that was never confirmed has no content to lose.
         let confirmed = chunk.filter(|chunk| chunk.confirmed != ChunkVersion::NONE);
+        if let Some(chunk) = confirmed {
+            self.lowest_goal.add(chunk.goal);
+        }
         let weakness = confirmed.filter(|chunk| live < chunk.goal).map(|chunk| Weakness {
             live,
             goal: chunk.goal,

@@ -23,6 +23,7 @@ use super::repair::lost_chunks::replace_lost_chunks;
 use super::repair::repairer::Repairer;
 use super::repair::restored_replicas::start_grants_for_restored;
 use super::shared::interfaces::{Log, SoftState};
+use super::task_health::TaskHealth;
 use crate::cluster::{DeletionBacklog, Reign};
 use crate::raft::Node;
 use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
@@ -92,6 +93,7 @@ pub(crate) struct Duties {
     positions: Mutex<SearchPositions>,
     pub(super) compared: Mutex<ChunkHandle>,
     pub(super) trash: TrashSize,
+    pub(crate) health: TaskHealth,
 }
 
 #[derive(Default)]
@@ -114,6 +116,7 @@ impl Duties {
             log: parts.context.log.clone(),
             soft: parts.context.soft.clone(),
             clock: parts.context.clock.clone(),
+            health: TaskHealth::new(parts.context.clock.clone()),
             sweeper: Sweeper::new(parts.clone()),
             repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
             parts,
@@ -164,7 +167,9 @@ impl Duties {
         let (duties, parts, node, reign) = (&*self, &*self.parts, &node, &reign);
         macro_rules! ticking {
             ($name:literal, $period:expr, $tick:expr) => {
-                every($name, $period, reign.over.clone(), move || async move { $tick })
+                every($name, $period, reign.over.clone(), move || {
+                    duties.health.watch($name, async move { $tick })
+                })
             };
         }
         tokio::join!(
@@ -203,6 +208,7 @@ impl Duties {
         *self.inbox.lock() = HeartbeatRequests::default();
         self.repairer.repairs.lock().forget_failures();
         self.abandoned.forget();
+        self.health.begin_reign();
         self.parts.snapshots.begin_reign();
         self.trash.forget();
         self.parts.lengths.begin_reign();

@@ -12,6 +12,7 @@ mod leases;
 mod parts;
 pub(crate) mod repair;
 mod shared;
+mod task_health;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub(crate) use leases::copy_on_write::ChunkPosition;
 pub(crate) use parts::LeaderParts;
 pub(crate) use shared::errors::{busy_error, explain_if_frozen};
 pub(crate) use shared::interfaces::{ClientRequest, SoftState};
+pub(crate) use task_health::FAILING_AFTER;
 
 /// How often silent servers are looked for in the soft state.
 const WATCH_PERIOD: Duration = Duration::from_millis(250);

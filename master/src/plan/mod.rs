@@ -6,6 +6,7 @@
 
 pub(crate) mod copy_limits;
 pub(crate) mod drain_space;
+pub(crate) mod findings;
 pub(crate) mod garbage;
 pub(crate) mod grant_members;
 pub(crate) mod health;

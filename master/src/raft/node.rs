@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
+use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{Clock, UnixMs};
 use gfs_proto::trail::{self, Place, Waiting};
@@ -358,6 +359,21 @@ impl Node {
             }
         };
         self.inner.read_there.join_next_round(make_round_asking_leader(self.leadership(), ask)).await
+    }
+
+    /// Makes one call to the leader, which must be another master.
+    pub(crate) async fn ask_leader<T, F>(&self, call: impl FnOnce(Master) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let leader = self.inner.leadership.borrow().leader.clone().filter(|(id, _)| *id != self.inner.id);
+        let (_, address) = leader.ok_or_else(|| Error::unavailable("no leader is known"))?;
+        self.inner.network.ask_master(&address, call).await
+    }
+
+    /// On the leader: how far a master's clock is ahead of the masters' common time, if it is far off.
+    pub(crate) fn wrong_clock_ms(&self, master: MasterId) -> Option<i64> {
+        self.inner.clock.wrong_clock_ms(master)
     }
 
     /// A clock with the masters' common wall time (decision 0023) and this machine's monotonic time.

@@ -67,6 +67,7 @@ impl Acceptor {
 
     fn admit_connection(&mut self, connection: Connection) {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
+            gfs_proto::monitor::count_refused_connection();
             tracing::warn!("too many connections: dropping a new one");
             return;
         };

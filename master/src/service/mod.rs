@@ -1,6 +1,6 @@
 //! The gRPC services of a master. The handlers parse requests, call the code that does the work, and answer.
 //!
-//! May use: `access`, `audit`, `cluster`, `leader`, `new_keys`, `plan`, `raft`, `state`.
+//! May use: `access`, `audit`, `cluster`, `leader`, `new_keys`, `overview`, `plan`, `raft`, `state`.
 
 mod admin;
 mod audit;
@@ -26,6 +26,7 @@ use gfs_proto::pb::access_server::AccessServer;
 use gfs_proto::pb::claims_server::ClaimsServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
 use gfs_proto::pb::files_server::FilesServer;
+use gfs_proto::pb::insight_server::InsightServer;
 use gfs_proto::pb::master_server::MasterServer;
 use gfs_proto::pb::masters_server::MastersServer;
 use gfs_proto::pb::peer_server::PeerServer;
@@ -49,6 +50,7 @@ use messages::refusal::Refusal;
 
 use crate::access::Access;
 use crate::leader::{Leader, LeaderParts, SoftState, busy_error, explain_if_frozen};
+use crate::overview::OverviewState;
 use crate::raft::{Node, ReadView};
 use crate::state::metadata::extended_attributes::{EXTENDED_BYTES_MAX, EXTENDED_NAME_MAX};
 use crate::state::{Applied, Command, Proposal, Rejected};
@@ -97,6 +99,7 @@ pub(crate) struct Service {
     searched: Arc<SearchedDirectories>,
     notebook: Arc<Notebook>,
     told: Arc<Mutex<trails::Told>>,
+    overview: Arc<OverviewState>,
 }
 
 impl Service {
@@ -122,6 +125,7 @@ impl Service {
             fresh_at: Arc::default(),
             claim_holders: Arc::default(),
             searched: Arc::default(),
+            overview: Arc::default(),
         }
     }
 
@@ -149,6 +153,7 @@ impl Service {
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let trails = TrailsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let insight = InsightServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         // The router clones this closure for each call, so it holds no `Service`.
         let cluster = self.node.cluster();
         let check = move |request| check_request_cluster(cluster, request);
@@ -160,6 +165,7 @@ impl Service {
             .add_service(InterceptedService::new(access, check))
             .add_service(InterceptedService::new(masters, check))
             .add_service(InterceptedService::new(trails, check))
+            .add_service(InterceptedService::new(insight, check))
             .add_service(
                 RegistryServer::new(self.clone())
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -232,6 +238,7 @@ impl Service {
                     self.recall_claim(directory, client).await?;
                 }
                 Err(rejected) => {
+                    self.note_if_over_quota(&rejected);
                     return Err(Refusal::at_rev(explain_if_frozen(&self.caller_view(), rejected), rev));
                 }
                 Ok(applied) => return Ok(CommittedCommand { rev: rev.raw(), applied }),
@@ -275,6 +282,7 @@ impl Service {
         audit::note_index(applied);
         let found = lookup(&view);
         view.check()?;
+        let found = found.inspect_err(|rejected| self.note_if_over_quota(rejected));
         let found = found.map_err(|rejected| Refusal::at_rev(rejected, applied))?;
         Ok((found, applied.raw()))
     }

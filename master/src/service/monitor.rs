@@ -4,14 +4,19 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use gfs_proto::access::table::{Allowed, Method};
 use gfs_proto::monitor::{Monitored, gauge_value};
-use gfs_proto::{Result, pb};
+use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
+use gfs_proto::pb;
 use metrics::gauge;
 
 use super::{CALLS_MAX, Service};
+use crate::overview::Measured;
 
 /// A master whose state is older than this is not ready to answer lookups.
 const AGE_MAX: Duration = Duration::from_secs(3);
+/// Prometheus gets the other metrics even if the leader has lost its majority.
+const MEASURE_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Monitored for Service {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
@@ -27,21 +32,36 @@ impl Monitored for Service {
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
-            if leadership.leading
-                && let Err(error) = self.update_cluster_metrics().await
-            {
-                tracing::debug!(%error, "could not update the metrics of the cluster");
+            let measured = tokio::time::timeout(MEASURE_PATIENCE, self.measure_as_leader()).await;
+            match measured {
+                Ok(Ok(measured)) => update_cluster_metrics(&measured),
+                // A former leader must not go on showing its findings. Each master knows whether it reaches a leader.
+                Ok(Err(_)) | Err(_) if self.state_age().is_some_and(|age| age < AGE_MAX) => {
+                    update_finding_metrics(&[])
+                }
+                Ok(Err(_)) | Err(_) => {
+                    update_finding_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")])
+                }
             }
         }
         .boxed()
     }
 
-    fn check_ready(&self) -> BoxFuture<'_, std::result::Result<(), String>> {
+    fn check_ready(&self) -> BoxFuture<'_, Result<(), String>> {
         let ready = match self.state_age() {
             Some(age) if age < AGE_MAX => Ok(()),
             _ => Err("no leader has answered within 3 s: is a majority of the masters running?".to_owned()),
         };
         futures::future::ready(ready).boxed()
+    }
+
+    fn count_call(&self, method: Method, is_fault: bool) {
+        // Idle clients make the other calls, too.
+        if method.allowed() == Allowed::FileUsers
+            && !matches!(method, Method::MasterRenewSession | Method::ClaimsWatch)
+        {
+            self.overview.own_traffic.count_call(is_fault);
+        }
     }
 }
 
@@ -50,38 +70,58 @@ impl Service {
     fn state_age(&self) -> Option<Duration> {
         self.fresh_at.lock().map(|at| self.environment.clock.moment().since(at))
     }
+}
 
-    async fn update_cluster_metrics(&self) -> Result<()> {
-        let details = self.details_reply().await?;
-        let status = details.status.clone().unwrap_or_default();
-        gauge!("gfs_files").set(gauge_value(status.files));
-        gauge!("gfs_directories").set(gauge_value(status.directories));
-        gauge!("gfs_trash_entries").set(gauge_value(details.trash_entries));
-        if let Some(bytes) = details.trash_bytes {
-            gauge!("gfs_trash_bytes").set(gauge_value(bytes));
+/// For each kind of finding, its worst color: 0 green, 1 grey, 2 yellow, 3 red.
+fn update_finding_metrics(findings: &[Finding]) {
+    for light in Light::ALL {
+        let worst = findings.iter().filter(|finding| finding.is(*light)).map(|finding| finding.color).max();
+        gauge!("gfs_finding", "light" => light.name()).set(worst.unwrap_or_default());
+    }
+}
+
+fn update_task_metrics(overview: &ClusterOverview) {
+    for task in &overview.tasks {
+        gauge!("gfs_task_failures_in_a_row", "task" => task.name.clone())
+            .set(gauge_value(task.failures_in_a_row));
+        if let Some(ms) = task.since_success_ms {
+            gauge!("gfs_task_since_success_seconds", "task" => task.name.clone())
+                .set(Duration::from_millis(ms));
         }
-        gauge!("gfs_date_ahead_seconds").set(gauge_value(details.date_ahead_ms / 1000));
-        gauge!("gfs_chunks").set(gauge_value(status.chunks));
-        // Before all chunkservers have reported, these numbers mean nothing.
-        if status.counted {
-            gauge!("gfs_chunks_below_goal").set(gauge_value(status.chunks_below_goal));
-            gauge!("gfs_chunks_without_replica").set(gauge_value(status.chunks_without_replica));
-            gauge!("gfs_chunks_misplaced").set(gauge_value(details.chunks_misplaced));
-            gauge!("gfs_chunks_without_place").set(gauge_value(details.chunks_without_place));
+    }
+}
+
+fn update_cluster_metrics(Measured { overview, details, .. }: &Measured) {
+    let Some(status) = &details.status else { return };
+    update_finding_metrics(&overview.findings);
+    update_task_metrics(overview);
+    gauge!("gfs_replicas_counted").set(gauge_value(status.counted.into()));
+    gauge!("gfs_files").set(gauge_value(status.files));
+    gauge!("gfs_directories").set(gauge_value(status.directories));
+    gauge!("gfs_trash_entries").set(gauge_value(details.trash_entries));
+    if let Some(bytes) = details.trash_bytes {
+        gauge!("gfs_trash_bytes").set(gauge_value(bytes));
+    }
+    gauge!("gfs_date_ahead_seconds").set(gauge_value(details.date_ahead_ms / 1000));
+    gauge!("gfs_chunks").set(gauge_value(status.chunks));
+    // Before all chunkservers have reported, these numbers mean nothing.
+    if status.counted {
+        gauge!("gfs_chunks_below_goal").set(gauge_value(status.chunks_below_goal));
+        gauge!("gfs_chunks_without_replica").set(gauge_value(status.chunks_without_replica));
+        gauge!("gfs_chunks_misplaced").set(gauge_value(details.chunks_misplaced));
+        gauge!("gfs_chunks_without_place").set(gauge_value(details.chunks_without_place));
+    }
+    for master in &status.masters {
+        let set = |name: &'static str, value| {
+            gauge!(name, "master" => master.address.clone()).set(gauge_value(value));
+        };
+        set("gfs_master_reachable", master.lag.is_some().into());
+        if let Some(lag) = master.lag {
+            set("gfs_master_lag_entries", lag);
         }
-        for master in &status.masters {
-            let set = |name: &'static str, value| {
-                gauge!(name, "master" => master.address.clone()).set(gauge_value(value));
-            };
-            set("gfs_master_reachable", master.lag.is_some().into());
-            if let Some(lag) = master.lag {
-                set("gfs_master_lag_entries", lag);
-            }
-        }
-        for (server, more) in status.servers.iter().zip(&details.servers) {
-            update_server_metrics(server, more);
-        }
-        Ok(())
+    }
+    for (server, more) in status.servers.iter().zip(&details.servers) {
+        update_server_metrics(server, more);
     }
 }
 

@@ -246,6 +246,20 @@ fn parse_name(name: &str) -> Option<(Role, Uuid)> {
     Some((role, Uuid::from_hex(uuid)?))
 }
 
+/// When the first certificate of a chain expires.
+pub fn expiry_of(chain: &[Bytes]) -> Option<UnixMs> {
+    let certificate = CertificateDer::from(&chain.first()?[..]);
+    // The library has no accessor for the date, but names it in its error. It checks dates before signatures.
+    let far_future = UnixTime::since_unix_epoch(DAY * 365 * 7000);
+    let certificate = EndEntityCert::try_from(&certificate).ok()?;
+    match certificate.verify_for_usage(&[], &[], &[], far_future, KeyUsage::client_auth(), None, None) {
+        Err(webpki::Error::CertExpired { not_after, .. }) => {
+            Some(UnixMs::from_raw(not_after.as_secs() * 1000))
+        }
+        Ok(_) | Err(_) => None,
+    }
+}
+
 /// The authorities that a chain names.
 pub fn authorities_of(chain: &[Bytes]) -> Vec<Fingerprint> {
     chain.iter().skip(1).step_by(2).map(|authority| Fingerprint::of(authority)).collect()

@@ -344,6 +344,7 @@ impl Gate {
             certified_by: self.certified_by().iter().map(Fingerprint::to_bytes).collect(),
             strangers: self.strangers.lock().list(self.clock.moment()),
             readable_by_others: self.is_readable_by_others,
+            certificate_end_ms: certificate::expiry_of(&self.current().saved.chain).map(UnixMs::raw),
             ..Default::default()
         }
     }

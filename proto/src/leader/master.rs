@@ -63,6 +63,11 @@ impl Master {
         Self::for_cluster(channel, ExpectedCluster::default())
     }
 
+    /// Creates a client whose calls a master of another cluster refuses.
+    pub fn of_cluster(channel: Channel, cluster: ClusterId) -> Self {
+        Self::for_cluster(channel, ExpectedCluster(Arc::new(cluster.into())))
+    }
+
     pub(super) fn for_cluster(channel: Channel, expected_cluster: ExpectedCluster) -> Self {
         let master = MasterClient::with_interceptor(channel.clone(), expected_cluster.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -2,12 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::{ChunkserverOverview, ClusterOverview, MasterOverview};
+use super::{ChunkserverOverview, ClusterOverview, Color, Finding, Light, MasterOverview};
 use crate::id::MasterId;
 use crate::pb;
 use crate::time::UnixMs;
 
 impl ClusterOverview {
+    /// An older leader makes no findings, so nothing is green.
+    pub fn of_older_leader(details: &pb::ClusterDetailsReply, now: UnixMs) -> Self {
+        let mut overview = Self::from_details(details, now);
+        let text = "The leader runs an older release, which does not look for faults.";
+        let finding = Finding::new(Light::Unmeasured, Color::Grey, text)
+            .advise("Upgrade the masters. Until then, check the files with:", "gfs fsck");
+        overview.findings.push(Finding { since_ms: now.raw(), ..finding });
+        overview.masters.iter_mut().for_each(|master| master.set_color(Color::Grey));
+        overview.chunkservers.iter_mut().for_each(|server| server.set_color(Color::Grey));
+        overview
+    }
+
     /// The servers and the totals of a cluster, without findings.
     pub fn from_details(details: &pb::ClusterDetailsReply, now: UnixMs) -> Self {
         let none = pb::ClusterStatusReply::default();

@@ -76,6 +76,20 @@ impl FindingChange {
     }
 }
 
+/// The findings `now`, and those from `before` that can't be judged now, and so have not ended: without a leader all, and while
+/// replicas are counted, those that need the count.
+pub fn with_unjudged(before: &[Finding], now: &[Finding]) -> Vec<Finding> {
+    let has = |light| now.iter().any(|finding| finding.is(light));
+    let needs_count = |finding: &Finding| {
+        let of_servers =
+            [Light::ChunkserverSilent, Light::TooFewChunkservers, Light::DrainStuck, Light::MasterSilent];
+        finding.light.starts_with("chunks_") || of_servers.into_iter().any(|light| finding.is(light))
+    };
+    let is_unjudged = |old: &&Finding| has(Light::NoLeader) || (has(Light::Unmeasured) && needs_count(old));
+    let kept = before.iter().filter(is_unjudged).filter(|old| !now.iter().any(|new| new.is_same_fault(old)));
+    now.iter().chain(kept).cloned().collect()
+}
+
 impl ClusterOverview {
     /// The overview of a cluster of which no leader answers. `why` is the last error.
     pub fn without_leader(cluster: String, why: &str, now: UnixMs) -> Self {
@@ -83,7 +97,7 @@ impl ClusterOverview {
             Finding::new(Light::NoLeader, Color::Red, format!("No leader of the masters answers: {why}."));
         let finding = finding.advise(
             "Start masters until more than half of them run. This says which ones answer:",
-            "gfs master list",
+            "gfs cluster status --timeout 3s",
         );
         let findings = vec![Finding { since_ms: now.raw(), ..finding }];
         Self { cluster, measured_at_ms: now.raw(), findings, ..Self::default() }

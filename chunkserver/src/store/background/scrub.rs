@@ -61,6 +61,7 @@ impl ScrubCursor {
             Err(error) => return Err(error),
         }
         scrubbed.bytes += u64::from(piece);
+        metrics::counter!("gfs_scrubbed_bytes_total").increment(piece.into());
         Ok(true)
     }
 }

@@ -149,6 +149,9 @@ tables, and most filesystems reserve some percent for the administrator. used + 
 #[derive(Args, Debug)]
 #[command(after_help = DF_HELP)]
 pub(crate) struct Df {
+    /// Instead, name the directories whose quotas have refused a change within an hour, and are nearly used up
+    #[arg(long)]
+    pub(crate) quotas: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -10,7 +10,7 @@ use crate::values::units::{parse_bytes, parse_duration, parse_number, parse_swit
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Cluster {
-    /// Show the leader, the masters and their lag, live chunkservers, and chunks with too few replicas
+    /// Show the servers, what is wrong, and what to do about it
     Status(ClusterStatus),
     /// Change a setting of the cluster
     Set(ClusterSet),
@@ -50,8 +50,22 @@ pub(crate) struct ClusterSet {
     pub(crate) settings: ClientSettings,
 }
 
+const STATUS_HELP: &str = "\
+The findings are at the end, the worst first. The exit code is 0 whatever they are, and 5 without a leader.
+
+Examples:
+  gfs cluster status --since 1d
+  gfs cluster status --json | jq -e '.color == \"green\"'";
+
 #[derive(Args, Debug)]
+#[command(after_help = STATUS_HELP)]
 pub(crate) struct ClusterStatus {
+    /// Instead, list the findings that began or ended within this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "tasks")]
+    pub(crate) since: Option<Duration>,
+    /// List all background tasks of the leader, not only those that fail
+    #[arg(long)]
+    pub(crate) tasks: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -10,7 +10,11 @@ use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::connection::session::Session;
 use crate::output::print_line;
 
-pub(crate) async fn run(session: &Session, _: &Df) -> Result<()> {
+pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
+    if args.quotas {
+        let print = |path: &String| session.print(&json!({"path": path}), || escape_controls(path));
+        return session.fs.admin().full_quotas().await?.iter().try_for_each(print);
+    }
     let details = session.fs.admin().cluster_details().await?;
     let servers = &details.status.servers;
     let widths = ColumnWidths::fitting(servers.iter().map(|server| (server.id, server.address.as_str())));

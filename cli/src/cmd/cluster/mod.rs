@@ -6,6 +6,7 @@ pub(crate) mod chunks;
 pub(crate) mod chunkservers;
 pub(crate) mod column_widths;
 pub(crate) mod df;
+pub(crate) mod findings;
 pub(crate) mod fsck;
 pub(crate) mod masters;
 pub(crate) mod settings;

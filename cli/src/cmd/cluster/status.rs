@@ -12,20 +12,33 @@ use crate::args::ClusterStatus;
 use crate::cmd::access::closing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
-use crate::cmd::cluster::{chunkservers, df};
+use crate::cmd::cluster::{chunkservers, df, findings};
 use crate::connection::session::Session;
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
 /// clocks.
 const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) async fn print_status(session: &Session, _: &ClusterStatus) -> Result<()> {
+pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Result<()> {
+    if let Some(age) = args.since {
+        return findings::print_changes(session, age).await;
+    }
     let details = session.fs.admin().cluster_details().await?;
+    let overview = session.fs.admin().overview().await?;
     let mode = session.fs.identity().await?.mode;
     let mut value = as_json(&details);
     value["access"] = json!(mode.name());
-    session
-        .print(&value, || format!("{}\nthe cluster is {}", as_text(&details), closing::describe_mode(mode)))
+    if let (Value::Object(fields), Value::Object(more)) = (&mut value, findings::overview_as_json(&overview))
+    {
+        fields.extend(more);
+    }
+    session.print(&value, || {
+        let mut lines = vec![as_text(&details)];
+        lines.extend(findings::describe_tasks(&overview, args.tasks));
+        lines.push(format!("the cluster is {}\n", closing::describe_mode(mode)));
+        lines.extend(findings::describe_findings(&overview).iter().map(findings::Line::painted));
+        lines.join("\n")
+    })
 }
 
 fn to_millis(time: Duration) -> Option<u64> {

@@ -142,6 +142,13 @@ impl GroupClock {
         }
     }
 
+    /// On the leader: how far a master's clock is ahead of the common time, if that is more than [`OFF`] either way.
+    pub(crate) fn wrong_clock_ms(&self, master: MasterId) -> Option<i64> {
+        let common = self.common_time()?;
+        let wall = *self.voter_times(&[master], self.own.moment()).first()?;
+        (time_between(wall, common) > OFF).then(|| wall.raw().wrapping_sub(common.raw()).cast_signed())
+    }
+
     #[cfg(any(test, fuzzing))]
     pub(crate) fn report_count(&self) -> usize {
         self.readings.lock().others.len()

@@ -15,6 +15,7 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Term, Uuid};
+use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::{Environment, Error, net, pb};
@@ -71,6 +72,8 @@ enum ConnectionPurpose {
     Checkpoint,
     /// Calls of the `Peer` service.
     Peer,
+    /// Calls that may take long, and must not end the connection of `Peer` by their timeout.
+    Overview,
     /// Finding out whether a process runs.
     Probe,
 }
@@ -248,6 +251,22 @@ impl Network {
             holds,
         };
         self.call_with_timeout(address, PEER_TIMEOUT, peer.read_index(question)).await
+    }
+
+    pub(crate) async fn ask_master<T, F>(
+        &self,
+        address: &str,
+        call: impl FnOnce(Master) -> F,
+    ) -> gfs_proto::Result<T>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let master = Master::of_cluster(self.channel(address, ConnectionPurpose::Overview)?, self.cluster);
+        let answer = tokio::time::timeout(PEER_TIMEOUT, call(master)).await.map_err(|_| {
+            self.drop_connection(address, ConnectionPurpose::Overview);
+            Error::unavailable(format!("{address} did not answer in time"))
+        })?;
+        Ok(answer?.into_inner())
     }
 
     /// Asks the leader whether this master is a member.

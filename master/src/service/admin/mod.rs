@@ -7,5 +7,6 @@ pub(crate) mod close_and_renew;
 pub(crate) mod fsck;
 pub(crate) mod fsck_scan;
 pub(crate) mod masters;
+pub(crate) mod overview;
 pub(crate) mod servers;
 pub(crate) mod status;

@@ -11,6 +11,7 @@ use tonic::{Request, Response};
 use super::data_directories;
 use crate::cluster::{Admission, HeartbeatRefusal, Registration};
 use crate::leader::lease_extension_threshold;
+use crate::overview::traffic_meter::Source;
 use crate::raft::ReadView;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::service::messages::convert;
@@ -88,6 +89,13 @@ impl pb::registry_server::Registry for Service {
             }
             known
         });
+        if let Some(totals) = request.traffic.filter(|_| known) {
+            self.overview.traffic.lock().record(
+                Source::Chunkserver(server),
+                totals,
+                self.environment.clock.moment(),
+            );
+        }
         let mut reply = pb::HeartbeatReply {
             term: self.current_term(),
             epoch: request.epoch,

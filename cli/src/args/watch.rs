@@ -1,0 +1,61 @@
+//! The arguments of `gfs top` and `gfs notify`.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::args::ClientSettings;
+use crate::values::units::{parse_duration, parse_number, parse_timeout};
+
+const TOP_HELP: &str = "\
+Shows the findings, the traffic and the servers, those with a fault first. It goes on while there is no leader. q or Ctrl-C \
+ends it. Without a terminal, or with --json, it prints one overview after the other.
+
+Examples:
+  gfs top
+  gfs top --json --count 1";
+
+#[derive(Args, Debug)]
+#[command(after_help = TOP_HELP)]
+pub(crate) struct Top {
+    /// Time between two overviews
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "2s")]
+    pub(crate) interval: Duration,
+    /// End after this many overviews
+    #[arg(long, short = 'n', value_name = "N", value_parser = parse_number::<u64>)]
+    pub(crate) count: Option<u64>,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const NOTIFY_HELP: &str = "\
+Runs until it is stopped, and reports each finding that begins, changes its color or ends; at its start, those that are \
+there. It also reports when no leader answers, so run it on a machine without a master. The token of a monitor is enough.
+
+A report is one object of JSON. Its field `text` is what Slack and Mattermost show. A command gets the JSON on its standard \
+input, and the variables GFS_TEXT, GFS_HEADLINE and GFS_COLOR. A report that fails is repeated. Without --url and --run, \
+reports are printed.
+
+Examples:
+  GFS_NOTIFY_URL=https://chat.example.org/hooks/SECRET gfs notify --test
+  gfs notify --run 'echo \"$GFS_TEXT\" | mail -s \"$GFS_HEADLINE\" root'";
+
+#[derive(Args, Debug)]
+#[command(after_help = NOTIFY_HELP)]
+pub(crate) struct Notify {
+    /// Post each report to this webhook. Other users can see arguments, so put a secret address into the variable
+    /// [env: GFS_NOTIFY_URL]
+    #[arg(long, value_name = "URL", conflicts_with = "run")]
+    pub(crate) url: Option<String>,
+    /// Run this shell command for each report
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) run: Option<String>,
+    /// Report a change when it has lasted this long, so that the restart of a server wakes nobody
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s")]
+    pub(crate) after: Duration,
+    /// Send one report of the present state, and end
+    #[arg(long)]
+    pub(crate) test: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}

@@ -1,0 +1,135 @@
+//! The findings of an overview as text and as JSON, for `gfs cluster status`, `gfs top` and `gfs notify`.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_client::fs::{BackgroundTask, ClusterOverview, Color, DoorOverview, Finding, TrafficPoint};
+use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
+use serde_json::{Value, json};
+
+use crate::connection::session::Session;
+use crate::output::print_line;
+use crate::values::date::show_date_from_ms;
+
+/// A line of text, and its color on a terminal. A word repeats what the color says.
+#[derive(Clone, Debug)]
+pub(crate) struct Line {
+    pub(crate) text: String,
+    pub(crate) color: Option<Color>,
+}
+
+impl Line {
+    pub(crate) fn plain(text: impl Into<String>) -> Self {
+        Self { text: text.into(), color: None }
+    }
+
+    /// Only servers with a fault get a color.
+    pub(crate) fn of_server(color: Color, text: String) -> Self {
+        Self { text, color: Some(color).filter(|color| *color != Color::Green) }
+    }
+
+    pub(crate) fn painted(&self) -> String {
+        let wants_colors = std::io::stdout().is_terminal()
+            && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+        let code = match self.color.filter(|_| wants_colors) {
+            None => return self.text.clone(),
+            Some(Color::Green) => 32,
+            Some(Color::Grey) => 2,
+            Some(Color::Yellow) => 33,
+            Some(Color::Red) => 31,
+        };
+        format!("\x1b[{code}m{}\x1b[0m", self.text)
+    }
+}
+
+pub(crate) fn show_millis(ms: u64) -> String {
+    show_rough_duration(Duration::from_millis(ms))
+}
+
+/// The headline, what may fail next, and each finding with its command.
+pub(crate) fn describe_findings(overview: &ClusterOverview) -> Vec<Line> {
+    let mut lines = vec![Line { text: overview.headline(), color: Some(overview.color()) }];
+    lines.extend(overview.spare_servers().map(|spare| Line::plain(format!("What may fail next: {spare}."))));
+    for finding in &overview.findings {
+        let age = overview.measured_at_ms.saturating_sub(finding.since_ms);
+        let age = if age < 60_000 { String::new() } else { format!(" (found {} ago)", show_millis(age)) };
+        let text = format!("{:<8} {}{age}", finding.color().word(), escape_controls(&finding.text));
+        lines.push(Line { text, color: Some(finding.color()) });
+        lines.push(Line::plain(format!("{:<8} {}", "", escape_controls(&finding.advice))));
+        lines.push(Line::plain(format!("{:<10} {}", "", escape_controls(&finding.command))));
+    }
+    lines
+}
+
+/// One line for each background task that is failing now, or for all of them.
+pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec<String> {
+    let describe = |task: &BackgroundTask| {
+        let success = task
+            .since_success_ms
+            .map_or_else(|| "no success yet".to_owned(), |ms| format!("succeeded {} ago", show_millis(ms)));
+        let failures = match task.failures {
+            0 => "no failures".to_owned(),
+            count => format!("{} ({})", count_of(count, "failure"), task.last_error),
+        };
+        escape_controls(&format!("  {:<10} {success:<22} {failures:<14} {}", task.name, task.purpose))
+    };
+    let failing = overview.tasks.iter().filter(|task| task.failures_in_a_row > 0).count();
+    let heading =
+        format!("background tasks: {} of {} work", overview.tasks.len() - failing, overview.tasks.len());
+    let shown = overview.tasks.iter().filter(|task| wants_all || task.failures_in_a_row > 0);
+    (!overview.tasks.is_empty()).then_some(heading).into_iter().chain(shown.map(describe)).collect()
+}
+
+pub(crate) fn finding_as_json(finding: &Finding) -> Value {
+    let Finding { light, subject, text, advice, command, since_ms, .. } = finding;
+    json!({"light": light, "subject": subject, "color": finding.color().name(), "text": text, "advice": advice,
+           "command": command, "since_ms": since_ms})
+}
+
+fn traffic_as_json(point: TrafficPoint) -> Value {
+    json!({"read_bytes_per_second": point.read_bytes, "written_bytes_per_second": point.written_bytes,
+           "calls_per_second": point.calls, "errors_per_second": point.errors})
+}
+
+/// What `gfs top` prints, and what `gfs cluster status` adds to its own fields.
+pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
+    let task = |task: &BackgroundTask| {
+        json!({"name": task.name, "since_success_ms": task.since_success_ms, "failures": task.failures,
+               "failures_in_a_row": task.failures_in_a_row, "last_error": task.last_error})
+    };
+    let door = |door: &DoorOverview| {
+        json!({"kind": door.kind, "name": door.name, "release": door.release, "silent_ms": door.silent_ms,
+               "calls": door.calls, "errors": door.errors})
+    };
+    json!({
+        "measured_at_ms": overview.measured_at_ms,
+        "color": overview.color().name(),
+        "headline": overview.headline(),
+        "findings": overview.findings.iter().map(finding_as_json).collect::<Vec<_>>(),
+        "spare_masters": overview.spare_masters,
+        "spare_chunkservers": overview.spare_chunkservers,
+        "traffic": overview.traffic.map(traffic_as_json),
+        "tasks": overview.tasks.iter().map(task).collect::<Vec<_>>(),
+        "doors": overview.doors.iter().map(door).collect::<Vec<_>>(),
+        "backup_at_ms": overview.backup_at_ms,
+        "compared_at_ms": overview.compared_at_ms,
+    })
+}
+
+/// `gfs cluster status --since`
+pub(crate) async fn print_changes(session: &Session, age: Duration) -> Result<()> {
+    let changes = session.fs.admin().finding_changes(age).await?;
+    for (at_ms, finding) in changes.iter().filter_map(|change| Some((change.at_ms, change.finding.as_ref()?)))
+    {
+        let mut value = finding_as_json(finding);
+        value["at_ms"] = at_ms.into();
+        let word = if finding.color() == Color::Green { "over" } else { finding.color().word() };
+        let text = format!("{}  {word:<8} {}", show_date_from_ms(at_ms), escape_controls(&finding.text));
+        session.print(&value, || Line { text, color: Some(finding.color()) }.painted())?;
+    }
+    if changes.is_empty() && !session.json {
+        print_line(&format!("no finding began or ended in the last {}", show_rough_duration(age)))?;
+    }
+    Ok(())
+}

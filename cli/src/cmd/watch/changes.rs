@@ -1,0 +1,82 @@
+//! Decides which changes of findings have lasted long enough to be reported.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_client::fs::{Finding, FindingChange};
+use gfs_proto::overview::with_unjudged;
+use gfs_proto::time::{Moment, UnixMs};
+
+pub(super) struct LastingChanges {
+    after: Duration,
+    /// The findings that the receiver knows.
+    reported: Vec<Finding>,
+    /// Since when each fault has differed from what was reported, by its light and subject.
+    differing: BTreeMap<(String, String), Moment>,
+}
+
+impl LastingChanges {
+    pub(super) fn new(after: Duration) -> Self {
+        Self { after, reported: Vec::new(), differing: BTreeMap::new() }
+    }
+
+    /// Takes the findings of this moment. Returns those to report, and counts them as reported. One that has ended is green.
+    pub(super) fn update(&mut self, findings: &[Finding], now: Moment) -> Vec<Finding> {
+        let present = with_unjudged(&self.reported, findings);
+        let changes = FindingChange::between(&self.reported, &present, UnixMs::default());
+        let before = std::mem::take(&mut self.differing);
+        let mut due = Vec::new();
+        for finding in changes.into_iter().filter_map(|change| change.finding) {
+            let key = (finding.light.clone(), finding.subject.clone());
+            let since = before.get(&key).copied().unwrap_or(now);
+            if now.since(since) < self.after {
+                self.differing.insert(key, since);
+                continue;
+            }
+            self.reported.retain(|known| !known.is_same_fault(&finding));
+            self.reported.extend(present.iter().find(|new| new.is_same_fault(&finding)).cloned());
+            due.push(finding);
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_client::fs::{Color, Light};
+
+    use super::*;
+
+    /// What is reported each second, with a wait of two seconds, if these lights are on.
+    fn reports(seconds: &[&[Light]]) -> Vec<String> {
+        let mut changes = LastingChanges::new(Duration::from_secs(2));
+        let mut reports = Vec::new();
+        for (second, lights) in (0..).zip(seconds) {
+            let findings: Vec<_> = lights.iter().map(|light| Finding::new(*light, Color::Red, "")).collect();
+            let due = changes.update(&findings, Moment::from_start(Duration::from_secs(second)));
+            reports.extend(
+                due.iter().map(|finding| format!("{second} {} {}", finding.light, finding.color().name())),
+            );
+        }
+        reports
+    }
+
+    const ON: &[Light] = &[Light::DiskFailed];
+    const OFF: &[Light] = &[];
+
+    #[test]
+    fn short_faults_and_short_recoveries_are_not_reported() {
+        assert_eq!(reports(&[ON, ON, OFF, ON, ON, OFF]), [""; 0]);
+        assert_eq!(
+            reports(&[ON, ON, ON, OFF, ON, ON, OFF, OFF, OFF, OFF]),
+            ["2 disk_failed red", "8 disk_failed green"]
+        );
+    }
+
+    #[test]
+    fn loss_of_the_leader_mends_nothing() {
+        const SILENT: &[Light] = &[Light::NoLeader];
+        let seen = reports(&[ON, ON, ON, SILENT, SILENT, SILENT, SILENT, ON, ON, ON]);
+        assert_eq!(seen, ["2 disk_failed red", "5 no_leader red", "9 no_leader green"]);
+    }
+}

@@ -1,0 +1,9 @@
+//! The commands that watch a cluster's overview for a long time.
+//!
+//! May use: `cluster`.
+
+mod changes;
+pub(crate) mod notify;
+mod overview_source;
+mod screen;
+pub(crate) mod top;

@@ -1,0 +1,163 @@
+//! `gfs notify`. It is a client, because a dead leader can't report itself.
+
+use std::collections::VecDeque;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use gfs_client::fs::{ClusterOverview, Color, Finding};
+use gfs_proto::Environment;
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+use tokio::time::{sleep, timeout};
+
+use super::changes::LastingChanges;
+use super::overview_source::OverviewSource;
+use crate::args::{Notify, TopSettings};
+use crate::cmd::cluster::findings::finding_as_json;
+use crate::config::CommandSettings;
+use crate::connection::http_post::HttpTarget;
+use crate::exit::{self, print_to_stderr};
+use crate::output::print_value;
+use crate::process::stop_signal::StopSignal;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// How long a webhook or a command may take.
+const DELIVERY_PATIENCE: Duration = Duration::from_secs(30);
+/// The pause after a failed report doubles up to this.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Maximum number of reports that wait for a receiver. Then the oldest is dropped.
+const WAITING_MAX: usize = 100;
+
+enum Receiver {
+    Webhook(HttpTarget),
+    Command(String),
+    Output { is_json: bool },
+}
+
+struct Report {
+    headline: String,
+    color: Color,
+    text: String,
+    json: Value,
+}
+
+pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
+    let settings = CommandSettings::merge(top, &args.settings)?;
+    let url = args.url.clone().or_else(|| std::env::var("GFS_NOTIFY_URL").ok().filter(|url| !url.is_empty()));
+    let receiver = match (&args.run, url) {
+        (Some(command), _) => Receiver::Command(command.clone()),
+        (None, Some(url)) => Receiver::Webhook(HttpTarget::parse(&url)?),
+        (None, None) => Receiver::Output { is_json: settings.json },
+    };
+    let mut source = OverviewSource::new(settings);
+    if args.test {
+        let overview = source.next().await?;
+        return receiver.deliver(&Report::new(&overview, &overview.findings)).await;
+    }
+    let mut stop = StopSignal::listen()?;
+    tokio::select! {
+        ended = watch(source, &receiver, args.after) => ended,
+        () = stop.wait() => Ok(()),
+    }
+}
+
+async fn watch(mut source: OverviewSource, receiver: &Receiver, after: Duration) -> Result<()> {
+    let clock = Environment::real().clock;
+    let mut changes = LastingChanges::new(after);
+    let mut waiting = VecDeque::new();
+    let (mut pause, mut not_before) = (PERIOD, clock.moment());
+    loop {
+        let overview = source.next().await?;
+        let due = changes.update(&overview.findings, clock.moment());
+        if !due.is_empty() {
+            if waiting.len() == WAITING_MAX {
+                waiting.pop_front();
+                print_to_stderr(&format!("gfs: {WAITING_MAX} reports are waiting: dropping the oldest"));
+            }
+            waiting.push_back(Report::new(&overview, &due));
+        }
+        while let Some(report) = waiting.front().filter(|_| clock.moment() >= not_before) {
+            match receiver.deliver(report).await {
+                Ok(()) => (_, pause) = (waiting.pop_front(), PERIOD),
+                Err(error) if exit::is_closed_pipe(&error) && matches!(receiver, Receiver::Output { .. }) => {
+                    return Err(error);
+                }
+                Err(error) => {
+                    print_to_stderr(&format!(
+                        "gfs: {}; trying again in {} s",
+                        exit::message_of(&error),
+                        pause.as_secs()
+                    ));
+                    not_before = clock.moment().plus(pause);
+                    pause = RETRY_PAUSE_MAX.min(2 * pause);
+                }
+            }
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+impl Report {
+    fn new(overview: &ClusterOverview, changes: &[Finding]) -> Self {
+        let cluster = overview.cluster.get(..8).map(|id| format!(" {id}")).unwrap_or_default();
+        let headline = format!("gfs{cluster}: {}", overview.headline());
+        let describe = |finding: &Finding| match finding.color() {
+            Color::Green => format!("over: {}", finding.text),
+            color @ (Color::Grey | Color::Yellow | Color::Red) => {
+                format!("{}: {} {} `{}`", color.word(), finding.text, finding.advice, finding.command)
+            }
+        };
+        let text = std::iter::once(headline.clone())
+            .chain(changes.iter().map(describe))
+            .collect::<Vec<_>>()
+            .join("\n");
+        let json = json!({
+            // Chats take these three characters for markup.
+            "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
+            "cluster": overview.cluster,
+            "at_ms": overview.measured_at_ms,
+            "color": overview.color().name(),
+            "headline": overview.headline(),
+            "changes": changes.iter().map(finding_as_json).collect::<Vec<_>>(),
+        });
+        Self { headline, color: overview.color(), text, json }
+    }
+}
+
+impl Receiver {
+    async fn deliver(&self, report: &Report) -> Result<()> {
+        match self {
+            Self::Webhook(target) => target.post_json(report.json.to_string(), DELIVERY_PATIENCE).await,
+            Self::Command(command) => {
+                let ran = timeout(DELIVERY_PATIENCE, run_command(command, report)).await;
+                ran.ok().with_context(|| {
+                    format!("the command of --run did not end within {} s", DELIVERY_PATIENCE.as_secs())
+                })?
+            }
+            Self::Output { is_json } => print_value(*is_json, &report.json, || report.text.clone()),
+        }
+    }
+}
+
+/// The report is never a part of the command's text, so a shell does not interpret it.
+async fn run_command(command: &str, report: &Report) -> Result<()> {
+    let mut child = tokio::process::Command::new("sh")
+        .args(["-c", command])
+        .envs([
+            ("GFS_TEXT", &*report.text),
+            ("GFS_HEADLINE", &report.headline),
+            ("GFS_COLOR", report.color.name()),
+        ])
+        .stdin(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .context("can't start sh for --run")?;
+    if let Some(mut input) = child.stdin.take() {
+        // The command need not read its input.
+        input.write_all(format!("{}\n", report.json).as_bytes()).await.ok();
+    }
+    let status = child.wait().await?;
+    ensure!(status.success(), "the command of --run failed with {status}");
+    Ok(())
+}

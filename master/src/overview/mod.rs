@@ -1,0 +1,40 @@
+//! What a master remembers for the overview of the cluster: traffic, the history of findings, and what others have
+//! reported. Every master and shadow has it, so the next leader goes on with the same curves and dates. None of it is in
+//! the log. `plan/findings/` judges, and `service/admin/overview.rs` measures and answers.
+//!
+//! May use: `state`.
+
+pub(crate) mod finding_history;
+pub(crate) mod full_quotas;
+pub(crate) mod master_reports;
+pub(crate) mod traffic_meter;
+
+use std::sync::Arc;
+
+use gfs_proto::monitor::TrafficCounters;
+use gfs_proto::overview::ClusterOverview;
+use gfs_proto::pb::ClusterDetailsReply;
+use gfs_proto::time::Moment;
+use parking_lot::Mutex;
+
+/// An overview, and the details from which the leader has made it.
+#[derive(Debug)]
+pub(crate) struct Measured {
+    pub(crate) at: Moment,
+    pub(crate) overview: ClusterOverview,
+    pub(crate) details: ClusterDetailsReply,
+}
+
+#[derive(Default)]
+pub(crate) struct OverviewState {
+    /// Locked while the leader makes an overview, so that all who ask meanwhile share it.
+    pub(crate) latest: tokio::sync::Mutex<Option<Arc<Measured>>>,
+    /// On other masters: the overview that the leader has sent for this master's page.
+    pub(crate) fetched: tokio::sync::Mutex<Option<Arc<Measured>>>,
+    /// The calls of clients to this master.
+    pub(crate) own_traffic: TrafficCounters,
+    pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,
+    pub(crate) history: Mutex<finding_history::FindingHistory>,
+    pub(crate) reports: Mutex<master_reports::MasterReports>,
+    pub(crate) quotas: Mutex<full_quotas::RefusingQuotas>,
+}

@@ -1,0 +1,209 @@
+//! Findings about chunkservers, their disks and their space.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, Finding, Light};
+use gfs_proto::pb::ServerDetails;
+use gfs_proto::text::{count_of, show_bytes, show_rough_duration};
+
+use super::{Facts, Found, list_names, name_of, show_millis, verb};
+
+/// The chunkservers are nearly full if less than this part of their space is free.
+const FREE_PART_MIN: u64 = 10;
+/// A certificate with less time left has failed to be renewed for ten days.
+const CERTIFICATE_LEFT_MIN: Duration = Duration::from_secs(10 * 24 * 3600);
+const _: () =
+    assert!(2 * CERTIFICATE_LEFT_MIN.as_secs() <= gfs_proto::access::certificate::RENEW_BEFORE.as_secs());
+
+pub(super) fn judge(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
+    judge_silence(overview, facts, found);
+    judge_space(overview, facts, found);
+    for (server, details) in overview.chunkservers.iter().zip(&facts.details.servers) {
+        if server.alive {
+            let findings =
+                [failed_disks(server, details), unreachable(server, details), slow(server, details)];
+            for finding in findings.into_iter().chain([stuck_drain(server, details)]).flatten() {
+                found.add(finding.about(name_of(server.id)));
+            }
+        }
+    }
+    for (server, time) in &facts.failing_deletions {
+        let text = format!(
+            "The leader's orders to delete garbage on {server} have failed for {}.",
+            show_rough_duration(*time)
+        );
+        let advice = "Its space is not freed meanwhile. Check its address, its disks and its log. This shows where it is:";
+        found.add(
+            Finding::new(Light::TaskFailing, Color::Yellow, text)
+                .about(server.to_string())
+                .advise(advice, "gfs server list"),
+        );
+    }
+    for (server, left) in facts.certificates.iter().filter(|(_, left)| *left < CERTIFICATE_LEFT_MIN) {
+        let (color, text) = match left.is_zero() {
+            true => (
+                Color::Red,
+                format!("The certificate of {server} has expired, so clients refuse that server."),
+            ),
+            false => (
+                Color::Yellow,
+                format!(
+                    "{server} does not renew its certificate, which expires in {}.",
+                    show_rough_duration(*left)
+                ),
+            ),
+        };
+        let advice = "Correct the clock of its machine. It renews the certificate when it starts:";
+        found.add(
+            Finding::new(Light::Certificate, color, text)
+                .about(server.to_string())
+                .advise(advice, "systemctl restart gfs-chunkserver"),
+        );
+    }
+}
+
+/// The silent servers of a rack are one finding, because they tend to have one cause.
+fn judge_silence(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
+    let mut racks: BTreeMap<&str, Vec<&ChunkserverOverview>> = BTreeMap::new();
+    for server in overview.chunkservers.iter().filter(|server| !server.alive) {
+        // A master that has just started has not heard from all servers yet.
+        if server.silent_ms.is_none() && facts.chunks.is_none() {
+            found.mark(&name_of(server.id), Color::Grey);
+        } else {
+            racks.entry(&server.rack).or_default().push(server);
+        }
+    }
+    for (rack, silent) in racks {
+        if rack.is_empty() || silent.len() == 1 {
+            silent.into_iter().for_each(|server| found.add(silent_server(server)));
+            continue;
+        }
+        let names: Vec<String> = silent.iter().map(|server| name_of(server.id)).collect();
+        names.iter().for_each(|name| found.mark(name, Color::Yellow));
+        let all = overview.chunkservers.iter().filter(|server| server.rack == rack).count();
+        let which =
+            if names.len() == all { format!("All {all}") } else { format!("{} of the {all}", names.len()) };
+        let text = format!("{which} chunkservers of rack {rack} are silent: {}.", list_names(&names));
+        let advice =
+            "Check the power and the network of that rack, and start them. This shows where they are:";
+        found.add(
+            Finding::new(Light::ChunkserverSilent, Color::Yellow, text)
+                .about(format!("rack {rack}"))
+                .advise(advice, "gfs server list"),
+        );
+    }
+}
+
+fn silent_server(server: &ChunkserverOverview) -> Finding {
+    let (name, address) = (name_of(server.id), &server.address);
+    let time = server
+        .silent_ms
+        .map_or_else(|| "since the leader started".to_owned(), |ms| format!("for {}", show_millis(ms)));
+    let silence = format!("The chunkserver {name} at {address} has been silent {time}.");
+    let forget = format!("gfs server forget {name}");
+    let finding = |text| Finding::new(Light::ChunkserverSilent, Color::Yellow, text).about(&name);
+    match server.maintenance_ms {
+        _ if server.chunks_left == Some(0) => {
+            finding(format!("{silence} It was drained.")).advise("Remove it from the lists:", forget)
+        }
+        Some(left) => finding(format!("{silence} Its maintenance lasts another {}.", show_millis(left)))
+            .advise(
+                "Start it when you are done. If it won't come back, let the others replace its replicas:",
+                format!("gfs server maintenance {name} --end"),
+            ),
+        None => finding(silence)
+            .advise("Start it again. If it is lost for good, remove it from the lists:", forget),
+    }
+}
+
+fn judge_space(overview: &ClusterOverview, facts: &Facts, found: &mut Found) {
+    let alive = overview.chunkservers.iter().filter(|server| server.alive).count() as u64;
+    let (wanted, full) = (u64::from(overview.replication), facts.details.servers_full);
+    let needed = wanted.min(facts.details.min_replicas.into());
+    let running = format!("{} {}", count_of(alive, "chunkserver"), verb(alive, "runs", "run"));
+    let too_few = |color, text| {
+        Finding::new(Light::TooFewChunkservers, color, text)
+            .advise("Start more chunkservers. This shows how:", "gfs chunkserver --help")
+    };
+    if alive < needed && facts.chunks.is_some() {
+        found.add(too_few(
+            Color::Red,
+            format!("Nothing can be written: {running}, and a write needs {needed}."),
+        ));
+    } else if (overview.chunkservers.len() as u64) < wanted {
+        found.add(too_few(Color::Yellow, format!("New files want {wanted} replicas, but only {running}.")));
+    }
+    let free =
+        format!("{} of {} are free", show_bytes(overview.free_bytes), show_bytes(overview.total_bytes));
+    let are_full = format!("{full} of {} {} full", count_of(alive, "chunkserver"), verb(full, "is", "are"));
+    let (color, text) = if full > 0 && alive.saturating_sub(full) < needed {
+        (Color::Red, format!("Nothing can be written: {are_full}."))
+    } else if full > 0 {
+        (Color::Yellow, format!("{are_full}; in all, {free}."))
+    } else if overview.free_bytes < overview.total_bytes / FREE_PART_MIN {
+        (Color::Yellow, format!("The chunkservers are nearly full: {free}."))
+    } else {
+        return;
+    };
+    let finding = Finding::new(Light::ChunkserversFull, color, text);
+    found.add(match overview.trash_bytes.filter(|bytes| *bytes > 0) {
+        Some(bytes) => finding.advise(
+            format!(
+                "Add disks or chunkservers, or delete files. The trash holds {}; if nobody needs it:",
+                show_bytes(bytes)
+            ),
+            "gfs trash empty",
+        ),
+        None => finding.advise(
+            "Add disks or chunkservers, or delete files. This shows the large directories:",
+            "gfs du -h -d 1 /",
+        ),
+    });
+}
+
+fn failed_disks(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {
+    let first = details.disks.iter().find(|disk| !disk.failure.is_empty())?;
+    let more = match server.failed_disks {
+        ..=1 => String::new(),
+        failed => format!(" In all, {failed} of its {} disks have.", server.disks),
+    };
+    let (name, address) = (name_of(server.id), &server.address);
+    let text =
+        format!("The disk {} of {name} at {address} has failed: {}.{more}", first.directory, first.failure);
+    let advice = "Other servers copy its chunks. Replace it, or start the server without it. This lists the failed disks:";
+    Some(Finding::new(Light::DiskFailed, Color::Yellow, text).advise(advice, "gfs df"))
+}
+
+fn unreachable(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {
+    (!details.unreachable.is_empty()).then(|| {
+        let (name, address) = (name_of(server.id), &server.address);
+        let text = format!(
+            "{name} sends heartbeats, but can't be reached at {address}, so it gets no chunks: {}.",
+            details.unreachable
+        );
+        let advice =
+            "Open that port in the firewall, or start the server with the address at which others reach it:";
+        Finding::new(Light::ChunkserverUnreachable, Color::Yellow, text)
+            .advise(advice, "gfs chunkserver --advertise HOST:PORT")
+    })
+}
+
+fn slow(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {
+    server.slow.then(|| {
+        let (name, ServerDetails { slow_ms, others_ms, .. }) = (name_of(server.id), details);
+        let text = format!("{name} at {} takes {slow_ms} ms for a write, the others {others_ms} ms, so it gets no new chunks.", server.address);
+        let advice = "Check its disks and its network. To take it out of use:";
+        Finding::new(Light::ChunkserverSlow, Color::Yellow, text).advise(advice, format!("gfs server drain {name}"))
+    })
+}
+
+fn stuck_drain(server: &ChunkserverOverview, details: &ServerDetails) -> Option<Finding> {
+    (!details.drain_waits_for.is_empty()).then(|| {
+        let (name, left) = (name_of(server.id), count_of(server.chunks_left.unwrap_or_default(), "chunk"));
+        let text = format!("The drain of {name} has {left} left, and waits for {}.", details.drain_waits_for);
+        let advice = "Start or add a chunkserver with room, or end the drain:";
+        Finding::new(Light::DrainStuck, Color::Yellow, text)
+            .advise(advice, format!("gfs server drain {name} --cancel"))
+    })
+}

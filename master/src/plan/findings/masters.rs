@@ -1,0 +1,146 @@
+//! Findings about the masters and the leader's background work.
+
+use std::time::Duration;
+
+use gfs_proto::overview::{ClusterOverview, Color, Finding, Light, MasterOverview};
+use gfs_proto::text::{count_of, show_bytes, show_rough_duration};
+
+use super::{Facts, Found, show_millis};
+
+/// A new leader has heard from all running masters after this long.
+const FIRST_ANSWER: Duration = Duration::from_secs(3);
+/// A master's disk is nearly full with less than this beyond what the master keeps free.
+const FREE_BYTES_MIN: u64 = 1_000_000_000;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MasterFaults {
+    /// Whether it lacks entries that the leader has applied many seconds ago.
+    pub(crate) is_behind: bool,
+    /// How far its clock is ahead of the masters' common time, if it is far off.
+    pub(crate) clock_ahead_ms: Option<i64>,
+    /// Lines that its audit log has lost lately.
+    pub(crate) audit_lines_lost: u64,
+}
+
+/// A background task that has failed for a while, or does not end.
+#[derive(Clone, Debug)]
+pub(crate) struct FailingTask {
+    pub(crate) name: &'static str,
+    pub(crate) purpose: &'static str,
+    pub(crate) time: Duration,
+    /// The kind of its last error; `None` if it does not end.
+    pub(crate) error: Option<String>,
+}
+
+pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut Found) {
+    let voters = || overview.masters.iter().filter(|master| master.role != "shadow");
+    let heard = voters().filter(|master| master.lag.is_some()).count();
+    let spare = u32::try_from(heard.saturating_sub(voters().count() / 2 + 1)).unwrap_or(u32::MAX);
+    let ids = facts.details.status.iter().flat_map(|status| &status.masters).map(|master| master.id);
+    for (master, id) in overview.masters.iter().zip(ids) {
+        if master.lag.is_none() {
+            found.add(silent_master(master, spare, facts.reign));
+            continue;
+        }
+        let faults = facts.masters.get(&id).copied().unwrap_or_default();
+        let findings = [full_disk(master), behind(master, faults), wrong_clock(master, faults)];
+        for finding in findings.into_iter().chain([lost_audit_lines(master, faults)]).flatten() {
+            found.add(finding.about(&master.name));
+        }
+    }
+    overview.spare_masters = Some(spare);
+    facts.failing_tasks.iter().for_each(|task| found.add(failing_task(task)));
+}
+
+fn silent_master(master: &MasterOverview, spare: u32, reign: Duration) -> Finding {
+    let MasterOverview { name, address, .. } = master;
+    if master.silent_ms.is_none() && reign < FIRST_ANSWER {
+        let text = format!("{name} has not answered the new leader yet.");
+        return Finding::new(Light::Unmeasured, Color::Grey, text)
+            .about(name)
+            .advise("Look again in a moment:", "gfs cluster status");
+    }
+    let time =
+        master.silent_ms.map_or_else(|| "this leader".to_owned(), |ms| format!("for {}", show_millis(ms)));
+    let (kind, danger) = match spare {
+        _ if master.role == "shadow" => ("shadow", ""),
+        0 => ("master", " If one more master fails, the cluster stops."),
+        _ => ("master", ""),
+    };
+    let text = format!("The {kind} {name} at {address} has not answered {time}.{danger}");
+    Finding::new(Light::MasterSilent, Color::Yellow, text).about(name).advise(
+        format!("Start it again. If it is lost for good, add a new {kind}, and then remove this one:"),
+        format!("gfs master remove {name}"),
+    )
+}
+
+fn full_disk(master: &MasterOverview) -> Option<Finding> {
+    let MasterOverview { name, address, .. } = master;
+    let (color, text) = match master.free_bytes? {
+        0 => (
+            Color::Red,
+            format!(
+                "The disk of {name} at {address} is full. If most masters' disks are, no files can be made."
+            ),
+        ),
+        free @ ..FREE_BYTES_MIN => {
+            (Color::Yellow, format!("The disk of {name} at {address} has only {} left.", show_bytes(free)))
+        }
+        _ => return None,
+    };
+    let advice = "Free some space on that machine, or enlarge the disk. This shows the space of each master:";
+    Some(Finding::new(Light::MasterFull, color, text).advise(advice, "gfs master list"))
+}
+
+fn behind(master: &MasterOverview, faults: MasterFaults) -> Option<Finding> {
+    let MasterOverview { name, address, .. } = master;
+    faults.is_behind.then(|| {
+        let text = format!("{name} at {address} answers, but does not keep up with the leader.");
+        let advice = "A new master catches up by itself. Otherwise check its disk and its network. This shows its lag:";
+        Finding::new(Light::MasterBehind, Color::Yellow, text).advise(advice, "gfs master list")
+    })
+}
+
+fn wrong_clock(master: &MasterOverview, faults: MasterFaults) -> Option<Finding> {
+    let MasterOverview { name, address, .. } = master;
+    let ahead_ms = faults.clock_ahead_ms?;
+    let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    let text = format!(
+        "The clock of {name} at {address} is {} {way} the masters' common time.",
+        show_millis(ahead_ms.unsigned_abs())
+    );
+    Some(
+        Finding::new(Light::WrongClock, Color::Yellow, text)
+            .advise("Synchronize the clock of that machine:", "timedatectl set-ntp true"),
+    )
+}
+
+fn lost_audit_lines(master: &MasterOverview, faults: MasterFaults) -> Option<Finding> {
+    (faults.audit_lines_lost > 0).then(|| {
+        let lines = count_of(faults.audit_lines_lost, "line");
+        let text = format!("{} at {} could not write {lines} of its audit log.", master.name, master.address);
+        let advice =
+            "Give its directory `audit` more space or a faster disk. On that machine, this shows the cause:";
+        Finding::new(Light::AuditLinesLost, Color::Yellow, text)
+            .advise(advice, "journalctl -u gfs-master --grep 'audit log'")
+    })
+}
+
+fn failing_task(task: &FailingTask) -> Finding {
+    let FailingTask { name, purpose, time, error } = task;
+    let time = show_rough_duration(*time);
+    let fault = error.as_ref().map_or_else(
+        || format!("has not ended for {time}"),
+        |error| format!("has failed for {time}: {error}"),
+    );
+    Finding::new(
+        Light::TaskFailing,
+        Color::Yellow,
+        format!("The leader's task \"{name}\", which {purpose}, {fault}."),
+    )
+    .about(*name)
+    .advise(
+        "The leader's log has the whole error. If the cause is on its machine, let another master lead:",
+        "gfs master transfer-leader",
+    )
+}

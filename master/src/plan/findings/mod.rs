@@ -1,0 +1,138 @@
+//! Turns what the leader has measured into findings: what is wrong, and what to do (docs/develop/decisions/0044). Every token
+//! may read them, so they name no files and no users.
+//!
+//! May use: nothing beside it.
+
+mod chunks;
+mod chunkservers;
+mod masters;
+mod others;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gfs_proto::id::ServerId;
+use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
+use gfs_proto::pb::ClusterDetailsReply;
+use gfs_proto::text::{escape_controls, show_rough_duration};
+
+pub(crate) use chunks::ChunkFaults;
+pub(crate) use masters::{FailingTask, MasterFaults};
+
+/// Maximum number of findings of one kind. One more counts the rest.
+const PER_LIGHT_MAX: usize = 10;
+/// Maximum number of servers that one sentence names.
+const NAMED_MAX: usize = 6;
+
+/// What the leader has measured, beyond the numbers in the overview.
+#[derive(Debug, Default)]
+pub(crate) struct Facts {
+    pub(crate) details: ClusterDetailsReply,
+    /// How long this master has led.
+    pub(crate) reign: Duration,
+    /// `None` while the replicas are counted.
+    pub(crate) chunks: Option<ChunkFaults>,
+    /// By the master's id.
+    pub(crate) masters: BTreeMap<u64, MasterFaults>,
+    pub(crate) failing_tasks: Vec<FailingTask>,
+    /// Live chunkservers whose orders to delete garbage fail, and for how long.
+    pub(crate) failing_deletions: Vec<(ServerId, Duration)>,
+    /// Live chunkservers with a certificate, and how long it is still valid.
+    pub(crate) certificates: Vec<(ServerId, Duration)>,
+    pub(crate) full_quotas: u64,
+}
+
+/// Adds the findings to an overview, and what follows from them: the colors of its servers, and what may fail next.
+pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
+    let mut found = Found::default();
+    masters::judge(overview, facts, &mut found);
+    chunks::judge(overview, facts, &mut found);
+    chunkservers::judge(overview, facts, &mut found);
+    others::judge(overview, facts, &mut found);
+    let color_of = |name: &str| found.colors.get(name).copied().unwrap_or(Color::Green);
+    for master in &mut overview.masters {
+        master.set_color(color_of(&master.name));
+    }
+    for server in &mut overview.chunkservers {
+        server.set_color(color_of(&name_of(server.id)));
+    }
+    overview.findings = limit_each_light(found.findings);
+    sort_worst_first(&mut overview.findings);
+}
+
+fn sort_worst_first(findings: &mut [Finding]) {
+    findings.sort_by_key(|finding| (Reverse(finding.color()), Light::from_name(&finding.light)));
+}
+
+#[derive(Default)]
+struct Found {
+    findings: Vec<Finding>,
+    /// The worst color of each server, by its name.
+    colors: BTreeMap<String, Color>,
+}
+
+impl Found {
+    /// Servers choose their own addresses, racks and texts of errors, so the texts are escaped here.
+    fn add(&mut self, mut finding: Finding) {
+        for text in [&mut finding.subject, &mut finding.text, &mut finding.advice, &mut finding.command] {
+            *text = escape_controls(text);
+        }
+        self.mark(&finding.subject, finding.color());
+        self.findings.push(finding);
+    }
+
+    fn mark(&mut self, server: &str, color: Color) {
+        let worst = self.colors.entry(server.to_owned()).or_insert(color);
+        *worst = color.max(*worst);
+    }
+}
+
+fn limit_each_light(mut findings: Vec<Finding>) -> Vec<Finding> {
+    sort_worst_first(&mut findings);
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    let (mut kept, mut rest) = (Vec::new(), Vec::new());
+    for finding in findings {
+        let count = counts.entry(finding.light.clone()).or_default();
+        *count += 1;
+        match *count {
+            ..=PER_LIGHT_MAX => kept.push(finding),
+            count if count == PER_LIGHT_MAX + 1 => rest.push(finding),
+            _ => {}
+        }
+    }
+    for mut finding in rest {
+        let more = counts[&finding.light] - PER_LIGHT_MAX;
+        if more > 1 {
+            finding.text = format!("{} The same holds for {} more.", finding.text, more - 1);
+            finding.subject = "others".to_owned();
+        }
+        kept.push(finding);
+    }
+    kept
+}
+
+fn name_of(chunkserver: u64) -> String {
+    ServerId::from_raw(chunkserver).to_string()
+}
+
+fn show_millis(ms: u64) -> String {
+    show_rough_duration(Duration::from_millis(ms))
+}
+
+/// `s1`, `s1 and s2`, or `s1, s2, .. and 14 more`.
+fn list_names(names: &[String]) -> String {
+    match names {
+        [] => String::new(),
+        [one] => one.clone(),
+        [first @ .., last] if names.len() <= NAMED_MAX => format!("{} and {last}", first.join(", ")),
+        _ => format!("{} and {} more", names[..NAMED_MAX - 1].join(", "), names.len() - (NAMED_MAX - 1)),
+    }
+}
+
+/// The form of a verb for this many.
+fn verb(count: u64, one: &'static str, several: &'static str) -> &'static str {
+    if count == 1 { one } else { several }
+}

@@ -1,0 +1,289 @@
+//! The service `Insight`: measures the cluster, has it judged, and tells all who ask (docs/develop/decisions/0044).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::access::Mode;
+use gfs_proto::id::{MasterId, ServerId};
+use gfs_proto::leader::Master;
+use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, TrafficCurve};
+use gfs_proto::task::every;
+use gfs_proto::time::{Moment, UnixMs};
+use gfs_proto::{Error, Result, pb};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response};
+
+use crate::leader::FAILING_AFTER;
+use crate::overview::Measured;
+use crate::overview::finding_history::{FILE_NAME, FindingHistory};
+use crate::overview::traffic_meter::Source;
+use crate::plan::findings::{self, Facts, MasterFaults};
+use crate::service::{Answer, Service, to_millis};
+use crate::state::Rejected;
+use crate::state::lookup::read;
+
+/// All who ask within this time get the same overview.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+/// How often the leader makes an overview if nobody asks, and the other masters report to it.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A master that has not reached a leader for this long notes that there is none. An election takes far less.
+const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
+
+#[tonic::async_trait]
+impl pb::insight_server::Insight for Service {
+    async fn overview(&self, _: Request<pb::OverviewRequest>) -> Answer<ClusterOverview> {
+        Ok(Response::new(self.measure_as_leader().await?.overview.clone()))
+    }
+
+    async fn traffic(&self, request: Request<pb::TrafficRequest>) -> Answer<TrafficCurve> {
+        self.leader.require_leadership()?;
+        Ok(Response::new(self.traffic_curve(request.into_inner().day)))
+    }
+
+    async fn finding_changes(
+        &self,
+        request: Request<pb::FindingChangesRequest>,
+    ) -> Answer<pb::FindingChangesReply> {
+        self.leader.require_leadership()?;
+        let changes = self.finding_changes(Duration::from_millis(request.into_inner().age_ms));
+        Ok(Response::new(pb::FindingChangesReply { changes }))
+    }
+
+    async fn full_quotas(&self, _: Request<pb::FullQuotasRequest>) -> Answer<pb::FullQuotasReply> {
+        self.leader.require_leadership()?;
+        Ok(Response::new(pb::FullQuotasReply { directories: self.list_full_quotas() }))
+    }
+
+    async fn exchange(&self, request: Request<pb::MasterReport>) -> Answer<pb::ExchangeReply> {
+        self.leader.require_leadership()?;
+        self.record_master_report(request.into_inner());
+        // The leader's own tick keeps this fresh. Followers must not make it measure more often.
+        let latest = self.overview.latest.lock().await.clone();
+        let is_fresh = |latest: &Arc<Measured>| self.moment().since(latest.at) < 2 * PERIOD;
+        let latest = match latest.filter(is_fresh) {
+            Some(latest) => latest,
+            None => self.measure_as_leader().await?,
+        };
+        let masters = self.overview.reports.lock().all();
+        Ok(Response::new(pb::ExchangeReply { findings: latest.overview.findings.clone(), masters }))
+    }
+}
+
+impl Service {
+    fn moment(&self) -> Moment {
+        self.environment.clock.moment()
+    }
+
+    /// The overview for this master's own page: a follower fetches it from the leader.
+    pub(crate) async fn overview_for_viewers(&self) -> ClusterOverview {
+        let fetch = async {
+            let ask = |master: Master| async move { master.insight().overview(pb::OverviewRequest {}).await };
+            let overview = match self.node.ask_leader(ask).await {
+                // The leader is of an older release.
+                Err(Error::Internal { .. }) => {
+                    let ask = |mut master: Master| async move {
+                        master.cluster_details(pb::ClusterDetailsRequest {}).await
+                    };
+                    ClusterOverview::of_older_leader(
+                        &self.node.ask_leader(ask).await?,
+                        self.environment.clock.wall(),
+                    )
+                }
+                answer => answer?,
+            };
+            Ok(Measured { at: self.moment(), overview, details: pb::ClusterDetailsReply::default() })
+        };
+        let measured = match self.leader.require_leadership() {
+            Ok(_) => self.measure_as_leader().await,
+            Err(_) => self.share(&self.overview.fetched, fetch).await,
+        };
+        measured
+            .map_or_else(|error| self.overview_without_leader(&error), |measured| measured.overview.clone())
+    }
+
+    pub(crate) fn traffic_curve(&self, is_day: bool) -> TrafficCurve {
+        self.overview.traffic.lock().curve(is_day, self.environment.clock.wall())
+    }
+
+    pub(crate) fn finding_changes(&self, age: Duration) -> Vec<FindingChange> {
+        let since_ms = self.environment.clock.wall().raw().saturating_sub(to_millis(age));
+        self.overview.history.lock().changes_since(since_ms)
+    }
+
+    /// The overview of the last second.
+    pub(crate) async fn measure_as_leader(&self) -> Result<Arc<Measured>> {
+        self.leader.require_leadership()?;
+        self.share(&self.overview.latest, self.measure()).await
+    }
+
+    async fn share(
+        &self,
+        latest: &tokio::sync::Mutex<Option<Arc<Measured>>>,
+        measure: impl Future<Output = Result<Measured>>,
+    ) -> Result<Arc<Measured>> {
+        let mut latest = latest.lock().await;
+        match latest.clone().filter(|latest| self.moment().since(latest.at) < SHARED_FOR) {
+            Some(shared) => Ok(shared),
+            None => Ok(latest.insert(Arc::new(Box::pin(measure).await?)).clone()),
+        }
+    }
+
+    /// Asks no chunkserver, and scans no chunks.
+    async fn measure(&self) -> Result<Measured> {
+        let reign = self.leader.require_leadership()?;
+        // This confirms with a majority that this master still leads.
+        let details = self.details_reply().await?;
+        let (now, date) = (self.moment(), self.environment.clock.wall());
+        let mut overview = ClusterOverview::from_details(&details, date);
+        overview.closed = self.access.gate.mode() == Mode::Closed;
+        overview.replication = read::settings(&self.node.view())?.replication;
+        overview.tasks = self.leader.duties().health.list();
+        {
+            let traffic = self.overview.traffic.lock();
+            overview.traffic = traffic.latest();
+            for server in &mut overview.chunkservers {
+                server.traffic = traffic.latest_of(Source::Chunkserver(ServerId::from_raw(server.id)));
+            }
+        }
+        let mut facts = Facts { details, reign: now.since(reign.started), ..Facts::default() };
+        self.add_facts_of_chunkservers(&mut overview, &mut facts, date);
+        self.add_facts_of_masters(&mut facts, now);
+        facts.failing_tasks = self.leader.duties().health.failing();
+        facts.full_quotas = self.list_full_quotas().len() as u64;
+        findings::judge(&mut overview, &facts);
+        let changes = self.overview.history.lock().update(&mut overview.findings, date);
+        changes.iter().filter_map(|change| change.finding.as_ref()).for_each(log_change);
+        Ok(Measured { at: now, overview, details: facts.details })
+    }
+
+    fn add_facts_of_chunkservers(&self, overview: &mut ClusterOverview, facts: &mut Facts, date: UnixMs) {
+        let alive = overview.chunkservers.iter().filter(|server| server.alive);
+        let alive: Vec<ServerId> = alive.map(|server| ServerId::from_raw(server.id)).collect();
+        let silent = u32::try_from(overview.chunkservers.len() - alive.len()).unwrap_or(u32::MAX);
+        self.soft.with(|cluster, view, now| {
+            facts.chunks = overview.chunks_unreadable.map(|_| cluster.chunk_faults(silent, view, now));
+            facts.failing_deletions =
+                cluster.failing_deletions(now).filter(|(_, time)| *time >= FAILING_AFTER).collect();
+            let servers = alive.iter().filter_map(|id| cluster.server(*id));
+            overview.replica_bytes =
+                servers.map(|server| server.replica_bytes()).fold(0, u64::saturating_add);
+        });
+        let reports = self.access.reports.lock();
+        let expiry =
+            |id: &ServerId| Some((*id, UnixMs::from_raw(reports.get(id)?.0.certificate_end_ms?).since(date)));
+        facts.certificates = alive.iter().filter_map(expiry).collect();
+    }
+
+    fn add_facts_of_masters(&self, facts: &mut Facts, now: Moment) {
+        let Some(status) = &facts.details.status else { return };
+        let reports = self.overview.reports.lock();
+        let overdue = reports.overdue_index(now);
+        for master in &status.masters {
+            let report = reports.report_of(master.id);
+            let has_in_log = master.lag.map(|lag| self.node.applied_index().raw().saturating_sub(lag));
+            // The lag counts entries that the leader has not applied yet, so it errs only upwards by a few.
+            let lacks_entries = has_in_log.is_some_and(|index| index < overdue) && master.lag > Some(0);
+            let faults = MasterFaults {
+                is_behind: lacks_entries || report.is_some_and(|report| report.applied < overdue),
+                clock_ahead_ms: self.node.wrong_clock_ms(MasterId::from_raw(master.id)),
+                audit_lines_lost: report.map_or(0, |report| report.audit_lines_lost),
+            };
+            facts.masters.insert(master.id, faults);
+        }
+    }
+
+    fn list_full_quotas(&self) -> Vec<String> {
+        self.overview.quotas.lock().list(&self.node.view(), self.moment())
+    }
+
+    /// Remembers a quota that has refused a change.
+    pub(crate) fn note_if_over_quota(&self, rejected: &Rejected) {
+        if let Rejected::OverQuota { directory, .. } = rejected {
+            self.overview.quotas.lock().note_refusal(directory, self.moment());
+        }
+    }
+
+    fn overview_without_leader(&self, error: &Error) -> ClusterOverview {
+        let why = format!("{} says: {error}", self.node.id().name());
+        ClusterOverview::without_leader(self.node.cluster().to_string(), &why, self.environment.clock.wall())
+    }
+
+    fn record_master_report(&self, report: pb::MasterReport) {
+        let (id, now) = (MasterId::from_raw(report.master), self.moment());
+        if self.node.membership().iter().any(|member| member.id == id) {
+            self.overview.traffic.lock().record(Source::Master(id), report.totals.unwrap_or_default(), now);
+            self.overview.reports.lock().record(report, now);
+        }
+    }
+
+    /// Keeps the curves and the history of findings up to date until `stop`, whether anybody looks or not.
+    pub(crate) async fn keep_overview(&self, stop: CancellationToken) {
+        let (path, started) = (self.access.dir.join(FILE_NAME), self.moment());
+        let loaded_from = path.clone();
+        if let Ok(history) = self.environment.workers.run(move || FindingHistory::load(&loaded_from)).await {
+            *self.overview.history.lock() = history;
+        }
+        let tick = || async {
+            let Some(outcome) = stop.run_until_cancelled(self.tick_overview(started)).await else {
+                return Ok(());
+            };
+            let Some(unsaved) = self.overview.history.lock().take_unsaved() else { return outcome };
+            let path = path.clone();
+            let written = self.environment.workers.run(move || unsaved.write(&path)).await?;
+            written
+                .inspect_err(|_| self.overview.history.lock().mark_file_damaged())
+                .map_err(Error::unavailable)
+        };
+        every("overview", PERIOD, stop.clone(), tick).await;
+    }
+
+    async fn tick_overview(&self, started: Moment) -> Result<()> {
+        let (now, applied) = (self.moment(), self.node.applied_index().raw());
+        let lost_lines = crate::audit::lost_lines();
+        let audit_lines_lost = {
+            let mut reports = self.overview.reports.lock();
+            reports.tick(applied, now);
+            reports.recent_audit_losses(lost_lines, now)
+        };
+        let totals = Some(self.overview.own_traffic.totals());
+        let own = pb::MasterReport { master: self.node.id().raw(), totals, applied, audit_lines_lost };
+        self.record_master_report(own);
+        self.overview.traffic.lock().sample(now, self.environment.clock.wall());
+        let outcome = match self.leader.require_leadership() {
+            Ok(_) => self.measure_as_leader().await.map(drop),
+            Err(_) => self.exchange_with_leader(own).await,
+        };
+        if let Err(error) = &outcome
+            && self.moment().since(self.fresh_at.lock().unwrap_or(started)) >= LEADERLESS_AFTER
+        {
+            let mut findings = self.overview_without_leader(error).findings;
+            findings.iter_mut().for_each(|finding| finding.since_ms = 0);
+            self.overview.history.lock().update(&mut findings, self.environment.clock.wall());
+        }
+        outcome
+    }
+
+    async fn exchange_with_leader(&self, own: pb::MasterReport) -> Result<()> {
+        let ask = |master: Master| async move { master.insight().exchange(own).await };
+        let mut reply = match self.node.ask_leader(ask).await {
+            // An older leader has no findings, but it is there.
+            Err(Error::Internal { .. }) => pb::ExchangeReply::default(),
+            reply => reply?,
+        };
+        for report in reply.masters.into_iter().filter(|report| report.master != own.master) {
+            self.record_master_report(report);
+        }
+        self.overview.history.lock().update(&mut reply.findings, self.environment.clock.wall());
+        Ok(())
+    }
+}
+
+fn log_change(finding: &Finding) {
+    let Finding { light, subject, text, .. } = finding;
+    match finding.color() {
+        Color::Green => tracing::info!(light, subject, "finding ended"),
+        color @ (Color::Grey | Color::Yellow | Color::Red) => {
+            tracing::info!(light, subject, color = color.name(), text, "finding began")
+        }
+    }
+}
