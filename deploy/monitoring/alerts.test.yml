@@ -126,3 +126,33 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "d:1"}
             exp_annotations: {summary: "requests fail at the S3 gateway d:1"}
+  - interval: 15s
+    input_series:
+      - {series: 'gfs_finding{light="states_differ"}', values: '0 3x2000'}
+    alert_rule_test:
+      - {alertname: GfsStatesDiffer, eval_time: 0s}
+      - alertname: GfsStatesDiffer
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "the masters have found a fault in their state, and delete nothing: run gfs cluster status"}
+  - interval: 15s
+    input_series:
+      - {series: 'gfs_finding{light="too_few_chunkservers"}', values: '0 3x2000'}
+    alert_rule_test:
+      - {alertname: GfsTooFewChunkservers, eval_time: 0s}
+      - alertname: GfsTooFewChunkservers
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "too few chunkservers run: nothing can be written"}
+  - interval: 15s
+    input_series:
+      - {series: 'gfs_finding{light="quota"}', values: '0 3x2000'}
+    alert_rule_test:
+      - {alertname: GfsFinding, eval_time: 0s}
+      - alertname: GfsFinding
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, light: quota}
+            exp_annotations: {summary: "the cluster has the finding quota: run gfs cluster status"}

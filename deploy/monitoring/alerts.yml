@@ -62,3 +62,19 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "requests fail at the S3 gateway {{ $labels.instance }}"}
+      - alert: GfsStatesDiffer
+        expr: max(gfs_finding{light="states_differ"}) == 3
+        labels: {severity: critical}
+        annotations: {summary: "the masters have found a fault in their state, and delete nothing: run gfs cluster status"}
+      - alert: GfsTooFewChunkservers
+        expr: max(gfs_finding{light="too_few_chunkservers"}) == 3
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "too few chunkservers run: nothing can be written"}
+      - alert: GfsFinding
+        # The kinds of findings that have no alert of their own.
+        expr: >-
+          max by (light) (gfs_finding{light=~"master_behind|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "the cluster has the finding {{ $labels.light }}: run gfs cluster status"}

@@ -86,9 +86,16 @@ impl Cluster {
 
     /// Sets variables for all servers, from their next start on.
     pub fn set_variables(&mut self, variables: &[(&str, &str)]) {
-        let words = variables.iter().map(|(name, value)| OsString::from(format!("{name}={value}")));
-        let wrapper: Vec<OsString> = std::iter::once("env".into()).chain(words).collect();
-        self.servers.values_mut().for_each(|server| server.wrap(wrapper.clone()));
+        self.servers.values_mut().for_each(|server| server.wrap(env_command(variables)));
+    }
+
+    /// Sets variables for one server, from its next start on.
+    ///
+    /// # Errors
+    /// There is no such server.
+    pub fn set_variables_of(&mut self, name: &str, variables: &[(&str, &str)]) -> Result<()> {
+        self.server(name)?.wrap(env_command(variables));
+        Ok(())
     }
 
     /// Gives a server a new address for its next start.
@@ -156,4 +163,9 @@ impl Cluster {
         fs::rename(&second, &first)?;
         Ok(fs::rename(&aside, &second)?)
     }
+}
+
+fn env_command(variables: &[(&str, &str)]) -> Vec<OsString> {
+    let words = variables.iter().map(|(name, value)| OsString::from(format!("{name}={value}")));
+    std::iter::once("env".into()).chain(words).collect()
 }

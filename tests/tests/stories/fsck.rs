@@ -9,6 +9,7 @@ use gfs_client::{Durability, Options};
 use gfs_tests::{Cluster, Disks, Shape, eventually};
 use serde_json::Value;
 
+use crate::findings::seen::{see, see_no_more};
 use crate::{complaint, printed};
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
@@ -125,6 +126,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
         (&"/promised".into(), &0.into(), &"waiting".into())
     );
     says_what_each_replica_holds(&waiting, &kept);
+    see(&cluster, "chunks_undecided", &["GfsChunksUnreadable"]).await;
     // The unsynced file can't be read. The synced one needs no decision.
     let run = |arguments: &[&str]| cluster.run_gfs(arguments).unwrap();
     assert_eq!(run(&["cat", "/promised", "--timeout", "2s"]).status.code(), Some(5));
@@ -146,6 +148,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
     assert!(complaint(&stale).contains("look at it again"), "{}", complaint(&stale));
     assert!(printed(&decide(version)).contains("is its content"));
     assert_eq!(printed(&run(&["cat", "/promised"])), "one;two;");
+    see_no_more(&cluster, "chunks_undecided").await;
     let healed = eventually("the other replicas are copied from the accepted one", PATIENCE, async || {
         let (code, chunks, sum) = fsck(&cluster)?;
         ensure!(code == 0, "{code}: {sum} {chunks:?}");

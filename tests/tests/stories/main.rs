@@ -20,6 +20,7 @@ mod evidence;
 mod failover;
 mod faults;
 mod files;
+mod findings;
 mod fsck;
 mod gateway_keys;
 mod groups;

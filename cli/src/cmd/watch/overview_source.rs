@@ -47,6 +47,7 @@ impl OverviewSource {
         if !is_unavailable {
             let mut finding =
                 Finding::new(Light::NoLeader, Color::Red, format!("The masters refuse to answer: {why}."))
+                    .about("token")
                     .advise("Give this program a valid token:", "gfs login");
             finding.since_ms = now.raw();
             overview.findings = vec![finding];

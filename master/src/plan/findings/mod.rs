@@ -3,8 +3,10 @@
 //!
 //! May use: nothing beside it.
 
+mod checks;
 mod chunks;
 mod chunkservers;
+mod doors;
 mod masters;
 mod others;
 #[cfg(test)]
@@ -16,7 +18,7 @@ use std::time::Duration;
 
 use gfs_proto::id::ServerId;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
-use gfs_proto::pb::ClusterDetailsReply;
+use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport};
 use gfs_proto::text::{escape_controls, show_rough_duration};
 
 pub(crate) use chunks::ChunkFaults;
@@ -43,6 +45,8 @@ pub(crate) struct Facts {
     /// Live chunkservers with a certificate, and how long it is still valid.
     pub(crate) certificates: Vec<(ServerId, Duration)>,
     pub(crate) full_quotas: u64,
+    pub(crate) checks: CheckStatus,
+    pub(crate) doors: Vec<DoorReport>,
 }
 
 /// Adds the findings to an overview, and what follows from them: the colors of its servers, and what may fail next.
@@ -51,6 +55,8 @@ pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     masters::judge(overview, facts, &mut found);
     chunks::judge(overview, facts, &mut found);
     chunkservers::judge(overview, facts, &mut found);
+    checks::judge(overview, facts, &mut found);
+    doors::judge(facts, &mut found);
     others::judge(overview, facts, &mut found);
     let color_of = |name: &str| found.colors.get(name).copied().unwrap_or(Color::Green);
     for master in &mut overview.masters {

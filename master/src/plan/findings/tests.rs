@@ -153,3 +153,18 @@ fn cluster_that_cannot_be_written_is_red() {
         [Color::Red, Color::Red, Color::Yellow]
     );
 }
+
+#[test]
+fn doors_cannot_turn_a_light_red_or_write_markup() {
+    let mut facts = healthy(3);
+    let door = |kind: &str| DoorReport {
+        kind: kind.to_owned(),
+        name: "<!here> `x`".to_owned(),
+        recent_errors: u64::MAX,
+        lost_files: 1,
+        ..Default::default()
+    };
+    facts.doors = vec![door("mount"), door("gateway"), door("other")];
+    assert_eq!((judged(&facts).color(), texts(&facts).len()), (Color::Yellow, 2));
+    assert_eq!(texts(&facts)[1], "The mount ??here? ?x? could not save what was written to 1 file.");
+}

@@ -150,6 +150,8 @@ impl Service {
         self.add_facts_of_masters(&mut facts, now);
         facts.failing_tasks = self.leader.duties().health.failing();
         facts.full_quotas = self.list_full_quotas().len() as u64;
+        facts.checks = self.check_status()?;
+        self.add_facts_of_doors(&mut overview, &mut facts);
         findings::judge(&mut overview, &facts);
         let changes = self.overview.history.lock().update(&mut overview.findings, date);
         changes.iter().filter_map(|change| change.finding.as_ref()).for_each(log_change);
@@ -189,6 +191,17 @@ impl Service {
                 audit_lines_lost: report.map_or(0, |report| report.audit_lines_lost),
             };
             facts.masters.insert(master.id, faults);
+        }
+    }
+
+    fn add_facts_of_doors(&self, overview: &mut ClusterOverview, facts: &mut Facts) {
+        for reporting in self.reporting_doors() {
+            let pb::DoorReport { kind, name, release, calls, errors, .. } = reporting.report.clone();
+            let mut door = pb::DoorOverview::default();
+            (door.kind, door.name, door.release) = (kind, name, release);
+            (door.calls, door.errors, door.silent_ms) = (calls, errors, to_millis(reporting.silent));
+            overview.doors.push(door);
+            facts.doors.push(reporting.report);
         }
     }
 
