@@ -16,13 +16,16 @@ mod values;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use gfs_proto::trail::{self, Timing};
 
 use crate::args::{Cli, Command};
+use crate::connection::command_trail::CommandTrail;
 use crate::output::Verbosity;
 
 /// Runs the command line of this process. `commit` is appended to the version text: " (a1b2c3d)", or empty.
 pub fn main(commit: &str) -> ExitCode {
     args::set_version(commit);
+    gfs_client::fs::Door::set_release(args::version());
     let arguments = args::normalize_arguments(std::env::args_os());
     if let Err(error) = process::secret_input::refuse_secret_arguments(&arguments) {
         return exit::report_error(&error, Verbosity::Command);
@@ -40,13 +43,14 @@ pub fn main(commit: &str) -> ExitCode {
         let error = exit::usage_error("two paths are needed: the source and the target");
         return exit::report_error(&error, verbosity);
     }
-    match run(cli, verbosity) {
-        Ok(()) => ExitCode::from(exit::OK),
-        Err(error) => exit::report_error(&error, verbosity),
-    }
+    let trail = (!server).then(|| CommandTrail::begin(&cli.name));
+    let error = run(cli, verbosity, trail.as_ref().map(|trail| trail.timing.clone())).err();
+    let code = error.as_ref().map_or(ExitCode::from(exit::OK), |error| exit::report_error(error, verbosity));
+    trail.inspect(|trail| trail.print_if_useful(error.as_ref()));
+    code
 }
 
-fn run(cli: Cli, verbosity: Verbosity) -> Result<()> {
+fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
     process::telemetry::start_logging(verbosity)?;
     gfs_proto::fault::start()?;
     if verbosity == Verbosity::Server {
@@ -61,7 +65,10 @@ fn run(cli: Cli, verbosity: Verbosity) -> Result<()> {
         runtime.worker_threads(2);
     }
     let runtime = runtime.enable_all().build()?;
-    let outcome = runtime.block_on(cmd::run(cli));
+    if !matches!(cli.command, Command::WatchChunkserver(_) | Command::Dev(_)) {
+        trail::watch_for_stalls(runtime.handle());
+    }
+    let outcome = runtime.block_on(trail::scope(timing, cmd::run(cli)));
     // A blocked read of the standard input must not keep the process running.
     runtime.shutdown_background();
     outcome

@@ -23,7 +23,7 @@ mod unsupported_headers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_client::fs::{Cause, Result, UserKind};
+use gfs_client::fs::{Cause, Door, DoorKind, Result, UserKind};
 use s3s::S3Result;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::host::{S3Host, VirtualHost};
@@ -41,7 +41,7 @@ use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::{IDLE_MAX, UserConnections};
 use crate::config::{LONG_PATIENCE, PATIENCE, connect};
 use crate::http::https::Https;
-use crate::http::monitoring_port::Pages;
+pub use crate::http::monitoring_port::Pages;
 use crate::http::server::Server;
 use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
@@ -119,19 +119,21 @@ pub async fn run(
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone() });
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
     let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));
+    let door = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
     if let Some(listener) = health {
-        let pages = Arc::new(Pages::new(metrics.clone(), fs, identity, https.clone()));
+        let shown = metrics.clone();
+        let pages = Arc::new(Pages::new(move || shown.to_prometheus_text(), fs, identity, https.clone()));
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));
-    let server = Arc::new(Server { service, metrics, connections, https });
+    let server = Arc::new(Server { service, metrics, door: door.clone(), connections, https });
 
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
     let closing = tokio::spawn(close_idle_connections(users.clone()));
     server.run(listener, stop).await;
     sweeping.abort();
     closing.abort();
-    users.close_all().await;
+    tokio::join!(users.close_all(), door.close());
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use fuser::Errno;
 use gfs_client::fs::{Cause, Error};
 use gfs_proto::path::PathError;
+use gfs_proto::trail::{self, Failure};
 
 /// The result of a call from the kernel.
 pub(crate) type KernelResult<T> = Result<T, Errno>;
@@ -27,6 +28,7 @@ pub(crate) fn is_conflict(error: &Error) -> bool {
 
 pub(crate) fn to_errno(error: &Error) -> Errno {
     if matches!(error.cause(), Some(Cause::DiskFull { .. } | Cause::MastersFull { .. })) {
+        trail::fail(Failure::fault("ENOSPC"));
         return Errno::ENOSPC;
     }
     match cause_of_refusal(error) {
@@ -51,6 +53,7 @@ pub(crate) fn to_errno(error: &Error) -> Errno {
         Some(Cause::NotUpgraded { .. }) => Errno::EOPNOTSUPP,
         Some(_) | None => {
             tracing::warn!(%error, "a program's call fails with EIO");
+            trail::fail(Failure::fault("EIO"));
             Errno::EIO
         }
     }

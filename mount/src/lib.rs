@@ -17,9 +17,11 @@ mod mount_table;
 mod open_files;
 mod operations;
 mod options;
+mod statistics;
 mod unsaved_on_disk;
 
 pub use lifecycle::mount_point::{has_dead_mount, options_of_mount, remount};
 pub use lifecycle::start_and_stop::{Mount, MountError};
 pub use memory_limit::MEMORY_BYTES_MIN;
 pub use options::MountOptions;
+pub use statistics::{MountStatistics, RequestStatistics, SlowRequest};

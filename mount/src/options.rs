@@ -98,6 +98,11 @@ impl MountOptions {
         &self.source
     }
 
+    /// Whether the mount takes the place of another one.
+    pub fn replaces(&self) -> bool {
+        self.replaces
+    }
+
     /// The options of an existing mount.
     pub(crate) fn of_mounted(mounted: &MountTableEntry) -> Self {
         let on =

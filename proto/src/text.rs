@@ -57,6 +57,16 @@ pub fn show_rough_duration(time: Duration) -> String {
     }
 }
 
+/// The time of a call: `0.4 ms`, `312 ms`, `2.5 s`, `14 min`.
+pub fn show_precise_duration(time: Duration) -> String {
+    match time.as_millis() {
+        0..10 => format!("{:.1} ms", time.as_secs_f64() * 1000.0),
+        ms @ 10..1000 => format!("{ms} ms"),
+        1000..120_000 => format!("{:.1} s", time.as_secs_f64()),
+        _ => show_rough_duration(time),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -48,6 +48,7 @@ pub(crate) fn raise(error: fs::Error) -> PyErr {
         let exception = class.call1((error.to_string(), error.path()))?;
         exception.setattr("may_have_happened", error.may_have_happened())?;
         exception.setattr("record_id", error.record_id().map(|id| id.to_string()))?;
+        exception.setattr("trail", error.trail().map(|trail| trail.to_string()))?;
         Ok(exception)
     })
 }

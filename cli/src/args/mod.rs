@@ -15,6 +15,7 @@ mod listing;
 mod manual_tables;
 mod namespace;
 mod serve;
+mod trails;
 mod transfer;
 mod trash;
 mod watch;
@@ -47,6 +48,7 @@ pub(crate) use serve::dev::Dev;
 pub(crate) use serve::gateway::Gateway;
 pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, WatchChunkserver};
 pub(crate) use serve::mount::Mount;
+pub(crate) use trails::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
 pub(crate) use watch::{Notify, Top};
@@ -105,6 +107,9 @@ pub(crate) struct Cli {
     pub(crate) settings: TopSettings,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// The first word of the command, as in `put`.
+    #[arg(skip)]
+    pub(crate) name: String,
 }
 
 impl Cli {
@@ -112,7 +117,9 @@ impl Cli {
     pub(crate) fn parse_or_exit(arguments: Vec<OsString>) -> Self {
         let mut gfs = help_groups::with_grouped_help(Self::command());
         let parsed = gfs.try_get_matches_from_mut(arguments).and_then(|mut matches| {
-            Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut gfs))
+            let name = matches.subcommand_name().unwrap_or_default().to_owned();
+            let cli = Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut gfs))?;
+            Ok(Self { name, ..cli })
         });
         parsed.unwrap_or_else(|error| error.exit())
     }
@@ -180,6 +187,10 @@ pub(crate) enum Command {
     Fsck(Fsck),
     /// Show the disk space of every chunkserver
     Df(Df),
+    /// List slow and failed operations, and say where their time went
+    Slow(Slow),
+    /// Show what a mount on this machine has done
+    Stats(Stats),
     /// Back up the metadata of the masters
     Backup(Backup),
     /// Make the key with which backups are encrypted

@@ -11,6 +11,7 @@ mod completions_and_man;
 mod listing;
 mod namespace;
 pub(crate) mod serve;
+mod trails;
 mod transfer;
 mod watch;
 
@@ -23,6 +24,7 @@ use self::cluster::{chunks, chunkservers, df, fsck, masters, settings, status};
 use self::listing::{du, find, ls, stat};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
 use self::serve::{dev, gateway, master_and_chunkserver, mount};
+use self::trails::{slow, stats};
 use self::transfer::{append, cat, get, put};
 use crate::args::{self, Cli, Command};
 use crate::connection::session::{Session, run_allowing_stale_reads, run_connected};
@@ -77,6 +79,8 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Df(args) => run_connected(&top, &args.settings, df::run, &args).await,
+        Command::Slow(args) => slow::run(&top, &args).await,
+        Command::Stats(args) => stats::run(&top, &args).await,
         Command::Backup(args) => run_connected(&top, &args.settings, backup_and_restore::backup, &args).await,
         Command::BackupKey(args) => key_files::run(&top, &args).await,
         Command::Restore(args) => backup_and_restore::restore(&top, &args).await,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use gfs_proto::leader::Master;
-use gfs_proto::trail::{TrailId, TrailNote};
+use gfs_proto::trail::{self, TrailId, TrailNote};
 use gfs_proto::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -30,7 +30,7 @@ pub struct TrailNotes {
 impl Core {
     pub(crate) async fn slow_calls(&self, age: Duration) -> Result<TrailNotes> {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).max(1);
-        self.collect_notes(pb::CallsRequest { age_ms, ..Default::default() }).await
+        trail::scope(None, self.collect_notes(pb::CallsRequest { age_ms, ..Default::default() })).await
     }
 
     pub(crate) async fn calls_of_trails(&self, trails: &[TrailId]) -> Result<TrailNotes> {
@@ -38,7 +38,7 @@ impl Core {
             return Ok(TrailNotes::default());
         }
         let trails = trails.iter().map(|trail| trail.raw()).collect();
-        self.collect_notes(pb::CallsRequest { trails, ..Default::default() }).await
+        trail::scope(None, self.collect_notes(pb::CallsRequest { trails, ..Default::default() })).await
     }
 
     /// Asks each master, because an earlier leader has what clients told it, and the leader also for the chunkservers.

@@ -1,5 +1,6 @@
 //! Lets a gateway or a mount time its requests, and report to the masters. Not a part of the SDK.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use gfs_proto::pb;
@@ -7,6 +8,8 @@ use gfs_proto::trail::{RequestCounts, Timing, TrailNote};
 
 use super::Gfs;
 use crate::connect::tell::host_name;
+
+static RELEASE: OnceLock<&str> = OnceLock::new();
 
 /// Which kind of program serves others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,14 +25,27 @@ pub enum DoorKind {
 pub struct Door(Gfs);
 
 impl Door {
+    /// Sets the release and commit that the doors of this process report.
+    pub fn set_release(release: &'static str) {
+        RELEASE.get_or_init(|| release);
+    }
+    /// That release.
+    pub fn release() -> &'static str {
+        RELEASE.get().unwrap_or(&env!("CARGO_PKG_VERSION"))
+    }
+
     /// Begins to report on this connection.
-    pub fn open(fs: &Gfs, kind: DoorKind, release: &str) -> Self {
+    pub fn open(fs: &Gfs, kind: DoorKind) -> Self {
         let (kind, name) = match kind {
             DoorKind::Gateway(port) => ("gateway", format!("{}:{port}", host_name())),
             DoorKind::Mount => ("mount", format!("{}/{}", host_name(), std::process::id())),
         };
-        let report =
-            pb::DoorReport { kind: kind.to_owned(), name, release: release.to_owned(), ..Default::default() };
+        let report = pb::DoorReport {
+            kind: kind.to_owned(),
+            name,
+            release: Self::release().to_owned(),
+            ..Default::default()
+        };
         *fs.core().door.lock() = Some(report);
         fs.core().notebook.announce_news();
         Self(fs.clone())

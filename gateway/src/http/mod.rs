@@ -6,3 +6,4 @@ pub(crate) mod https;
 mod incoming_body;
 pub(crate) mod monitoring_port;
 pub(crate) mod server;
+mod trails;

@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use crate::error::failed_with;
 use crate::http::https::{Accepted, Https};
 use crate::http::server::next_connection;
-use crate::metrics::Metrics;
 
 /// How long the masters may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -60,8 +59,10 @@ struct KnownCluster {
     asked: Instant,
 }
 
-pub(crate) struct Pages {
-    metrics: Arc<Metrics>,
+/// The monitoring port of a gateway, or of a mount.
+pub struct Pages {
+    /// Returns the metrics in the text format of Prometheus.
+    metrics: Box<dyn Fn() -> String + Send + Sync>,
     fs: Gfs,
     /// With a certificate, the port speaks both HTTP and HTTPS.
     https: Option<Https>,
@@ -69,11 +70,30 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    pub(crate) fn new(metrics: Arc<Metrics>, fs: Gfs, identity: Identity, https: Option<Https>) -> Self {
-        Self { metrics, fs, https, cluster: Mutex::new(KnownCluster { identity, asked: Instant::now() }) }
+    /// Pages for a program that has no certificate.
+    pub fn without_https(
+        metrics: impl Fn() -> String + Send + Sync + 'static,
+        fs: Gfs,
+        identity: Identity,
+    ) -> Self {
+        Self::new(metrics, fs, identity, None)
     }
 
-    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+    pub(crate) fn new(
+        metrics: impl Fn() -> String + Send + Sync + 'static,
+        fs: Gfs,
+        identity: Identity,
+        https: Option<Https>,
+    ) -> Self {
+        Self {
+            metrics: Box::new(metrics),
+            fs,
+            https,
+            cluster: Mutex::new(KnownCluster { identity, asked: Instant::now() }),
+        }
+    }
+
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let connections = Arc::new(Semaphore::new(CONNECTIONS));
         while let Some((socket, peer)) = next_connection(|| listener.accept(), &stop).await {
             let Ok(permit) = connections.clone().try_acquire_owned() else { continue };
@@ -148,7 +168,7 @@ impl Pages {
     async fn respond_to(&self, path: &str, headers: &HeaderMap, visitor: Visitor) -> Response<Full<Bytes>> {
         let (status, text) = match path {
             "/metrics" if self.may_read_details(headers, visitor).await => {
-                (StatusCode::OK, self.metrics.to_prometheus_text())
+                (StatusCode::OK, (self.metrics)())
             }
             "/metrics" => (
                 StatusCode::UNAUTHORIZED,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use gfs_proto::random::{Random, SystemRandom};
+use gfs_client::fs::Door;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
@@ -27,6 +27,7 @@ use crate::auth::access_check::OperationName;
 use crate::auth::signed_headers::parameters_of;
 use crate::http::https::{Accepted, Https};
 use crate::http::incoming_body;
+use crate::http::trails::{self, TrailedBody};
 use crate::metrics::{GaugeGuard, Metrics};
 use crate::s3s_fixes::requests::GatewayInUse;
 use crate::s3s_fixes::responses;
@@ -52,6 +53,7 @@ type Body = UnsyncBoxBody<Bytes, StdError>;
 pub(crate) struct Server {
     pub(crate) service: S3Service,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) door: Door,
     /// A permit for each connection.
     pub(crate) connections: Arc<Semaphore>,
     /// `None` if the gateway speaks plain HTTP.
@@ -138,6 +140,7 @@ impl Server {
 
     async fn handle_request(&self, request: Request<Incoming>, protocol: Protocol) -> Response<Body> {
         let began = Instant::now();
+        let timing = trails::begin_request(&self.door, request.headers());
         let active = GaugeGuard::new(&self.metrics.active);
         let operation = OperationName::default();
         let in_use = GatewayInUse::default();
@@ -157,7 +160,7 @@ impl Server {
                 request.extensions_mut().insert(in_use.clone());
                 let service = self.service.clone();
                 // Use a separate task, so that a change is completed even if the client disconnects.
-                match tokio::spawn(async move { service.call(request).await }).await {
+                match tokio::spawn(timing.clone().scope(async move { service.call(request).await })).await {
                     Ok(Ok(response)) => Ok(response),
                     Ok(Err(error)) => {
                         Err(S3Error::with_source(s3s::S3ErrorCode::InternalError, error.into()))
@@ -172,7 +175,9 @@ impl Server {
             *response.status_mut() = hyper::StatusCode::INTERNAL_SERVER_ERROR;
             response
         });
-        let mut answered = responses::finalize_response(answered, operation.name(), &new_request_id());
+        trails::note_answer(&timing, operation.name(), answered.status());
+        let id = timing.trail().map(|trail| trail.to_string()).unwrap_or_default();
+        let mut answered = responses::finalize_response(answered, operation.name(), &id);
         if expects && !is_read.load(Ordering::Relaxed) {
             // The request was answered before its body was read. Close the connection, as S3 does, because
             // boto3 would not use the connection correctly after such an answer.
@@ -181,7 +186,7 @@ impl Server {
         self.metrics.record_request(operation.name(), answered.status(), began.elapsed());
         // Move the guards into the body, so that the request counts as active until its answer has been sent.
         answered.map(|body| {
-            let counted = body.map_frame(move |frame| {
+            let counted = TrailedBody { body, timing }.map_frame(move |frame| {
                 let _ = (&active, &in_use);
                 frame
             });
@@ -205,11 +210,6 @@ where
         }
         stop.run_until_cancelled(tokio::time::sleep(ACCEPT_PAUSE)).await?;
     }
-}
-
-/// A new id, by which a request can be found in a client's log.
-fn new_request_id() -> String {
-    format!("{:016X}", SystemRandom.bits64())
 }
 
 fn set_socket_options(socket: &TcpStream) -> io::Result<()> {

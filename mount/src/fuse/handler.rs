@@ -18,6 +18,7 @@ use fuser::{
 };
 use futures::FutureExt;
 use gfs_client::fs::Remove;
+use gfs_proto::trail;
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
 use tokio::runtime::Handle;
@@ -38,6 +39,7 @@ use crate::operations::create::NewEntry;
 use crate::operations::free_space;
 use crate::operations::readdir::OpenDirectory;
 use crate::operations::tree::Tree;
+use crate::statistics::{MountStatistics, STATISTICS_ATTRIBUTE};
 
 /// Longest name in bytes.
 const NAME_BYTES_MAX: u32 = 255;
@@ -72,21 +74,24 @@ impl FuseHandler {
     }
 
     /// Answers a call: at once if nothing has to be waited for, else in the background.
-    fn answer<F>(&self, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
+    fn answer<F>(&self, request: &'static str, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let _runtime = self.runtime.enter();
-        let Some(tree) = self.tree.get() else { return self.answer_when_connected(answer) };
-        let mut answer = Box::pin(answer(tree.clone()));
+        let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, answer) };
+        let mut answer = Box::pin(tree.door().begin_request(request).scope(answer(tree.clone())));
         // Passing a call to another thread takes longer than most answers from memory.
         if answer.as_mut().now_or_never().is_none() {
             self.runtime.spawn(answer);
         }
     }
     /// Waits in the background until the cluster is reached, then answers the call.
-    fn answer_when_connected<F>(&self, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
-    where
+    fn answer_when_connected<F>(
+        &self,
+        request: &'static str,
+        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let tree = self.tree.clone();
@@ -94,7 +99,7 @@ impl FuseHandler {
         self.runtime.spawn(async move {
             // A call that is dropped without an answer fails with EIO.
             if let Ok(tree) = tokio::time::timeout(patience, tree.wait()).await {
-                answer(tree.clone()).await;
+                tree.door().begin_request(request).scope(answer(tree.clone())).await;
             }
         });
     }
@@ -109,7 +114,12 @@ impl FuseHandler {
     ) {
         let name = name.to_owned();
         let target = target.map(OsStr::to_owned);
-        self.answer(move |tree| async move {
+        let request = match (wanted.kind == FileType::Directory, &target) {
+            (true, _) => "mkdir",
+            (false, Some(_)) => "symlink",
+            (false, None) => "mknod",
+        };
+        self.answer(request, move |tree| async move {
             let parent = tree.view.entry_id(parent);
             let make = tree.make((parent, &name), &wanted, target.as_deref());
             reply_entry(&tree, reply, tree.change_names(caller, &[parent], make).await);
@@ -132,7 +142,7 @@ impl Filesystem for FuseHandler {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("lookup", move |tree| async move {
             // A name that is not UTF-8 can't exist in the cluster.
             let Ok(name) = conversion::utf8_name(&name) else { return reply.error(Errno::ENOENT) };
             if name.len() > NAME_BYTES_MAX as usize {
@@ -165,7 +175,7 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         // The kernel passes a handle only before a read or seek, not for `fstat`.
         let is_for_read = handle.is_some();
-        self.answer(move |tree| async move {
+        self.answer("getattr", move |tree| async move {
             reply_attributes(&tree, reply, tree.stat(caller, tree.view.entry_id(ino), is_for_read).await);
         });
     }
@@ -179,7 +189,7 @@ impl Filesystem for FuseHandler {
         reply: ReplyStatx,
     ) {
         let caller = Caller(request.pid());
-        self.answer(move |tree| async move {
+        self.answer("statx", move |tree| async move {
             match tree.stat(caller, tree.view.entry_id(ino), false).await {
                 Ok(shown) => {
                     tree.record_answer(&shown);
@@ -213,7 +223,7 @@ impl Filesystem for FuseHandler {
         reply: ReplyAttr,
     ) {
         let caller = Caller(request.pid());
-        self.answer(move |tree| async move {
+        self.answer("setattr", move |tree| async move {
             let id = tree.view.entry_id(ino);
             let owner = owner.map(|owner| tree.view.users.apply(owner));
             let group = group.map(|group| tree.view.groups.apply(group));
@@ -233,7 +243,7 @@ impl Filesystem for FuseHandler {
 
     fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
         let caller = Caller(request.pid());
-        self.answer(move |tree| async move {
+        self.answer("readlink", move |tree| async move {
             let id = tree.view.entry_id(ino);
             match tree.refuse_if_gone(caller, id, tree.read_link(id).await) {
                 Ok(target) => reply.data(target.as_bytes()),
@@ -283,7 +293,7 @@ impl Filesystem for FuseHandler {
     fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("link", move |tree| async move {
             let id = tree.view.entry_id(ino);
             let parent = tree.view.entry_id(parent);
             let link = tree.link(caller, id, (parent, &name));
@@ -294,7 +304,7 @@ impl Filesystem for FuseHandler {
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("unlink", move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove(at, Remove::only_file);
             reply_empty(reply, tree.change_names(caller, &[at.0], remove).await);
@@ -303,7 +313,7 @@ impl Filesystem for FuseHandler {
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("rmdir", move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             reply_empty(reply, tree.change_names(caller, &[at.0], tree.remove_directory(at)).await);
         });
@@ -322,7 +332,7 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let name = name.to_owned();
         let new_name = new_name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("rename", move |tree| async move {
             let from = tree.view.entry_id(parent);
             let to = tree.view.entry_id(new_parent);
             let rename = tree.rename((from, &name), (to, &new_name), flags);
@@ -338,7 +348,7 @@ impl Filesystem for FuseHandler {
             OpenAccMode::O_WRONLY => rustix::fs::Access::WRITE_OK,
             OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
         };
-        self.answer(move |tree| async move {
+        self.answer("open", move |tree| async move {
             match tree.open(caller, tree.view.entry_id(ino), access, wanted).await {
                 Ok((handle, caching)) => {
                     reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
@@ -362,7 +372,7 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let name = name.to_owned();
         let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
-        self.answer(move |tree| async move {
+        self.answer("create", move |tree| async move {
             let parent = tree.view.entry_id(parent);
             let create = tree.create(caller, (parent, &name), &wanted, to_open_flags(how));
             match tree.change_names(caller, &[parent], create).await {
@@ -387,10 +397,13 @@ impl Filesystem for FuseHandler {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.answer(move |tree| async move {
+        self.answer("read", move |tree| async move {
             let read = async { tree.files.handle(handle.0)?.read(offset, size).await };
             match read.await {
-                Ok(data) => reply.data(&data),
+                Ok(data) => {
+                    trail::with_timing(|timing| timing.add_bytes(data.len()));
+                    reply.data(&data);
+                }
                 Err(error) => reply.error(error),
             }
         });
@@ -420,7 +433,8 @@ impl Filesystem for FuseHandler {
             (false, is_data) => is_data.then_some(SaveScope::Data),
         };
         let unprivileged = how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        self.answer(move |tree| async move {
+        self.answer("write", move |tree| async move {
+            trail::with_timing(|timing| timing.add_bytes(length));
             let write = async {
                 let handle = tree.files.handle(handle.0)?;
                 if unprivileged {
@@ -439,7 +453,7 @@ impl Filesystem for FuseHandler {
         });
     }
     fn flush(&self, _: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        self.answer(move |tree| async move {
+        self.answer("flush", move |tree| async move {
             let save = async {
                 let handle = tree.files.handle(handle.0)?;
                 match tree.closes_fast {
@@ -452,7 +466,7 @@ impl Filesystem for FuseHandler {
     }
     fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
         let what = if only_data { SaveScope::Data } else { SaveScope::All };
-        self.answer(move |tree| async move {
+        self.answer("fsync", move |tree| async move {
             let save = async { tree.files.handle(handle.0)?.save(ReportingCall::Sync, what).await };
             reply_empty(reply, save.await);
         });
@@ -467,7 +481,7 @@ impl Filesystem for FuseHandler {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.answer(move |tree| async move {
+        self.answer("release", move |tree| async move {
             tree.files.release_handle(handle.0);
             reply.ok();
         });
@@ -487,7 +501,7 @@ impl Filesystem for FuseHandler {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let is_root = request.uid() == Some(0);
-        self.answer(move |tree| async move {
+        self.answer("fallocate", move |tree| async move {
             reply_empty(
                 reply,
                 tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root).await,
@@ -499,7 +513,7 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let number = self.next_listing.fetch_add(1, Ordering::Relaxed);
         let listings = self.listings.clone();
-        self.answer(move |tree| async move {
+        self.answer("opendir", move |tree| async move {
             if let Err(error) = tree.check_may_list(caller, tree.view.entry_id(ino)).await {
                 return reply.error(error);
             }
@@ -509,7 +523,7 @@ impl Filesystem for FuseHandler {
     }
     fn readdir(&self, _: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
-        self.answer(move |tree| async move {
+        self.answer("readdir", move |tree| async move {
             reply_names(&tree, &listing, ino, from, reply).await;
         });
     }
@@ -522,7 +536,7 @@ impl Filesystem for FuseHandler {
         reply: ReplyDirectoryPlus,
     ) {
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
-        self.answer(move |tree| async move {
+        self.answer("readdirplus", move |tree| async move {
             reply_names_and_attributes(&tree, &listing, ino, from, reply).await;
         });
     }
@@ -531,7 +545,7 @@ impl Filesystem for FuseHandler {
         reply.ok();
     }
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.answer(move |tree| async move {
+        self.answer("fsyncdir", move |tree| async move {
             // FUSE doesn't get `sync(2)` calls. As a substitute, `fsync` of the mount's root saves all files.
             if ino == INodeNo::ROOT {
                 return reply_empty(reply, tree.files.save_all().await);
@@ -543,7 +557,7 @@ impl Filesystem for FuseHandler {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        self.answer(move |tree| async move {
+        self.answer("statfs", move |tree| async move {
             match tree.space.block_counts(&tree.fs, tree.view.root).await {
                 Ok(blocks) => {
                     let all = blocks.all;
@@ -569,7 +583,7 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let name = name.to_owned();
         let value = value.to_vec();
-        self.answer(move |tree| async move {
+        self.answer("setxattr", move |tree| async move {
             let id = tree.view.entry_id(ino);
             reply_empty(
                 reply,
@@ -578,9 +592,14 @@ impl Filesystem for FuseHandler {
         });
     }
     fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+        if name == STATISTICS_ATTRIBUTE {
+            let _runtime = self.runtime.enter();
+            let json = |tree: &Arc<Tree>| serde_json::to_vec(&MountStatistics::of(tree.door())).ok();
+            return reply_xattr(reply, self.tree.get().and_then(json).ok_or(Errno::EAGAIN), room);
+        }
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("getxattr", move |tree| async move {
             let id = tree.view.entry_id(ino);
             reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_value(id, &name).await), room);
         });
@@ -588,7 +607,7 @@ impl Filesystem for FuseHandler {
     fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
         let caller = Caller(request.pid());
         let is_root = request.uid() == Some(0);
-        self.answer(move |tree| async move {
+        self.answer("listxattr", move |tree| async move {
             let id = tree.view.entry_id(ino);
             reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_names(id, is_root).await), room);
         });
@@ -596,7 +615,7 @@ impl Filesystem for FuseHandler {
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer(move |tree| async move {
+        self.answer("removexattr", move |tree| async move {
             let id = tree.view.entry_id(ino);
             reply_empty(reply, tree.refuse_if_gone(caller, id, tree.remove_extended(id, &name).await));
         });

@@ -27,6 +27,7 @@ use crate::mount_table::MountTableEntry;
 use crate::open_files::handles::UnstoredChanges;
 use crate::operations::tree::Tree;
 use crate::options::MountOptions;
+use crate::statistics::MountStatistics;
 use crate::unsaved_on_disk::format::{self, KeptChanges};
 use crate::unsaved_on_disk::restore::store_and_remove_kept_changes;
 
@@ -233,6 +234,16 @@ impl Mount {
         self.tree.get().map(|tree| &tree.fs)
     }
 
+    /// Waits until the cluster is reached. Returns the connection, and a function that tells what the mount has done.
+    pub fn watch(&self) -> impl Future<Output = (Gfs, impl Fn() -> MountStatistics + use<>)> + use<> {
+        let tree = self.tree.clone();
+        async move {
+            let tree = tree.wait().await;
+            let door = tree.door().clone();
+            (tree.fs.clone(), move || MountStatistics::of(&door))
+        }
+    }
+
     /// Waits until a user unmounts the file system. Call [`Mount::stop`] then, which saves what is not stored yet.
     ///
     /// # Cancel safety
@@ -298,7 +309,12 @@ impl Mount {
                 // Save again: programs may have written more since the first save.
                 saved = retry_saving_until_deadline(tree, late).await;
             }
-            keep_on_local_disk(tree, saved).await?;
+            let kept = keep_on_local_disk(tree, saved).await;
+            if matches!(kept, Err(MountError::Lost)) {
+                tree.door().count_lost_file();
+            }
+            tree.door().close().await;
+            kept?;
         }
         let ended = |error| MountError::Ended { point: self.place.point.clone(), error };
         self.over.unwrap_or(Ok(())).map_err(ended)

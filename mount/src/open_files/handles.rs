@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::Errno;
-use gfs_client::fs::{EntryId, File, Gfs};
+use gfs_client::fs::{Door, DoorKind, EntryId, File, Gfs};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -196,6 +196,7 @@ impl OpenFiles {
     pub(crate) fn new(fs: Gfs, view: KernelView, options: &MountOptions) -> Self {
         let shares = MemoryShares::split_limit(options.memory_bytes);
         let shared = MountContext {
+            door: Door::open(&fs, DoorKind::Mount),
             fs,
             view,
             directories: DirectoryCache::default(),

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::Errno;
-use gfs_client::fs::{Attributes, EntryId, Error, File, Gfs, Result};
+use gfs_client::fs::{Attributes, Door, EntryId, Error, File, Gfs, Result};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -61,6 +61,7 @@ pub(crate) enum SaveScope {
 #[derive(Debug)]
 pub(crate) struct MountContext {
     pub(crate) fs: Gfs,
+    pub(crate) door: Door,
     pub(crate) view: KernelView,
     pub(crate) directories: DirectoryCache,
     pub(crate) unannounced: UnannouncedFiles,

@@ -152,7 +152,9 @@ impl ReadAhead {
             let Ok(room) = self.memory.clone().try_acquire_owned() else { break };
             let file = file.clone();
             let size = until - start;
-            let fetch = AbortOnDropHandle::new(tokio::spawn(async move { file.read_at(start, size).await }));
+            let fetch = AbortOnDropHandle::new(tokio::spawn(gfs_proto::trail::inherit(async move {
+                file.read_at(start, size).await
+            })));
             let data = async { fetch.await.unwrap_or_else(|failed| Err(Cause::internal(failed).into())) };
             units.insert(index, FetchedUnit { data: data.boxed().shared(), until, _room: Arc::new(room) });
         }

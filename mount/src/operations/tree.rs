@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fuser::FileAttr;
-use gfs_client::fs::{Attributes, EntryId, Gfs};
+use gfs_client::fs::{Attributes, Door, EntryId, Gfs};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -96,6 +96,9 @@ impl Tree {
             targets: Mutex::new(RecentMap::new(TARGETS_MAX)),
             closes_fast: options.closes_fast,
         }
+    }
+    pub(crate) fn door(&self) -> &Door {
+        &self.files.shared.door
     }
     pub(super) fn directory_cache(&self) -> &DirectoryCache {
         &self.files.shared.directories

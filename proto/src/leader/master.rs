@@ -64,8 +64,10 @@ impl Master {
     }
 
     /// Creates a client whose calls a master of another cluster refuses.
-    pub fn of_cluster(channel: Channel, cluster: ClusterId) -> Self {
-        Self::for_cluster(channel, ExpectedCluster(Arc::new(cluster.into())))
+    pub fn of_cluster(channel: tonic::transport::Channel, cluster: ClusterId) -> Self {
+        let channel = Channel::new(channel, Callee::Master("a master".into()), None);
+        let expected = (cluster, MetadataValue::try_from(cluster.to_string()).ok());
+        Self::for_cluster(channel, ExpectedCluster(Arc::new(expected.into())))
     }
 
     pub(super) fn for_cluster(channel: Channel, expected_cluster: ExpectedCluster) -> Self {

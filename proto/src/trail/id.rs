@@ -1,4 +1,4 @@
-//! The id of a trail.
+//! The id of a trail, and the id of the trace of a program that has caused it.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -24,7 +24,9 @@ impl TrailId {
     }
 
     pub(super) fn digits(self) -> [u8; 16] {
-        std::array::from_fn(|at| b"0123456789abcdef"[usize::from((self.raw() >> (60 - 4 * at)) as u8 & 15)])
+        std::array::from_fn(|at| {
+            b"0123456789abcdef"[usize::from((self.raw() >> (60 - 4 * at)).to_le_bytes()[0] & 15)]
+        })
     }
 
     pub(super) fn from_digits(digits: &[u8]) -> Option<Self> {
@@ -55,5 +57,25 @@ impl fmt::Debug for TrailId {
 impl serde::Serialize for TrailId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+/// The header `traceparent` of W3C Trace Context.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Traceparent<'a> {
+    pub trace: &'a str,
+    pub span: &'a str,
+}
+
+impl<'a> Traceparent<'a> {
+    /// `None` unless the text has the form of version 00.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let is_hex = |part: &str, digits| {
+            part.len() == digits && part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        };
+        let is_id = |part: &str, digits| is_hex(part, digits) && part.bytes().any(|byte| byte != b'0');
+        let (trace, rest) = text.strip_prefix("00-")?.split_once('-')?;
+        let (span, flags) = rest.split_once('-')?;
+        (is_id(trace, 32) && is_id(span, 16) && is_hex(flags, 2)).then_some(Self { trace, span })
     }
 }

@@ -27,7 +27,7 @@ use tokio::task::futures::TaskLocalFuture;
 pub use crate::pb::{Place, TimeSpent, TrailNote};
 pub use failure::Failure;
 pub use grpc::{TrailedChannel, answer_with_note};
-pub use id::TrailId;
+pub use id::{Traceparent, TrailId};
 pub use notebook::{NOTES_TOLD_MAX, Notebook, TRAILS_ASKED_MAX, keep_worst};
 pub use outgoing::{Callee, OutgoingCall};
 pub use requests::{RequestCounts, RequestTotals};

@@ -31,13 +31,13 @@ static START: OnceLock<Instant> = OnceLock::new();
 static OF_THREAD: Stalls = Stalls::new();
 static OF_TASK: Stalls = Stalls::new();
 
-/// Starts the tickers, which run until the process ends. Call it inside the runtime.
-pub fn watch_for_stalls() {
+/// Starts the tickers, which run until the process ends.
+pub fn watch_for_stalls(runtime: &tokio::runtime::Handle) {
     if START.set(Instant::now()).is_err() {
         return;
     }
     let tick = |stalls: &Stalls| stalls.tick(since_start(Instant::now()).unwrap_or_default());
-    tokio::spawn(async move {
+    runtime.spawn(async move {
         loop {
             tick(&OF_TASK);
             tokio::time::sleep(PERIOD).await;

@@ -52,6 +52,22 @@ fn ids_are_read_as_they_are_shown() {
     }
 }
 
+#[test]
+fn only_well_formed_traceparents_are_taken() {
+    let (trace, span) = ("ab".repeat(16), "12".repeat(8));
+    assert_eq!(
+        Traceparent::parse(&format!("00-{trace}-{span}-01")),
+        Some(Traceparent { trace: &trace, span: &span })
+    );
+    for bad in [
+        format!("00-{trace}-{}-01", "0".repeat(16)),
+        format!("00-{trace}-{span}-01-<b>"),
+        format!("00-{trace}"),
+    ] {
+        assert_eq!(Traceparent::parse(&bad), None, "{bad}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn client_learns_of_the_disk_behind_the_primary() {
     let client = notebook();

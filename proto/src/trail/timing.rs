@@ -96,6 +96,11 @@ impl Timing {
         Self::new(Kind::Operation, Facts::default(), None, Some(members))
     }
 
+    /// Begins work whose calls get no trail and leave no note.
+    pub fn of_nobody() -> Self {
+        Self::of_group(Vec::new())
+    }
+
     /// Begins what a server does for the same call after it has answered.
     pub fn sequel(&self, call: &'static str) -> Self {
         let Facts { chunk, bytes, .. } = self.0.state.lock().facts;
@@ -136,7 +141,8 @@ impl Timing {
         (facts.chunk, facts.bytes) = (chunk.raw(), bytes.into());
     }
     pub fn add_bytes(&self, bytes: usize) {
-        self.0.state.lock().facts.bytes += bytes as u64;
+        let sum = &mut self.0.state.lock().facts.bytes;
+        *sum = sum.saturating_add(bytes as u64);
     }
     pub fn set_index(&self, index: LogIndex) {
         self.0.state.lock().facts.index = index.raw();

@@ -38,6 +38,9 @@ class Error(OSError):
     record_id: str | None = None
     """The id of the record that `Log.append` could not append. Repeat the call with this id."""
 
+    trail: str | None = None
+    """The id under which the servers have noted the call: `gfs slow TRAIL` shows their notes."""
+
     def __init__(self, message: str, path: str | None = None) -> None:
         super().__init__(self._errno, message, path)
 

@@ -14,28 +14,28 @@ const DENIED: &str = "<Code>AccessDenied</Code>";
 const NO_KEY: &str = "<Code>InvalidAccessKeyId</Code>";
 const BEHIND_LINK: &str = "<Code>KeyIsBehindLink</Code>";
 
-struct Key {
+pub(crate) struct Key {
     id: String,
     secret: String,
 }
 
 impl Key {
     /// Makes a key with these flags of `gfs key create`.
-    fn new(cluster: &Cluster, flags: &[&str]) -> Self {
+    pub(crate) fn new(cluster: &Cluster, flags: &[&str]) -> Self {
         let made = json_of(cluster, &[&["key", "create"], flags].concat());
         let [id, secret] = ["key", "secret"].map(|field| made[field].as_str().unwrap().to_owned());
         Self { id, secret }
     }
 }
 
-struct Gateway {
+pub(crate) struct Gateway {
     process: Child,
     address: String,
 }
 
 impl Gateway {
     /// `None` without a curl that signs requests.
-    async fn start(cluster: &Cluster) -> Option<Self> {
+    pub(crate) async fn start(cluster: &Cluster) -> Option<Self> {
         let curl = Command::new("curl").args(["--aws-sigv4", "a", "--version"]).output();
         if !curl.is_ok_and(|said| said.status.success()) {
             eprintln!("skipped: there is no curl that signs requests");
@@ -55,7 +55,7 @@ impl Gateway {
     }
 
     /// The answer, with its headers, to a request such as `GET /bucket/object`. `flags` are those of curl.
-    fn ask(&self, key: &Key, request: &str, flags: &[&str]) -> String {
+    pub(crate) fn ask(&self, key: &Key, request: &str, flags: &[&str]) -> String {
         let (method, path) = request.split_once(' ').unwrap();
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--include", "--noproxy", "*", "--request", method]);

@@ -45,8 +45,11 @@ pub(crate) struct Mount {
     /// more [default: 456MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) memory: Option<u64>,
+    /// Serve /metrics and /healthz on this address, as in 127.0.0.1:9101
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) metrics: Option<String>,
     /// Options of mount: ro, allow_other, fast_close, replace, memory=SIZE, timeout=TIME, token_file=FILE,
-    /// noexec, suid, dev, noatime, ..
+    /// metrics=HOST:PORT, noexec, suid, dev, noatime, ..
     #[arg(short, value_name = "OPTION,..", value_delimiter = ',')]
     pub(crate) options: Vec<String>,
     /// Return as soon as the cluster is mounted, as `mount` expects

@@ -21,7 +21,7 @@ pub(crate) async fn run(top: &args::TopSettings, flags: args::Gateway) -> Result
     Ok(())
 }
 
-async fn bind_listener(flag: &str, address: &str) -> Result<TcpListener> {
+pub(super) async fn bind_listener(flag: &str, address: &str) -> Result<TcpListener> {
     let listener = match address.strip_prefix(':') {
         None => TcpListener::bind(address).await,
         // `[::]` accepts IPv4, too. A machine without IPv6 can only listen on `0.0.0.0`.

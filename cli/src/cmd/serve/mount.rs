@@ -1,6 +1,7 @@
 //! `gfs mount`
 
 mod background;
+mod metrics_port;
 mod options;
 
 use std::path::Path;
@@ -18,6 +19,7 @@ use crate::output::print_line;
 use crate::process::exit_with_parent;
 use crate::process::stop_signal::StopSignal;
 
+use metrics_port::MetricsPort;
 use options::MountRequest;
 
 /// The settings file of the Debian package. It is read if neither masters nor another settings file are
@@ -79,6 +81,7 @@ pub(crate) async fn run(top: &TopSettings, args: args::Mount) -> Result<()> {
 async fn serve(session: &Session, wanted: &MountRequest) -> Result<()> {
     // Handle signals before mounting, because a signal must not leave a dead mount behind.
     let stop = StopSignal::listen()?;
+    let metrics = MetricsPort::bind(wanted).await?;
     let MountRequest { directory, point, options, .. } = wanted;
     let mut options = options.clone();
     if wanted.masters.is_empty() && options.source().starts_with('/') && !wanted.is_for_mount {
@@ -92,12 +95,14 @@ async fn serve(session: &Session, wanted: &MountRequest) -> Result<()> {
         mounted => mounted.map_err(unwrap_cluster_error)?,
     };
     print_mounted(&format!("{directory} is mounted at {}", point.display()));
+    let _serving = metrics.map(|port| port.serve(&mount));
     serve_then_save_and_unmount(mount, stop).await
 }
 
 /// Mounts the cluster although no master answers yet, as after a power cut of all machines.
 async fn serve_without_masters(settings: config::CommandSettings, wanted: MountRequest) -> Result<()> {
     let stop = StopSignal::listen()?;
+    let metrics = MetricsPort::bind(&wanted).await?;
     let MountRequest { directory, point, options, .. } = wanted;
     let patience = settings.timeout;
     let client = async move {
@@ -112,6 +117,7 @@ async fn serve_without_masters(settings: config::CommandSettings, wanted: MountR
     let mount = Mount::start_unconnected(client, &directory, &point, &options, patience).await;
     let mount = mount.map_err(unwrap_cluster_error)?;
     print_mounted(&format!("{directory} is mounted at {}, {NO_MASTER_YET}", point.display()));
+    let _serving = metrics.map(|port| port.serve(&mount));
     serve_then_save_and_unmount(mount, stop).await
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use gfs_proto::text::{escape_controls, show_bytes};
+use gfs_proto::trail;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -108,7 +109,11 @@ impl<J: Send + 'static> FileSearch<J> {
         F: Future<Output = ()> + Send + 'static,
     {
         let (results, found) = mpsc::channel(FOUND_MAX);
-        Self { found, task: AbortOnDropHandle::new(tokio::spawn(search(results))), stop: stop.clone() }
+        Self {
+            found,
+            task: AbortOnDropHandle::new(tokio::spawn(trail::inherit(search(results)))),
+            stop: stop.clone(),
+        }
     }
 }
 
@@ -215,7 +220,7 @@ where
                 unavailable = outcome.count_and_check_unavailable(done.unwrap_or_else(|error| Err(anyhow!(error))));
             }
             next = search.found.recv(), if room && more => match next {
-                Some(SearchResult::File(job)) => { running.spawn(transfer_file(job)); }
+                Some(SearchResult::File(job)) => { running.spawn(trail::inherit(transfer_file(job))); }
                 Some(SearchResult::Directory) => outcome.tally.directories += 1,
                 Some(SearchResult::Skipped) => outcome.tally.skipped += 1,
                 Some(SearchResult::Failed(error)) => unavailable = outcome.count_and_check_unavailable(Err(error)),

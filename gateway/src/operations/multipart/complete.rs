@@ -57,7 +57,10 @@ impl Gateway {
         input: CompleteMultipartUploadInput,
         context: Arc<RequestContext>,
     ) -> S3Result<CompleteMultipartUploadOutput> {
-        let mut completing = tokio::spawn(async move { self.complete_upload(input, &context).await });
+        let mut completing =
+            tokio::spawn(gfs_proto::trail::inherit(
+                async move { self.complete_upload(input, &context).await },
+            ));
         let joined =
             |done: Result<_, JoinError>| done.unwrap_or_else(|error| Err(S3Error::internal_error(error)));
         match tokio::time::timeout(ANSWER_WITHIN, &mut completing).await {

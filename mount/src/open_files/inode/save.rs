@@ -92,6 +92,7 @@ impl Inode {
             self.retry_rescue_or_discard(&mut content, &error).await;
             return Err(to_errno(&error));
         }
+        self.count_loss(&error);
         Err(self.discard_unsaved(&mut content, &error))
     }
     /// Saves the file when no program waits for the result. Changes that can't be stored now are kept for the next attempt.
@@ -108,6 +109,7 @@ impl Inode {
         } else if !Self::is_permanent_failure(error, content) {
             self.schedule_retry(error);
         } else if self.is_open() && !self.shared.closes_fast {
+            self.count_loss(error);
             self.discard_unsaved(content, error);
         } else {
             match self.store_beside_file(content).await {
@@ -224,6 +226,12 @@ impl Inode {
             tracing::warn!(file, %error, "can't save a file now: trying again");
         }
         retry.pause = (2 * retry.pause).min(PAUSE_MAX);
+    }
+    /// Counts the first loss of this file's writes for the operators. Nobody misses those to a deleted file.
+    fn count_loss(&self, error: &Error) {
+        if !is_not_found(error) && self.usage.lock().failure.is_none() {
+            self.shared.door.count_lost_file();
+        }
     }
     /// Drops unsaved changes. The next write, sync and close of each handle report the loss.
     fn discard_unsaved(&self, content: &mut WriteBuffer, error: &Error) -> Errno {

@@ -47,6 +47,8 @@ pub(super) struct MountRequest {
     /// Time without progress after which calls fail, if the options name it.
     pub(super) timeout: Option<Duration>,
     pub(super) token_file: Option<PathBuf>,
+    /// The address for `/metrics`.
+    pub(super) metrics: Option<String>,
     /// Whether mount(8) started this program.
     pub(super) is_for_mount: bool,
     /// Whether to change the options of a mount instead of making one.
@@ -77,6 +79,7 @@ impl MountRequest {
             masters,
             timeout: None,
             token_file: None,
+            metrics: args.metrics.clone(),
             is_for_mount: args.is_for_mount(),
             is_remount: false,
             options,
@@ -122,13 +125,14 @@ impl MountRequest {
             Some(("memory", size)) => return self.limit_memory(parse_bytes(size).map_err(usage_error)?),
             Some(("timeout", time)) => self.timeout = Some(parse_duration(time).map_err(usage_error)?),
             Some(("token_file" | "token-file", path)) => self.token_file = Some(path.into()),
+            Some(("metrics", address)) => self.metrics = Some(address.to_owned()),
             None if option == "remount" => self.is_remount = true,
             _ if IGNORED.contains(&option)
                 || IGNORED_BEGINNINGS.iter().any(|beginning| option.starts_with(beginning)) => {}
             _ => {
                 return Err(usage_error(format!(
                     "-o {option}: there is no such option; known are allow_other, fast_close, memory=SIZE, timeout=TIME, \
-                     token_file=FILE and those that `man mount` lists for all file systems"
+                     token_file=FILE, metrics=HOST:PORT and those that `man mount` lists for all file systems"
                 )));
             }
         }

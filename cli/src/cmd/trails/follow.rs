@@ -1,0 +1,113 @@
+//! `gfs slow --follow`. What can't be posted now stays with the servers and is fetched again, so this process queues nothing.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use gfs_proto::trail::TRAILS_ASKED_MAX;
+
+use super::operation::Operation;
+use super::otlp::{Collector, span_id};
+use super::report;
+use crate::connection::session::Session;
+use crate::exit::{self, print_to_stderr};
+use crate::output::print_line;
+use crate::process::stop_signal::StopSignal;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// Each question reaches this much further back than the last one, for notes that were on their way.
+const OVERLAP: Duration = Duration::from_secs(10);
+/// Maximum number of notes that are remembered as done. After that the oldest may be sent twice.
+const REMEMBERED_MAX: usize = 200_000;
+
+#[derive(Default)]
+struct Remembered {
+    all: BTreeSet<u64>,
+    by_age: VecDeque<u64>,
+}
+
+impl Remembered {
+    /// Returns whether the id is new.
+    fn add(&mut self, id: u64) -> bool {
+        if self.by_age.len() == REMEMBERED_MAX
+            && let Some(oldest) = self.by_age.pop_front()
+        {
+            self.all.remove(&oldest);
+        }
+        self.all.insert(id).then(|| self.by_age.push_back(id)).is_some()
+    }
+}
+
+struct Follower<'a> {
+    session: &'a Session,
+    collector: Option<&'a Collector>,
+    printed: Remembered,
+    posted: Remembered,
+}
+
+pub(super) async fn follow(session: &Session, since: Duration, collector: Option<&Collector>) -> Result<()> {
+    let mut stop = StopSignal::listen()?;
+    let mut follower =
+        Follower { session, collector, printed: Remembered::default(), posted: Remembered::default() };
+    let rounds = async {
+        let (mut done_at, mut before, mut is_failing) = (Instant::now(), since, false);
+        loop {
+            let began = Instant::now();
+            match follower.round(done_at.elapsed() + before).await {
+                Ok(is_done) => {
+                    if std::mem::take(&mut is_failing) {
+                        print_to_stderr("gfs: it works again");
+                    }
+                    if is_done {
+                        (done_at, before) = (began, OVERLAP.min(before + PERIOD));
+                    }
+                }
+                Err(error) if exit::code_of(&error) != exit::UNAVAILABLE => return Err(error),
+                Err(_) if is_failing => {}
+                Err(error) => {
+                    is_failing = true;
+                    print_to_stderr(&format!("gfs: {}; trying again", exit::message_of(&error)));
+                }
+            }
+            tokio::time::sleep(PERIOD).await;
+        }
+    };
+    tokio::select! {
+        failed = rounds => failed,
+        () = stop.wait() => Ok(()),
+    }
+}
+
+impl Follower<'_> {
+    /// Prints and posts what is new. False if more is left to post.
+    async fn round(&mut self, age: Duration) -> Result<bool> {
+        let admin = self.session.fs.admin();
+        let found = admin.slow_calls(age).await?;
+        let mut all = Operation::all_of(found.notes.clone());
+        all.sort_by_key(|operation| operation.main.began_us);
+        // An operation that still runs is printed once for its calls, and once more when its client has told about it.
+        let id = |it: &Operation| it.trail.raw() ^ u64::from(it.main.is_operation);
+        for operation in all.iter().filter(|operation| self.printed.add(id(operation))) {
+            let row = || report::table(&[report::list_row(operation)], &[]).concat();
+            print_line(&if self.session.json {
+                report::to_json(operation, &found).to_string()
+            } else {
+                row()
+            })?;
+        }
+        let Some(collector) = self.collector else { return Ok(true) };
+        all.retain(|operation| operation.notes.iter().any(|note| !self.posted.all.contains(&span_id(note))));
+        let is_done = all.len() <= TRAILS_ASKED_MAX;
+        all.truncate(TRAILS_ASKED_MAX);
+        let trails: Vec<_> = all.iter().map(|operation| operation.trail).collect();
+        let mut notes = admin.calls_of_trails(&trails).await?.notes;
+        notes.extend(all.into_iter().flat_map(|operation| operation.notes));
+        let mut ids = BTreeSet::new();
+        notes.retain(|note| !self.posted.all.contains(&span_id(note)) && ids.insert(span_id(note)));
+        collector.post(self.session.fs.cluster_id(), &notes).await?;
+        for id in ids {
+            self.posted.add(id);
+        }
+        Ok(is_done)
+    }
+}

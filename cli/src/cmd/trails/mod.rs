@@ -1,0 +1,11 @@
+//! The commands that show where the time of operations went.
+//!
+//! May use: nothing beside it.
+
+mod follow;
+mod operation;
+mod otlp;
+mod report;
+pub(crate) mod slow;
+pub(crate) mod stats;
+mod verdict;

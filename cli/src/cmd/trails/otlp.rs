@@ -1,0 +1,151 @@
+//! Posts notes as spans to a collector of OpenTelemetry: OTLP over HTTP, in JSON (decision 0048).
+//!
+//! The id of a trace is the first half of the cluster's id, and the trail. The client's note is the root, and has the trail as
+//! its id. Each note of a server is a span below it.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_client::fs::TrailNote;
+use gfs_proto::id::ClusterId;
+use gfs_proto::trail::Traceparent;
+use serde_json::{Value, json};
+
+use super::operation::shares_of;
+use super::verdict::place_name;
+use crate::connection::http_post::HttpTarget;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum number of spans in one request: about half a megabyte.
+const SPANS_MAX: usize = 500;
+/// The path of traces, for an address that has none.
+const TRACES_PATH: &str = "/v1/traces";
+/// Numbers of OTLP's enums.
+const KIND_SERVER: u8 = 2;
+const KIND_CLIENT: u8 = 3;
+const STATUS_ERROR: u8 = 2;
+
+pub(super) struct Collector(HttpTarget);
+
+impl Collector {
+    pub(super) fn parse(url: &str) -> Result<Self> {
+        let base = url.trim().trim_end_matches('/');
+        let lacks_path = base.split_once("://").is_some_and(|(_, rest)| !rest.contains(['/', '?']));
+        Ok(Self(HttpTarget::parse(&if lacks_path {
+            format!("{base}{TRACES_PATH}")
+        } else {
+            url.to_owned()
+        })?))
+    }
+
+    pub(super) async fn post(&self, cluster: ClusterId, notes: &[TrailNote]) -> Result<()> {
+        for some in notes.chunks(SPANS_MAX) {
+            self.0.post_json(request_of(cluster, some).to_string(), PATIENCE).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The same for a note however often it is fetched. Its beginning is left out, because each answer computes that anew.
+pub(super) fn span_id(note: &TrailNote) -> u64 {
+    if note.is_operation {
+        return note.trail;
+    }
+    let mut hasher = DefaultHasher::new();
+    (note.trail, &note.by, &note.call, note.took_us, note.chunk, note.index).hash(&mut hasher);
+    hasher.finish().max(1)
+}
+
+fn text(key: &str, value: &str) -> Value {
+    json!({ "key": key, "value": { "stringValue": value } })
+}
+
+/// OTLP's JSON has signed numbers of 64 bits, as text.
+fn number(key: &str, value: u64) -> Value {
+    json!({ "key": key, "value": { "intValue": i64::try_from(value).unwrap_or(i64::MAX).to_string() } })
+}
+
+fn request_of(cluster: ClusterId, notes: &[TrailNote]) -> Value {
+    let cluster = cluster.to_string();
+    let mut processes: BTreeMap<(&str, bool), Vec<Value>> = BTreeMap::new();
+    for note in notes {
+        processes.entry((&note.by, note.is_operation)).or_default().push(span_of(&cluster, note));
+    }
+    let resource = |((by, is_client), spans): ((&str, bool), Vec<Value>)| {
+        let kind = match by.split_once(' ') {
+            Some((kind @ ("gateway" | "mount"), _)) => kind,
+            _ if is_client => "client",
+            _ if by.starts_with('s') => "chunkserver",
+            _ => "master",
+        };
+        let service = text("service.name", &format!("gfs-{kind}"));
+        json!({
+            "resource": { "attributes": [service, text("service.instance.id", by), text("gfs.cluster", &cluster)] },
+            "scopeSpans": [{ "scope": { "name": "gfs", "version": env!("CARGO_PKG_VERSION") }, "spans": spans }],
+        })
+    };
+    json!({ "resourceSpans": processes.into_iter().map(resource).collect::<Vec<_>>() })
+}
+
+fn span_of(cluster: &str, note: &TrailNote) -> Value {
+    let trail = format!("{:016x}", note.trail);
+    let shares = shares_of(note);
+    let mut times: BTreeMap<&str, u64> = BTreeMap::new();
+    for share in &shares {
+        let sum = times.entry(place_name(share.place)).or_default();
+        *sum = sum.saturating_add(share.time_us);
+    }
+    let facts = [("gfs.chunk", note.chunk), ("gfs.bytes", note.bytes), ("gfs.log_index", note.index)];
+    let mut attributes = vec![text("gfs.trail", &trail)];
+    attributes.extend(facts.iter().filter(|(_, value)| *value > 0).map(|(key, value)| number(key, *value)));
+    attributes.extend(times.iter().map(|(place, time_us)| number(&format!("gfs.{place}_us"), *time_us)));
+    attributes.extend(shares.first().map(|share| text("gfs.most_time", &share.describe())));
+    attributes.extend((!note.error.is_empty()).then(|| text("error.type", &note.error)));
+    let nanos = |us: u64| us.saturating_mul(1000).to_string();
+    let mut span = json!({
+        "traceId": format!("{}{trail}", &cluster[..16]),
+        "spanId": format!("{:016x}", span_id(note)),
+        "name": note.call,
+        "kind": if note.is_operation { KIND_CLIENT } else { KIND_SERVER },
+        "startTimeUnixNano": nanos(note.began_us),
+        "endTimeUnixNano": nanos(note.began_us.saturating_add(note.took_us)),
+        "attributes": attributes,
+    });
+    if !note.is_operation {
+        span["parentSpanId"] = json!(trail);
+    }
+    if note.is_fault {
+        span["status"] = json!({ "code": STATUS_ERROR, "message": note.error });
+    }
+    if let Some(parent) = Traceparent::parse(&note.traceparent) {
+        span["links"] = json!([{ "traceId": parent.trace, "spanId": parent.span }]);
+    }
+    span
+}
+
+#[cfg(test)]
+mod tests {
+    use gfs_client::fs::Place;
+
+    use super::*;
+    use crate::cmd::trails::operation::tests::note;
+
+    #[test]
+    fn notes_of_servers_are_spans_below_the_clients() {
+        let mut put = note("gateway a:9000", "PutObject", &[(Place::Disk, "s2", "", 300)]);
+        (put.traceparent, put.is_fault) = (format!("00-{}-{}-01", "a".repeat(32), "b".repeat(16)), true);
+        let draft = note("s2", "Draft", &[(Place::Disk, "", "", 299)]);
+        let request = request_of(ClusterId::from_bytes([0xcd; 16]), &[put, draft]);
+        let [root, child] = [0, 1].map(|at| &request["resourceSpans"][at]["scopeSpans"][0]["spans"][0]);
+        assert_eq!([&root["traceId"], &child["traceId"]], ["cdcdcdcdcdcdcdcd0000000000000007"; 2]);
+        assert_eq!((&child["parentSpanId"], &root["parentSpanId"]), (&root["spanId"], &Value::Null));
+        assert_ne!(child["spanId"], root["spanId"]);
+        assert_eq!(
+            (&root["links"][0]["spanId"], &root["status"]["code"]),
+            (&json!("b".repeat(16)), &json!(2))
+        );
+        assert_eq!(child["endTimeUnixNano"], "299000000");
+    }
+}

@@ -1,0 +1,166 @@
+//! Prints operations for `gfs slow`: as rows of a list, in full, or as JSON.
+
+use std::cmp::Reverse;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use gfs_client::fs::{TrailNote, TrailNotes};
+use gfs_proto::text::{escape_controls, show_bytes, show_precise_duration, show_rough_duration};
+use serde_json::{Value, json};
+
+use super::operation::{Operation, Share, shares_of};
+use super::verdict::place_name;
+
+/// The text about one operation lists at most this many calls: the failed and the slowest ones.
+const CALLS_MAX: usize = 20;
+
+pub(super) fn show_us(us: u64) -> String {
+    show_precise_duration(Duration::from_micros(us))
+}
+
+pub(super) fn show_age(began_us: u64) -> String {
+    let age = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    format!("{} ago", show_rough_duration(age.saturating_sub(Duration::from_micros(began_us))))
+}
+
+/// Lines whose columns are as wide as their cells. Those in `numbers` are aligned to the right.
+pub(super) fn table<const N: usize>(rows: &[[String; N]], numbers: &[usize]) -> Vec<String> {
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: [usize; N] = std::array::from_fn(width);
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| {
+            if numbers.contains(&column) { format!("{cell:>width$}") } else { format!("{cell:width$}") }
+        });
+        escape_controls(cells.collect::<Vec<_>>().join("  ").trim_end())
+    };
+    rows.iter().map(line).collect()
+}
+
+pub(super) const LIST_HEADING: [&str; 6] = ["TRAIL", "BEGAN", "TOOK", "OPERATION", "BY", "MOST TIME WENT TO"];
+
+pub(super) fn list_row(operation: &Operation) -> [String; 6] {
+    let main = &operation.main;
+    let cause = operation.cause().map(|cause| cause.describe());
+    let cause = match (cause, main.is_fault) {
+        (Some(cause), true) => format!("{cause}; failed: {}", main.error),
+        (None, true) => format!("failed: {}", main.error),
+        (cause, false) => cause.unwrap_or_default(),
+    };
+    let (trail, began, took) = (operation.trail.to_string(), show_age(main.began_us), show_us(main.took_us));
+    [trail, began, took, main.call.clone(), main.by.clone(), cause]
+}
+
+fn call_row(note: &TrailNote, began_us: u64) -> [String; 5] {
+    let mut facts = Vec::new();
+    facts.extend((!note.error.is_empty()).then(|| format!("error: {}", note.error)));
+    facts.extend((note.chunk > 0).then(|| format!("c{}", note.chunk)));
+    facts.extend((note.bytes > 0).then(|| show_bytes(note.bytes)));
+    facts.extend((note.index > 0).then(|| format!("log index {}", note.index)));
+    facts.extend(
+        shares_of(note).first().map(|share| format!("{} in {}", show_us(share.time_us), share.describe())),
+    );
+    let at = format!("+{}", show_us(note.began_us.saturating_sub(began_us)));
+    [at, show_us(note.took_us), note.by.clone(), note.call.clone(), facts.join(", ")]
+}
+
+/// One operation in full. It ends with the verdict.
+pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
+    let main = &operation.main;
+    let outcome = if main.error.is_empty() { String::new() } else { format!(", and failed: {}", main.error) };
+    let (age, took) = (show_age(main.began_us), show_us(main.took_us));
+    let mut lines =
+        vec![format!("{}: {} by {}, {age}, took {took}{outcome}", operation.trail, main.call, main.by)];
+    if !main.is_operation {
+        lines.push(
+            "That is its worst call. The client has told nothing: it was quick, still runs, or was cut off."
+                .to_owned(),
+        );
+    }
+    let indented = |lines: Vec<String>| lines.into_iter().map(|line| format!("  {line}"));
+    let mut calls: Vec<_> = operation.notes.iter().filter(|note| !note.is_operation).collect();
+    let count = calls.len();
+    calls.sort_by_key(|note| Reverse((note.is_fault, note.took_us)));
+    calls.truncate(CALLS_MAX);
+    calls.sort_by_key(|note| note.began_us);
+    if count > 0 {
+        let which =
+            if count > CALLS_MAX { format!(", the worst {CALLS_MAX} of {count}") } else { String::new() };
+        lines.extend([String::new(), format!("Calls that servers have noted{which}:")]);
+        let began_us = operation.notes.iter().map(|note| note.began_us).min().unwrap_or(0);
+        let heading = ["AT", "TOOK", "SERVER", "CALL", ""].map(str::to_owned);
+        let rows: Vec<_> =
+            [heading].into_iter().chain(calls.iter().map(|note| call_row(note, began_us))).collect();
+        lines.extend(indented(table(&rows, &[0, 1])));
+    }
+    let is_notable = |share: &&Share| share.time_us >= main.took_us / 50;
+    let shares: Vec<_> = operation
+        .shares()
+        .iter()
+        .filter(is_notable)
+        .map(|share| [show_us(share.time_us), share.describe()])
+        .collect();
+    if !shares.is_empty() {
+        lines.extend([
+            String::new(),
+            "Where the time went (waits at different places may overlap):".to_owned(),
+        ]);
+        lines.extend(indented(table(&shares, &[0])));
+    }
+    lines.push(String::new());
+    match operation.cause().filter(|_| main.is_operation || main.took_us >= SLOW_US) {
+        Some(cause) => {
+            let (verdict, time) = (cause.verdict(&found.older), show_us(cause.time_us));
+            lines.push(format!("Verdict: {verdict}. {time} of {took} went to {}.", cause.describe()));
+            lines.push(format!("Next: {}.", cause.next_step()));
+        }
+        None if main.is_fault => {
+            lines.push("Verdict: it failed at once. `gfs cluster status` shows what is wrong.".to_owned())
+        }
+        None => lines.push("Verdict: no server was slow.".to_owned()),
+    }
+    lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
+}
+
+const SLOW_US: u64 = gfs_proto::trail::SLOW.subsec_micros() as u64;
+
+fn share_json(share: &Share) -> Value {
+    let peer = Some(&share.peer).filter(|peer| !peer.is_empty());
+    json!({ "place": place_name(share.place), "at": share.at, "peer": peer, "time_us": share.time_us })
+}
+
+fn note_json(note: &TrailNote) -> Value {
+    let number = |number: u64| Some(number).filter(|number| *number > 0);
+    json!({
+        "by": note.by,
+        "call": note.call,
+        "began_us": note.began_us,
+        "took_us": note.took_us,
+        "error": Some(&note.error).filter(|error| !error.is_empty()),
+        "chunk": number(note.chunk),
+        "bytes": note.bytes,
+        "index": number(note.index),
+        "spent": shares_of(note).iter().map(share_json).collect::<Vec<_>>(),
+    })
+}
+
+pub(super) fn to_json(operation: &Operation, found: &TrailNotes) -> Value {
+    let cause = operation.cause();
+    let calls = operation.notes.iter().filter(|note| !note.is_operation);
+    let mut all = note_json(&operation.main);
+    all["trail"] = json!(operation.trail);
+    all["told_by_client"] = json!(operation.main.is_operation);
+    all["failed"] = json!(operation.main.is_fault);
+    all["spent"] = operation.shares().iter().map(share_json).collect();
+    all["cause"] = json!(cause.as_ref().map(share_json));
+    all["verdict"] = json!(cause.as_ref().map(|cause| cause.verdict(&found.older)));
+    all["next_step"] = json!(cause.as_ref().map(Share::next_step));
+    all["calls"] = calls.map(note_json).collect();
+    all
+}
+
+/// What is missing from the notes.
+pub(super) fn gaps(found: &TrailNotes) -> Vec<String> {
+    let list =
+        |names: &[String], what| (!names.is_empty()).then(|| format!("gfs: {what}: {}", names.join(", ")));
+    let silent = list(&found.silent, "no notes from servers that do not answer");
+    silent.into_iter().chain(list(&found.older, "no notes from servers of an older release")).collect()
+}

@@ -1,0 +1,83 @@
+//! `gfs slow`
+
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_client::fs::TrailId;
+use gfs_proto::text::show_rough_duration;
+use gfs_proto::trail::TRAILS_ASKED_MAX;
+
+use super::follow::follow;
+use super::operation::Operation;
+use super::otlp::Collector;
+use super::report;
+use crate::args::{self, TopSettings};
+use crate::connection::session::{Session, run_connected};
+use crate::exit::{self, error_with_advice, print_to_stderr, usage_error};
+use crate::output::{print_json, print_line};
+
+/// Servers keep their notes for this long.
+const SINCE_MAX: Duration = Duration::from_secs(3600);
+
+pub(crate) async fn run(top: &TopSettings, args: &args::Slow) -> Result<()> {
+    if args.since > SINCE_MAX {
+        return Err(usage_error(
+            "--since: the servers keep their notes for 1h; `gfs slow --follow` collects them for longer",
+        ));
+    }
+    let collector = args.otlp.as_deref().map(Collector::parse).transpose()?;
+    let show = async |session: &Session, args: &args::Slow| match args.trail {
+        Some(trail) => explain(session, trail, collector.as_ref()).await,
+        None if args.follow => follow(session, args.since, collector.as_ref()).await,
+        None => list(session, args, collector.as_ref()).await,
+    };
+    run_connected(top, &args.settings, show, args).await
+}
+
+async fn explain(session: &Session, trail: TrailId, collector: Option<&Collector>) -> Result<()> {
+    let found = session.fs.admin().calls_of_trails(&[trail]).await?;
+    report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
+    let Some(operation) = Operation::all_of(found.notes.clone()).pop() else {
+        let step = "servers keep the notes of quick calls for a short time, and others for an hour or until they restart; \
+                    `gfs slow` lists what they have";
+        return Err(error_with_advice(exit::NOT_FOUND, format!("no server has a note about {trail}"), step));
+    };
+    session.print(&report::to_json(&operation, &found), || report::explain(&operation, &found))?;
+    match collector {
+        Some(collector) => collector.post(session.fs.cluster_id(), &operation.notes).await,
+        None => Ok(()),
+    }
+}
+
+async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector>) -> Result<()> {
+    let admin = session.fs.admin();
+    let found = admin.slow_calls(args.since).await?;
+    report::gaps(&found).iter().for_each(|line| print_to_stderr(line));
+    let all = Operation::all_of(found.notes.clone());
+    let of_kind = |has_failed| all.iter().filter(move |it| it.main.is_fault == has_failed).take(args.limit);
+    let shown: Vec<_> = of_kind(false).chain(of_kind(true)).collect();
+    if session.json {
+        shown.iter().try_for_each(|operation| print_json(&report::to_json(operation, &found)))?;
+    } else if let Some(first) = shown.first() {
+        let heading = report::LIST_HEADING.map(str::to_owned);
+        let rows: Vec<_> = [heading].into_iter().chain(shown.iter().map(|it| report::list_row(it))).collect();
+        print_line(&report::table(&rows, &[1, 2]).join("\n"))?;
+        let more = match (all.len() - shown.len(), found.left_out) {
+            (0, 0) => String::new(),
+            (count, 0) => format!("{count} more are not shown. "),
+            (count, _) => format!("At least {count} more are not shown. "),
+        };
+        print_line(&format!("\n{more}`gfs slow {}` says what to do about the first.", first.trail))?;
+    } else if all.is_empty() {
+        print_line(&format!(
+            "No operation was slow or failed in the last {}.",
+            show_rough_duration(args.since)
+        ))?;
+    }
+    let Some(collector) = collector else { return Ok(()) };
+    for some in shown.chunks(TRAILS_ASKED_MAX) {
+        let trails: Vec<_> = some.iter().map(|operation| operation.trail).collect();
+        collector.post(session.fs.cluster_id(), &admin.calls_of_trails(&trails).await?.notes).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,203 @@
+//! A slow disk, a slow link and a busy master, each behind `gfs put`, an S3 request and `ls` on a mount: `gfs slow` names the
+//! right one.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use gfs_tests::{Cluster, Mounted, Shape, eventually};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::access::{PATIENCE, operate};
+use crate::gateway_keys::{Gateway, Key};
+use crate::json_lines;
+
+/// What a slow link adds in each direction.
+const DELAY: Duration = Duration::from_millis(200);
+
+/// A cluster's doors. Those that this machine can't have are missing.
+struct Doors {
+    s3: Option<(Gateway, Key)>,
+    mount: Option<Mounted>,
+    file: String,
+}
+
+impl Doors {
+    async fn open(cluster: &Cluster) -> Self {
+        let file = cluster.directory().join("file").display().to_string();
+        std::fs::write(&file, vec![7; 100_000]).unwrap();
+        let s3 = Gateway::start(cluster).await.map(|gateway| (gateway, Key::new(cluster, &[])));
+        Self { s3, mount: Mounted::start(cluster, "mount", &[]).unwrap(), file }
+    }
+
+    /// Stores a file by `gfs put` and by S3. Both must end with a verdict that has these parts.
+    async fn check_writes(&self, cluster: &Cluster, parts: [&str; 2]) {
+        operate(cluster, &["put", &self.file, "/work/put"]);
+        check_verdict(cluster, |row| row["call"] == "gfs put", parts).await;
+        if let Some((gateway, key)) = &self.s3 {
+            let answer = gateway.ask(key, "PUT /work/s3", &["--data-binary", &format!("@{}", self.file)]);
+            let id = answer.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
+            check_verdict(cluster, |row| row["trail"] == id && row["call"] == "PutObject", parts).await;
+        }
+    }
+
+    async fn check_listing(&self, cluster: &Cluster, parts: [&str; 2]) {
+        let Some(mount) = &self.mount else { return };
+        assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
+        check_verdict(cluster, |row| row["by"].as_str().unwrap().starts_with("mount "), parts).await;
+    }
+}
+
+/// The two commands of the manual: finds the slowest such operation in the list, and asks about its trail.
+async fn check_verdict(cluster: &Cluster, is_wanted: impl Fn(&serde_json::Value) -> bool, parts: [&str; 2]) {
+    let listed = async || {
+        let rows = json_lines(&cluster.run_gfs(&["slow", "--json", "--limit", "100"])?);
+        let row = rows.iter().find(|row| is_wanted(row)).with_context(|| format!("{rows:?}"))?;
+        Ok(row["trail"].as_str().unwrap().to_owned())
+    };
+    let trail = eventually("the operation is listed", PATIENCE, listed).await.unwrap();
+    let text = operate(cluster, &["slow", &trail]);
+    let verdict = text.lines().rev().nth(1).unwrap();
+    assert!(
+        verdict.starts_with("Verdict: ") && parts.iter().all(|part| verdict.contains(part)),
+        "{parts:?}: {text}"
+    );
+}
+
+async fn fill(cluster: &Cluster, names: usize) {
+    let fs = cluster.connect().await.unwrap();
+    fs.create_dir("/work/listed").parents().await.unwrap();
+    let long_name = |number| format!("/work/listed/{number}-{:x}", rand::random::<u128>());
+    let made = (0..names).map(|number| fs.write(long_name(number), "").into_future());
+    futures::future::try_join_all(made).await.unwrap();
+}
+
+/// The name of the chunkserver at this address, with the full stop that ends a verdict.
+async fn chunkserver_at(cluster: &Cluster, address: &str) -> String {
+    let servers = cluster.status().await.unwrap().servers;
+    format!("chunkserver s{}.", servers.iter().find(|server| server.address == address).unwrap().id)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_disk_is_named_behind_each_door() {
+    let mut cluster = Cluster::prepare(Shape::default()).unwrap();
+    let flags = cluster.directory().display().to_string();
+    let (shim, source) =
+        (format!("{flags}/slow_disk.so"), concat!(env!("CARGO_MANIFEST_DIR"), "/src/slow_disk.c"));
+    std::fs::write(format!("{shim}.c"), include_str!("../../src/slow_disk.c")).unwrap();
+    let compiled =
+        Command::new("cc").args(["-shared", "-fPIC", "-o", &shim, &format!("{shim}.c"), "-ldl"]).status();
+    if !compiled.is_ok_and(|status| status.success()) {
+        return eprintln!("skipped: there is no compiler for {source}");
+    }
+    cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    fill(&cluster, 150).await;
+    // A master reads its disk only for what it has not in memory.
+    cluster.restart_cleanly("master-1").await.unwrap();
+    let doors = Doors::open(&cluster).await;
+    let flag_of = |name| format!("{flags}/{}", cluster.process_id(name).unwrap());
+
+    std::fs::write(flag_of("master-1"), "").unwrap();
+    doors.check_listing(&cluster, ["a slow disk", "the disk of master m"]).await;
+    std::fs::remove_file(flag_of("master-1")).unwrap();
+
+    let slow = chunkserver_at(&cluster, &cluster.address_of("chunkserver-2").unwrap()).await;
+    std::fs::write(flag_of("chunkserver-2"), "").unwrap();
+    doors.check_writes(&cluster, ["a slow disk", &format!("the disk of {slow}")]).await;
+}
+
+/// Stands in front of a server, and delays what it passes on while `is_slow` is set.
+struct SlowLink {
+    address: String,
+    is_slow: Arc<AtomicBool>,
+    _accepting: AbortOnDropHandle<()>,
+}
+
+impl SlowLink {
+    async fn before(cluster: &mut Cluster, name: &str) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, server) =
+            (listener.local_addr().unwrap().to_string(), cluster.address_of(name).unwrap());
+        cluster.set_flag(name, "--advertise", Some(&address)).unwrap();
+        let is_slow = Arc::new(AtomicBool::new(false));
+        let flag = is_slow.clone();
+        let accepting = tokio::spawn(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                let Ok(far) = TcpStream::connect(&server).await else { continue };
+                [&near, &far].iter().for_each(|socket| socket.set_nodelay(true).unwrap());
+                let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
+                tokio::spawn(pass_on(from_near, to_far, flag.clone()));
+                tokio::spawn(pass_on(from_far, to_near, flag.clone()));
+            }
+        });
+        Self { address, is_slow, _accepting: AbortOnDropHandle::new(accepting) }
+    }
+}
+
+async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, is_slow: Arc<AtomicBool>) {
+    let (on_the_way, mut arriving) = tokio::sync::mpsc::channel::<(Instant, Vec<u8>)>(1024);
+    tokio::spawn(async move {
+        while let Some((due, bytes)) = arriving.recv().await {
+            sleep_until(due).await;
+            to.write_all(&bytes).await.ok();
+        }
+    });
+    let mut buffer = vec![0; 1 << 16];
+    while let Ok(count @ 1..) = from.read(&mut buffer).await {
+        let due = Instant::now() + DELAY * u32::from(is_slow.load(Ordering::Relaxed));
+        on_the_way.send((due, buffer[..count].to_vec())).await.ok();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_link_is_named_behind_each_door() {
+    let mut cluster = Cluster::prepare(Shape { closed: false, ..Shape::default() }).unwrap();
+    let to_master = SlowLink::before(&mut cluster, "master-1").await;
+    let to_chunkserver = SlowLink::before(&mut cluster, "chunkserver-2").await;
+    cluster.restart_all().unwrap();
+    let is_up =
+        |status: &gfs_client::ClusterStatusReply| status.servers.iter().filter(|it| it.alive).count() == 3;
+    cluster.wait_for_status("the chunkservers are there", PATIENCE, is_up).await.unwrap();
+    fill(&cluster, 1).await;
+    let doors = Doors::open(&cluster).await;
+
+    let slow = chunkserver_at(&cluster, &to_chunkserver.address).await;
+    to_chunkserver.is_slow.store(true, Ordering::Relaxed);
+    doors.check_writes(&cluster, ["a slow link", &format!(" and {slow}")]).await;
+
+    to_master.is_slow.store(true, Ordering::Relaxed);
+    doors.check_listing(&cluster, ["a slow link", " and master m"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn busy_master_is_named_behind_each_door() {
+    let cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
+    fill(&cluster, 1).await;
+    let doors = Doors::open(&cluster).await;
+    // The master gets a processor for a tenth of the time, as on an overloaded machine. Calls wait in its sockets, where it
+    // can't time them.
+    let master = Pid::from_raw(cluster.process_id("master-1").unwrap().cast_signed()).unwrap();
+    let starving = tokio::spawn(async move {
+        while kill_process(master, Signal::STOP).is_ok() {
+            sleep(Duration::from_millis(250)).await;
+            kill_process(master, Signal::CONT).ok();
+            sleep(Duration::from_millis(25)).await;
+        }
+    });
+    let starving = AbortOnDropHandle::new(starving);
+    let verdict = ["a busy master", "the queue of master m"];
+    doors.check_listing(&cluster, verdict).await;
+    doors.check_writes(&cluster, verdict).await;
+    starving.abort();
+    starving.await.unwrap_err();
+    kill_process(master, Signal::CONT).unwrap();
+}
