@@ -2,6 +2,8 @@
 
 /// Messages that the SDK returns as they are. Programs can't build or match them whole, so they can get new fields.
 const SHOWN_TO_PROGRAMS: &[&str] = &[
+    "CheckStatus",
+    "StateComparison",
     "ClusterOverview",
     "Finding",
     "FindingChange",
@@ -28,6 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/raft.proto",
         "proto/policy.proto",
         "proto/access.proto",
+        "proto/checks.proto",
         "proto/insight.proto",
         "proto/trails.proto",
     ];

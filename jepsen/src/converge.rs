@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use gfs_client::Comparison;
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
-use gfs_tests::{Cluster, compare_states, eventually};
+use gfs_tests::{Cluster, check_no_alarm, compare_states, eventually};
 
 use crate::all_files::{client, files};
 use crate::nemesis::{Corruption, Fate};
@@ -63,6 +63,9 @@ pub(crate) async fn check(
     });
     if let Err(error) = holding.await {
         verdict.finding(format!("chunks leaked or lost: {error:#}"));
+    }
+    if let Err(error) = check_no_alarm(cluster).await {
+        verdict.finding(format!("the masters' own check fails: {error:#}"));
     }
     for _ in 0..COMPARISONS {
         if let Err(error) = compare_states(cluster).await {

@@ -170,8 +170,8 @@ async fn run_batch(cells: &mut [Cell], plan: &Sweep, seed: u64) -> Result<(PathB
     findings.extend(
         [outcome, ended].into_iter().filter_map(|result| Some(format!("aborted: {:#}", result.err()?))),
     );
-    findings
-        .extend(stage.cluster.unexpected_errors().into_iter().filter(|line| line.contains("panicked at")));
+    let is_grave = |line: &String| line.contains("panicked at") || line.contains(gfs_tests::ALARM_LINE);
+    findings.extend(stage.cluster.unexpected_errors().into_iter().filter(is_grave));
     Ok((directory, findings))
 }
 

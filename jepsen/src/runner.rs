@@ -276,6 +276,8 @@ fn judge_servers(cluster: &mut Cluster, verdict: &mut Verdict) -> Result<()> {
     for line in cluster.unexpected_errors() {
         if line.contains("panicked at") {
             verdict.finding(format!("panic: {line}"));
+        } else if line.contains(gfs_tests::ALARM_LINE) {
+            verdict.finding(format!("alarm: {line}"));
         } else {
             verdict.note(format!("logged: {line}"));
         }

@@ -1,5 +1,7 @@
 //! Tests with whole masters in one process.
 
+mod self_checks;
+
 use std::time::Duration;
 
 use gfs_proto::net::{Net, TcpNet};

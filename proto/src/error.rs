@@ -111,6 +111,11 @@ pub enum Error {
         /// The reason, and what to do.
         what: String,
     },
+    /// Nothing is deleted for good, because the masters' states differ or an operator has said so.
+    #[error(
+        "deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on"
+    )]
+    DeletionsStopped {},
     /// The message is meant for another cluster.
     #[error("wrong cluster: this is {ours}, the message is for {theirs}")]
     WrongCluster {
@@ -303,6 +308,7 @@ impl Error {
             | Self::SessionExpired { .. }
             | Self::UnsupportedVersion { .. }
             | Self::NotUpgraded { .. }
+            | Self::DeletionsStopped {}
             | Self::WrongCluster { .. }
             | Self::DeadlineExceeded { .. }
             | Self::Internal { .. } => Retry::Never,

@@ -24,7 +24,7 @@ pub use hosts::{Hosts, Loopback};
 pub use leftovers::{name_of_this_process, remove_leftovers};
 pub use linked_files::Stage;
 pub use local_trees::{Digest, Tree, digest_of, digest_of_file, write_noise};
-pub use master_states::compare_states;
+pub use master_states::{ALARM_LINE, check_no_alarm, compare_states};
 pub use mounted::Mounted;
 pub use process::End;
 pub use release::{OldProgram, unpack_old_clusters, unpack_old_data};

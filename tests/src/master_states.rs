@@ -14,6 +14,25 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Timeout for a master's checksum.
 const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Part of the ERROR line of a leader that raises the alarm.
+pub const ALARM_LINE: &str = "the masters' state is not sound";
+
+/// Lets the masters compare all their rows, and check the invariants.
+///
+/// # Errors
+/// The cluster version is too low, a master does not answer, or the alarm is raised.
+pub async fn check_no_alarm(cluster: &Cluster) -> Result<()> {
+    let output = eventually("all masters take part in a comparison", PATIENCE, async || {
+        let output = cluster.run_gfs(&["cluster", "compare"])?;
+        ensure!(matches!(output.status.code(), Some(0 | 6)), "{output:?}");
+        Ok(output)
+    })
+    .await?;
+    let is_stopped = String::from_utf8_lossy(&output.stdout).contains("deletions are stopped");
+    ensure!(output.status.success() && !is_stopped, "{output:?}");
+    Ok(())
+}
+
 /// Compares the checksums of the states of all masters and shadows at one log index.
 ///
 /// # Errors

@@ -39,7 +39,7 @@ pub(crate) use cluster::fsck::{Chunks, Fsck};
 pub(crate) use cluster::masters::{
     MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove, MasterTransferLeader,
 };
-pub(crate) use cluster::status_and_set::{Cluster, ClusterSet, ClusterStatus};
+pub(crate) use cluster::status_and_set::{Cluster, ClusterCompare, ClusterSet, ClusterStatus};
 pub(crate) use common_flags::{ClientSettings, ReadFrom, TopSettings, parse_read_from};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};

@@ -20,7 +20,7 @@ use anyhow::Result;
 use self::access::{closing, login, s3_keys, user_and_invite};
 use self::attributes::{chmod, chown, set, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
-use self::cluster::{chunks, chunkservers, df, fsck, masters, settings, status};
+use self::cluster::{chunks, chunkservers, compare, df, fsck, masters, settings, status};
 use self::listing::{du, find, ls, stat};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
 use self::serve::{dev, gateway, master_and_chunkserver, mount};
@@ -101,6 +101,9 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Man(args) => completions_and_man::write_man_pages(&args.dir),
         Command::Cluster(args::Cluster::Set(args)) => {
             run_connected(&top, &args.settings, settings::change_settings, &args).await
+        }
+        Command::Cluster(args::Cluster::Compare(args)) => {
+            run_connected(&top, &args.settings, compare::run, &args).await
         }
         Command::Cluster(args::Cluster::Forget(args)) => {
             run_connected(&top, &args.settings, chunkservers::forget_server, &args).await

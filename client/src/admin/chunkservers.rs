@@ -79,7 +79,7 @@ impl StopCheck {
 
 impl Core {
     /// Asks the leader to change a setting. Repeating such a request does no harm, so it needs no request id.
-    async fn change_setting<F: Answer<pb::RevReply>>(
+    pub(super) async fn change_setting<F: Answer<pb::RevReply>>(
         &self,
         call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<()> {

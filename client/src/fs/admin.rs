@@ -8,8 +8,8 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, Se
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::pb::{
-    CheckChunksReply, CheckedChunk, ClusterStatusReply, LeaderReply, MasterMember, ServerStatus,
-    SurveyCursor, SurveyReply,
+    CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, LeaderReply, MasterMember, ServerStatus,
+    StateComparison, SurveyCursor, SurveyReply,
 };
 
 use super::{File, Invitation, Result, Token, TrailId, run_change, run_read};
@@ -130,6 +130,11 @@ impl Admin {
         /// Backs up names, attributes and the chunks of each file, but no file data. The backup has everything that was
         /// acknowledged before the call.
         backup() -> Backup, fails "`Unsupported`.";
+        /// Whether the masters have found their states unsound and stopped all deletions, when they last compared them,
+        /// and when the last backup was made. All tokens may call this.
+        check_status() -> CheckStatus, fails "`Unsupported`.";
+        /// Lets the masters compare all their rows now, and waits for the end. A fault stops all deletions.
+        compare_states() -> StateComparison, fails "`Unsupported`.";
         /// Whom the cluster lets in, and who still comes without credentials.
         access_status() -> AccessStatus, fails "`Unsupported`.";
         /// Issues an HTTPS certificate for these host names and addresses. Returns it and its authority's certificate,
@@ -159,6 +164,13 @@ impl Admin {
         /// Sets how many bytes per second each chunkserver may send, and receive, to replace and move replicas; 100 MB
         /// by default. A copy for which a client waits is not limited.
         set_repair_rate(bytes_per_second: u64) -> (), fails "`InvalidInput` for less than 1 MB; `Unsupported`.";
+        /// Stops everything that deletes replicas or expired trash, or lets it go on.
+        set_deletions(allowed: bool) -> (),
+            fails "`InvalidInput` while a master that differs from the others is a member; `Unsupported`.";
+        /// Sets how often a backup is expected; zero expects none. By default, every two days once there is one.
+        set_backup_period(period: Duration) -> (), fails "`InvalidInput` for more than ten years; `Unsupported`.";
+        /// Tells the masters that a [backup](Admin::backup) has just been stored safely.
+        note_backup() -> (), fails "`Unsupported`.";
         /// Sets the minimum number of live replicas for writing to a chunk; 2 by default. A file's lower
         /// replication wins.
         set_min_replicas(replicas: u32) -> (), fails "`InvalidInput`.";

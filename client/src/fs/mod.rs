@@ -94,6 +94,7 @@ pub use gfs_proto::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
+pub use gfs_proto::pb::{CheckStatus, StateComparison};
 pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.

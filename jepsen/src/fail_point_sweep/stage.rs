@@ -15,7 +15,8 @@ use crate::injected_faults::Inside;
 /// Constants that are smaller than usual, so that a short run includes rare events: checkpoints of the
 /// masters, a checkpoint sent to a master that was away, a full log of a chunkserver, extended leases and
 /// expired sessions.
-const TUNED: &str = "checkpoint_every=100,log_keep=30,segment_bytes=524288,extend_below_ms=59000,session_s=5";
+const TUNED: &str =
+    "checkpoint_every=100,log_keep=30,segment_bytes=524288,extend_below_ms=59000,session_s=5,compare_ms=2000";
 /// How long a master must be away to need a checkpoint.
 const ABSENCE: Duration = Duration::from_millis(2500);
 /// How long a chunkserver must be silent to be excluded: masters count it as dead after 3 s.

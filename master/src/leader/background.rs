@@ -22,10 +22,12 @@ use super::parts::LeaderParts;
 use super::repair::lost_chunks::replace_lost_chunks;
 use super::repair::repairer::Repairer;
 use super::repair::restored_replicas::start_grants_for_restored;
+use super::self_check::rounds::{Rounds, SELF_CHECK_PERIOD};
 use super::shared::interfaces::{Log, SoftState};
 use super::task_health::TaskHealth;
 use crate::cluster::{DeletionBacklog, Reign};
 use crate::raft::Node;
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
 use crate::state::chunks::lease::LEASES_PER_COMMAND_MAX;
 use crate::state::chunks::set_replication;
@@ -94,6 +96,7 @@ pub(crate) struct Duties {
     pub(super) compared: Mutex<ChunkHandle>,
     pub(super) trash: TrashSize,
     pub(crate) health: TaskHealth,
+    pub(crate) rounds: Rounds,
 }
 
 #[derive(Default)]
@@ -118,6 +121,7 @@ impl Duties {
             clock: parts.context.clock.clone(),
             health: TaskHealth::new(parts.context.clock.clone()),
             sweeper: Sweeper::new(parts.clone()),
+            rounds: Rounds::new(parts.context.clock.clone()),
             repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
             parts,
             abandoned: AbandonedFiles::default(),
@@ -189,6 +193,7 @@ impl Duties {
             ticking!("reach", REACH_PERIOD, probe_server_addresses(&parts.context, reign).await),
             ticking!("repair", REPAIR_PERIOD, duties.repairer.start_repairs_as_others_end(reign).await),
             ticking!("sweep", SWEEP_PERIOD, duties.sweeper.sweep_garbage(node, reign).await),
+            ticking!("self-check", SELF_CHECK_PERIOD, duties.rounds.compare_if_due(node, reign).await),
             ticking!("build", BUILD_PERIOD, parts.snapshots.continue_large_snapshot(reign).await),
             ticking!("expiry", EXPIRY_PERIOD, duties.expire_trash_sessions_and_plans().await),
             ticking!("writes", WRITES_PERIOD, parts.lengths.record_reported_writes().await),
@@ -211,6 +216,7 @@ impl Duties {
         self.health.begin_reign();
         self.parts.snapshots.begin_reign();
         self.trash.forget();
+        self.rounds.begin_reign();
         self.parts.lengths.begin_reign();
     }
 
@@ -354,7 +360,8 @@ impl Duties {
             // The state's clock never goes back, so it can be ahead of `now` if most masters' clocks were once ahead.
             let latest = now.max(read::clock(&*view)?);
             let due = |date: Option<UnixMs>| date.is_some_and(|date| date <= latest);
-            (due(read::next_session_end(&*view)?), due(read::next_trash_expiry(&*view)?))
+            let trash = !are_deletions_stopped(&*view) && due(read::next_trash_expiry(&*view)?);
+            (due(read::next_session_end(&*view)?), trash)
         };
         if sessions {
             self.expire_sessions().await?;

@@ -276,7 +276,7 @@ async fn step(
                     "the sweep must advance, and stay within its page"
                 );
             }
-            drop(duties.sweeper.sweep_servers(reign, &|| Ok(())).await);
+            drop(duties.sweeper.sweep_servers(reign, &|| Ok(()), None).await);
         }
         8 => {
             duties.request_extension(handle, version);

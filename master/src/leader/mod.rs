@@ -11,6 +11,7 @@ mod grants;
 mod leases;
 mod parts;
 pub(crate) mod repair;
+mod self_check;
 mod shared;
 mod task_health;
 

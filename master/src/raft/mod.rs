@@ -45,6 +45,8 @@ pub use service::RaftService;
 pub use storage::store::ReadView;
 #[cfg(test)]
 use tests::fault;
+#[cfg(test)]
+pub(crate) use tests::hooks::SpoiledPlace;
 
 /// How a node with an empty data directory starts.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -265,6 +265,7 @@ async fn start_raft(
         stop.clone(),
     ));
     tokio::spawn(tasks::check_membership_regularly(members.clone(), stop.clone()));
+    tokio::spawn(tasks::drop_compared_states(Arc::downgrade(&state), stop.clone()));
     tokio::spawn(tasks::limit_log_size(
         raft.clone(),
         log_shared.clone(),

@@ -22,6 +22,8 @@ use crate::state::lookup::read;
 
 /// How often the size of the log is checked.
 const SHORTEN_PERIOD: Duration = Duration::from_secs(1);
+/// How often the states that are kept for comparisons grow older.
+const KEPT_STATES_PERIOD: Duration = Duration::from_secs(5);
 
 /// The leader according to openraft's metrics. After a restart of all masters, a new leader may first have to
 /// skip ids (docs/develop/decisions/0026). Until then, it does not count as the leader.
@@ -130,6 +132,15 @@ pub(super) async fn limit_log_size(
         }
     };
     every("shorten", SHORTEN_PERIOD, stop, tick).await;
+}
+
+/// Drops the states that were kept for comparisons when the leader has had time to ask about them.
+pub(super) async fn drop_compared_states(state: Weak<StateStore>, stop: CancellationToken) {
+    let tick = || {
+        state.upgrade().inspect(|state| state.comparisons.drop_old_states());
+        std::future::ready(Ok::<_, gfs_proto::Error>(()))
+    };
+    every("compared", KEPT_STATES_PERIOD, stop, tick).await;
 }
 
 /// Runs [`Members::check_and_repair_membership`] regularly until `stop`.

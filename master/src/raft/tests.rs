@@ -6,7 +6,7 @@ mod crash;
 pub(super) mod fault;
 mod full_disks;
 mod group;
-mod hooks;
+pub(super) mod hooks;
 mod large_snapshot;
 mod openraft_suite;
 mod operator;

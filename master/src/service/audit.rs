@@ -33,6 +33,9 @@ fn audited(method: Method) -> Audited {
         | MasterSetMinReplicas
         | MasterForgetServer
         | MasterHoldVersion
+        | ChecksSetDeletions
+        | ChecksSetBackupPeriod
+        | ChecksNoteBackup
         | FilesMake
         | FilesLink
         | FilesRemove
@@ -75,6 +78,8 @@ fn audited(method: Method) -> Audited {
         | MasterClusterStatus
         | MasterClusterDetails
         | MasterDiskFree
+        | ChecksStatus
+        | ChecksCompareAll
         | FilesLook
         | FilesBrowse
         | FilesFind
@@ -110,6 +115,7 @@ fn audited(method: Method) -> Audited {
         | RaftTransferLeader
         | RaftIsLeaderGone
         | RaftInstallSnapshot
+        | ChecksExamine
         | PeerReadIndex
         | PeerIntroduce
         | InsightOverview

@@ -23,6 +23,7 @@ use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Listener, WINDOW_BYTES};
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::pb::access_server::AccessServer;
+use gfs_proto::pb::checks_server::ChecksServer;
 use gfs_proto::pb::claims_server::ClaimsServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
 use gfs_proto::pb::files_server::FilesServer;
@@ -154,6 +155,7 @@ impl Service {
         let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let trails = TrailsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let insight = InsightServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let checks = ChecksServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         // The router clones this closure for each call, so it holds no `Service`.
         let cluster = self.node.cluster();
         let check = move |request| check_request_cluster(cluster, request);
@@ -161,6 +163,7 @@ impl Service {
             .add_service(InterceptedService::new(files, check))
             .add_service(InterceptedService::new(drafts, check))
             .add_service(InterceptedService::new(claims, check))
+            .add_service(InterceptedService::new(checks, check))
             .add_service(InterceptedService::new(servers, check))
             .add_service(InterceptedService::new(access, check))
             .add_service(InterceptedService::new(masters, check))

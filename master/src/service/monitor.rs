@@ -32,6 +32,11 @@ impl Monitored for Service {
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
+            if leadership.leading
+                && let Ok(status) = self.check_status()
+            {
+                update_check_metrics(&status);
+            }
             let measured = tokio::time::timeout(MEASURE_PATIENCE, self.measure_as_leader()).await;
             match measured {
                 Ok(Ok(measured)) => update_cluster_metrics(&measured),
@@ -122,6 +127,20 @@ fn update_cluster_metrics(Measured { overview, details, .. }: &Measured) {
     }
     for (server, more) in status.servers.iter().zip(&details.servers) {
         update_server_metrics(server, more);
+    }
+}
+
+fn update_check_metrics(status: &pb::CheckStatus) {
+    gauge!("gfs_deletions_stopped").set(gauge_value(status.deletions_stopped_ms.is_some().into()));
+    gauge!("gfs_state_faults").set(gauge_value(status.faults.len() as u64));
+    if let Some(date_ms) = status.compared_equal_ms {
+        gauge!("gfs_states_equal_timestamp_seconds").set(gauge_value(date_ms / 1000));
+    }
+    if let Some(date_ms) = status.round_ended_ms {
+        gauge!("gfs_states_round_timestamp_seconds").set(gauge_value(date_ms / 1000));
+    }
+    if let Some(date_ms) = status.last_backup_ms {
+        gauge!("gfs_backup_timestamp_seconds").set(gauge_value(date_ms / 1000));
     }
 }
 

@@ -4,7 +4,7 @@
 use gfs_proto::id::{ChunkHandle, LogIndex};
 use gfs_proto::time::UnixMs;
 
-use super::admin::{access, registration, version_upgrade};
+use super::admin::{access, checks, registration, version_upgrade};
 use super::change::Change;
 use super::chunks::lease::{self, BaseMembers};
 use super::chunks::{add_chunk, copy_on_write, replace_lost, set_replication, truncate, write_tracking};
@@ -79,6 +79,7 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
     let change = Change::new(&overlay, index, now)?.with_client(client).with_date(proposal.now);
     let mut change = change.with_actor(actor.as_ref());
     let reply = permissions::check_command(change.view(), &proposal.command)
+        .and_then(|()| checks::refuse_if_stopped(&change, &proposal.command))
         .and_then(|()| execute_command(&mut change, proposal));
     let mut touched = Vec::new();
     match &reply {
@@ -304,6 +305,12 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             registration::set_server_plans(change, server, drains, maintenance_until)
         }
         Command::ChangeAccess { change: wanted } => access::change_access(change, wanted),
+        Command::Compare { .. } => Ok(Applied::Done {}),
+        Command::NoteRound { round, was_flawless } => checks::note_round(change, round, *was_flawless),
+        Command::StopDeletions { faults } => checks::stop_deletions(change, faults),
+        Command::ResumeDeletions {} => checks::resume_deletions(change),
+        Command::NoteBackup {} => checks::note_backup(change),
+        Command::SetBackupPeriod { period_ms } => checks::set_backup_period(change, *period_ms),
         Command::SetLostAfter { lost_after_ms } => {
             change.put_lost_after(*lost_after_ms);
             Ok(Applied::Done {})

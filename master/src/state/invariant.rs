@@ -1,11 +1,12 @@
-//! Invariants that hold after every command. Only tests and simulations check them, because a check reads the
-//! whole state.
+//! Invariants that hold after every command. Running masters check those in `rows`. Only tests and simulations
+//! check the others, because they are about totals, and a check reads the whole state.
 
+pub(crate) mod rows;
 mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gfs_proto::id::{ChunkHandle, ChunkVersion, ClientId, EntryId, MasterId, ServerId};
+use gfs_proto::id::{ChunkHandle, ClientId, EntryId, MasterId, ServerId};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
 
@@ -14,7 +15,7 @@ use crate::state::lookup::read;
 use crate::state::schema::codec::{Encodable, decode};
 use crate::state::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, Entry, Master, Place, Point, Server, Session,
-    StoredReply, TrashRecord, system,
+    StoredReply, system,
 };
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Row, Table, View};
@@ -29,7 +30,8 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     let counters = read::counters(view).map_err(|error| error.to_string())?;
     let rows = all_rows(view, Table::Entry).into_iter().filter(|(key, _)| key.len() == 8);
     let entries = decode_by_id::<Entry>(&rows.collect::<Vec<_>>())?;
-    check_places(view, &entries)?;
+    check_each_row(view)?;
+    tree::check_link_counts(view, &entries)?;
     check_reachable(&entries)?;
     check_entry_counts(&entries, &counters)?;
     let mut references = check_file_chunks(view, &entries)?;
@@ -63,34 +65,16 @@ fn decode_by_id<T: Encodable>(rows: &[Row]) -> Result<BTreeMap<u64, T>, String> 
     rows.iter().map(|row| Ok((number(&row.0)?, decode_row(row)?))).collect()
 }
 
-/// Each entry is listed at its `place`, and the tables of names and trash have no other rows.
-fn check_places(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<(), String> {
-    let mut names = BTreeMap::new();
-    for row in &all_rows(view, Table::Name) {
-        names.insert(row.0.clone(), decode_row::<EntryId>(row)?);
+fn check_each_row(view: &dyn View) -> Result<(), String> {
+    let rules = rows::Rules::new(view);
+    for table in Table::ALL {
+        for (key, value) in all_rows(view, table) {
+            rules
+                .check(table, &key, &value)
+                .map_err(|rule| format!("{} {key:02x?}: {rule}", table.name()))?;
+        }
     }
-    tree::check_and_remove_links(view, entries, &mut names)?;
-    let mut trash = BTreeMap::new();
-    for row in &all_rows(view, Table::Trash) {
-        let trashed: TrashRecord = decode_row(row)?;
-        let key = format::trash_key(trashed.collect_at, trashed.entry);
-        ensure(key == row.0, || format!("{} is in the trash under another key", trashed.entry))?;
-        trash.insert(row.0.clone(), trashed.entry);
-    }
-    for (id, entry) in entries {
-        ensure(entry.id.raw() == *id, || format!("{entry} is stored under the id {id}"))?;
-        let found = match &entry.place {
-            Place::Root {} => (entry.id == EntryId::ROOT && entry.is_directory()).then_some(entry.id),
-            Place::In { parent, name } => {
-                let is_directory = entries.get(&parent.raw()).is_some_and(Entry::is_directory);
-                names.remove(&format::name_key(*parent, name)).filter(|_| is_directory)
-            }
-            Place::Trash { collect_at } => trash.remove(&format::trash_key(*collect_at, entry.id)),
-        };
-        ensure(found == Some(entry.id), || format!("the place of {entry} leads to {found:?}"))?;
-    }
-    ensure(names.is_empty(), || format!("names without an entry: {names:?}"))?;
-    ensure(trash.is_empty(), || format!("trash without an entry: {trash:?}"))
+    Ok(())
 }
 
 /// Every entry can be reached from the root or the trash.
@@ -213,7 +197,6 @@ fn check_chunks(
         let writer = chunk.lease.is_some() || chunk.pending.as_ref().is_some_and(|grant| grant.writer);
         // Guard snapshot_under_lease: a shared chunk can't be written.
         ensure(!writer || counted == 1, || format!("{chunk} is shared and can be written"))?;
-        check_grant(view, chunk).map_err(|broken| format!("{chunk}: {broken}"))?;
         if chunk.pending.is_some() {
             pending.insert(system::pending_grant_key(chunk.handle));
         }
@@ -270,49 +253,6 @@ fn check_operator_decisions(view: &dyn View) -> Result<(), String> {
         })?;
     }
     Ok(())
-}
-
-fn check_grant(view: &dyn View, chunk: &Chunk) -> Result<(), String> {
-    let is_set = |servers: &[ServerId]| {
-        let distinct: BTreeSet<_> = servers.iter().collect();
-        distinct.len() == servers.len() && servers.len() <= REPLICATION_MAX as usize
-    };
-    let is_known = |server: &ServerId| read::server(view, *server).is_ok_and(|found| found.is_some());
-    let never = chunk.confirmed == ChunkVersion::NONE;
-    ensure(chunk.confirmed <= chunk.version && chunk.version > ChunkVersion::NONE, || {
-        "the version is 0, or lower than the confirmed version".into()
-    })?;
-    ensure(chunk.pending.is_some() == (chunk.version != chunk.confirmed), || {
-        "a grant must be pending if and only if the version is not confirmed".into()
-    })?;
-    ensure(chunk.members.is_empty() == never, || {
-        "a chunk must have members if and only if it was confirmed".into()
-    })?;
-    ensure(is_set(&chunk.members) && chunk.members.iter().all(is_known), || {
-        "a member is unknown or named twice, or there are too many members".into()
-    })?;
-    if let Some(grant) = &chunk.pending {
-        let within = |some: &[ServerId], all: &[ServerId]| some.iter().all(|server| all.contains(server));
-        ensure(grant.version == chunk.version, || "the pending grant has a wrong version".into())?;
-        ensure(grant.fresh == never, || {
-            "members must start empty (fresh) if and only if the chunk was never confirmed".into()
-        })?;
-        ensure(is_set(&grant.members) && grant.members.iter().all(is_known), || {
-            "a member of the pending grant is unknown or named twice, or there are too many".into()
-        })?;
-        ensure(is_set(&grant.base) && within(&grant.base, &grant.members), || {
-            "the base names a server twice, or one that is no member".into()
-        })?;
-        // Former members can be in the base only if the grant allows no mutations.
-        let confirmed = within(&grant.base, &chunk.members);
-        ensure(never || confirmed || !grant.writer, || {
-            "the base has a server that is not a confirmed member".into()
-        })?;
-        ensure(grant.base.contains(&grant.primary), || "the primary is not in the base".into())?;
-        ensure(chunk.lease.is_none(), || "the chunk has a lease and a pending grant".into())?;
-    }
-    let leased = chunk.lease.as_ref().is_none_or(|lease| chunk.members.contains(&lease.primary));
-    ensure(leased, || "the lease holder is no member".into())
 }
 
 /// The rows for expiry times, nonces and stored replies match the sessions.

@@ -11,6 +11,7 @@ pub(crate) mod admin;
 mod apply;
 mod change;
 pub(crate) mod chunks;
+pub(crate) mod comparison;
 mod id_skip;
 pub mod invariant;
 pub mod lookup;
@@ -22,6 +23,7 @@ pub(crate) mod session;
 #[cfg(test)]
 mod tests;
 
+pub use admin::checks::{alarm, round};
 pub(crate) use apply::{Outcome, apply};
 pub(crate) use metadata::directory_sums::replication_and_quota_left;
 pub use schema::address::Address;

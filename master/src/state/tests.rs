@@ -1,6 +1,7 @@
 //! Tests of the whole state, each written as a script.
 
 mod access;
+mod checks;
 pub(crate) mod chunks;
 pub(crate) mod compatibility;
 mod drain_plans;

@@ -36,6 +36,7 @@ impl Method {
             Self::MasterClusterStatus
             | Self::MasterClusterDetails
             | Self::MasterDiskFree
+            | Self::ChecksStatus
             | Self::InsightOverview
             | Self::InsightTraffic
             | Self::InsightFindingChanges
@@ -91,6 +92,10 @@ impl Method {
             | Self::MasterMisplacedChunks
             | Self::MasterForgetServer
             | Self::MasterHoldVersion
+            | Self::ChecksCompareAll
+            | Self::ChecksSetDeletions
+            | Self::ChecksSetBackupPeriod
+            | Self::ChecksNoteBackup
             | Self::MastersPromote
             | Self::MastersRemove
             | Self::MastersTransferLeader
@@ -118,6 +123,7 @@ impl Method {
             | Self::RaftTransferLeader
             | Self::RaftIsLeaderGone
             | Self::RaftInstallSnapshot
+            | Self::ChecksExamine
             | Self::PeerJoin
             | Self::PeerReadIndex
             | Self::PeerIntroduce

@@ -61,13 +61,14 @@ impl Error {
         let text = self.to_string();
         let retry = self.retry();
         let error = if let Self::Newer { .. } = self { Value::Null } else { serde_json::to_value(self)? };
-        // Send login and permission errors as `BadArgument`, which release 0.1 prints at once. `nearest_old_error`
+        // Send errors that say what is not allowed as `BadArgument`, which release 0.1 prints at once. `nearest_old_error`
         // would make them internal errors.
-        let nearest = if matches!(self, Self::NotLoggedIn { .. } | Self::Denied { .. }) {
-            Self::BadArgument { what: elide_middle(&text) }
-        } else {
-            nearest_old_error(retry, elide_middle(&text))
-        };
+        let nearest =
+            if matches!(self, Self::NotLoggedIn { .. } | Self::Denied { .. } | Self::DeletionsStopped {}) {
+                Self::BadArgument { what: elide_middle(&text) }
+            } else {
+                nearest_old_error(retry, elide_middle(&text))
+            };
         let mut wrapped = serde_json::to_value(nearest)?;
         let newer = NewerError { error, text: truncate_text(&text), retry: serde_json::to_value(retry)? };
         let newer = serde_json::to_value(newer)?;
@@ -87,6 +88,7 @@ impl Error {
             | Self::Denied { .. }
             | Self::Changed { .. }
             | Self::OverQuota { .. }
+            | Self::DeletionsStopped {}
             | Self::SnapshotRuns { .. } => false,
             Self::BadPath { .. }
             | Self::BadArgument { .. }

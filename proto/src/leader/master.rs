@@ -11,6 +11,7 @@ use tonic::{Request, Status};
 use crate::error::{Error, Result};
 use crate::id::ClusterId;
 use crate::pb::access_client::AccessClient;
+use crate::pb::checks_client::ChecksClient;
 use crate::pb::claims_client::ClaimsClient;
 use crate::pb::drafts_client::DraftsClient;
 use crate::pb::files_client::FilesClient;
@@ -84,6 +85,9 @@ impl Master {
     }
     pub fn access(self) -> Access {
         AccessClient::with_interceptor(self.channel, self.expected_cluster)
+    }
+    pub fn checks(self) -> ChecksClient<InterceptedService<Channel, ExpectedCluster>> {
+        ChecksClient::with_interceptor(self.channel, self.expected_cluster)
     }
     pub fn drafts(self) -> Drafts {
         DraftsClient::with_interceptor(self.channel, self.expected_cluster)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_chunkserver::store::ReplicaState;
 use gfs_master::state::lookup::read;
 use gfs_master::state::schema::format::END;
-use gfs_master::state::{Table, View, invariant};
+use gfs_master::state::{Table, View, alarm, invariant, round};
 use gfs_proto::id::ChunkVersion;
 use gfs_proto::time::UnixMs;
 
@@ -29,6 +29,8 @@ pub(crate) struct Probe {
     states: BTreeMap<u64, (u64, String)>,
     /// The newest index whose state was checked.
     newest: u64,
+    /// When the masters last ended a round of comparisons of their own.
+    pub(crate) last_round: Option<UnixMs>,
     pub(crate) findings: Vec<String>,
     /// Number of checks.
     pub(crate) checks: u64,
@@ -60,6 +62,10 @@ impl Probe {
         if let Err(broken) = invariant::check(&view) {
             self.find(format!("the state at index {}: {broken}", self.newest));
         }
+        if let Ok(Some(alarm)) = alarm(&view) {
+            self.find(format!("the masters have raised the alarm: {:?}", alarm.faults));
+        }
+        self.last_round = round(&view).ok().and_then(|round| round.last_ended_at);
     }
 
     /// Checks that each term has at most one leader.

@@ -268,6 +268,11 @@ impl Run<'_> {
             let acknowledged = report.acknowledged;
             report.doubts.push(format!("too little load: {acknowledged} acknowledged, {least} needed"));
         }
+        if ended && self.probe.last_round.is_none() {
+            report
+                .notes
+                .push("the masters never compared all their rows: one of them was always silent".to_owned());
+        }
         report.notes.extend(trace.errors().into_iter().take(20).map(|line| format!("logged: {line}")));
         report.shorten();
         report.hash = trace.hash();

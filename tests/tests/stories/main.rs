@@ -43,6 +43,7 @@ mod releases;
 mod restarts;
 mod rot;
 mod sdk;
+mod self_checks;
 mod simulation;
 mod slow_requests;
 mod snapshots;

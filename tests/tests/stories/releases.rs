@@ -97,6 +97,7 @@ async fn check_that_it_works(cluster: &Cluster) {
     let is_whole = |status: &gfs_client::ClusterStatusReply| status.counted && status.chunks_below_goal == 0;
     cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
     printed(&cluster.run_gfs(&["fsck"]).unwrap());
+    gfs_tests::check_no_alarm(cluster).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

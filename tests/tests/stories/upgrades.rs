@@ -67,6 +67,7 @@ async fn data_of_release_5ff9131_is_returned_whole() {
     // grant may have only one member.
     cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
     printed(&run(&["fsck"]));
+    gfs_tests::check_no_alarm(&cluster).await.unwrap();
     check_lengths(&client, "/snapshot", &Tree::read(&local("snapshot-copy")).unwrap(), &["log"])
         .await
         .unwrap();
@@ -351,6 +352,7 @@ async fn upgrade_and_return_under_load(release: &OldProgram, shape: Shape) {
     check_lengths(&client, "/before", &Tree::read(&source).unwrap(), &[]).await.unwrap();
     cluster.wait_for_status("all chunks have their replicas", PATIENCE, is_whole).await.unwrap();
     printed(&cluster.run_gfs(&["fsck"]).unwrap());
+    gfs_tests::check_no_alarm(&cluster).await.unwrap();
 }
 
 /// What the cluster version does during an upgrade.

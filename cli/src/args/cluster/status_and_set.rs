@@ -14,6 +14,8 @@ pub(crate) enum Cluster {
     Status(ClusterStatus),
     /// Change a setting of the cluster
     Set(ClusterSet),
+    /// Let the masters compare all their rows now, and say what to do if they differ
+    Compare(ClusterCompare),
     /// The same as `gfs server forget`
     #[command(hide = true)]
     Forget(ClusterForget),
@@ -26,11 +28,12 @@ back to older releases. To try a new release first, upgrade one master, hold the
 Examples:
   gfs cluster set --hold-version true
   gfs cluster set --min-replicas 1
-  gfs cluster set --repair-rate 50MB";
+  gfs cluster set --repair-rate 50MB
+  gfs cluster set --backup-every 1d";
 
 #[derive(Args, Debug)]
 #[command(after_help = SET_HELP)]
-#[group(required = true, multiple = true, args = ["min_replicas", "hold_version", "lost_after", "repair_rate"])]
+#[group(required = true, multiple = true, args = ["min_replicas", "hold_version", "lost_after", "repair_rate", "deletions", "backup_every"])]
 pub(crate) struct ClusterSet {
     /// Live replicas needed to write a chunk, unless its file wants fewer. 2 in a new cluster; with 1, the
     /// loss of one disk can lose acknowledged data
@@ -46,6 +49,12 @@ pub(crate) struct ClusterSet {
     /// new cluster
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) repair_rate: Option<u64>,
+    /// Whether replicas and expired trash are deleted. The masters turn this off when their states differ
+    #[arg(long, value_name = "true|false", value_parser = parse_switch)]
+    pub(crate) deletions: Option<bool>,
+    /// Warn if no backup was made for this long; 0s never warns. In a new cluster: 2d, from the first backup on
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) backup_every: Option<Duration>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -66,6 +75,17 @@ pub(crate) struct ClusterStatus {
     /// List all background tasks of the leader, not only those that fail
     #[arg(long)]
     pub(crate) tasks: bool,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}
+
+const COMPARE_HELP: &str = "\
+The masters compare a part of their rows each minute by themselves. A difference or a broken invariant stops all deletions.
+Exits with 6 if there is such a fault, and with 5 if a master or shadow did not answer.";
+
+#[derive(Args, Debug)]
+#[command(after_help = COMPARE_HELP)]
+pub(crate) struct ClusterCompare {
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

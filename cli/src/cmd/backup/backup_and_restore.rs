@@ -16,7 +16,7 @@ use crate::args::{Backup, Restore, TopSettings};
 use crate::cmd::backup::encryption::{self, Decryptor, Encryptor, PublicKey};
 use crate::cmd::backup::key_files::{PUBLIC_KEYS_FILE, find_public_keys, read_private_keys};
 use crate::connection::session::Session;
-use crate::exit::{Interrupted, usage_error};
+use crate::exit::{self, Interrupted, error_with_advice, failed_with, usage_error};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
@@ -41,7 +41,7 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
     let keys = choose_public_keys(session, args).await?;
     if args.file == Path::new("-") {
         write_backup(session, &keys, &mut tokio::io::stdout()).await?;
-        return Ok(());
+        return note_unless_unsound(session).await;
     }
     let file = &args.file;
     if !args.force && tokio::fs::try_exists(file).await? {
@@ -65,7 +65,30 @@ pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
         let encrypted =
             if keys.is_empty() { String::new() } else { format!(", encrypted to {}", keys.join(", ")) };
         format!("{}: {}{encrypted}", file.display(), show_bytes(bytes))
-    })
+    })?;
+    note_unless_unsound(session).await
+}
+
+/// Stores the date of a finished backup. Fails only if the masters doubt their state, so that scripts keep the older
+/// backups.
+async fn note_unless_unsound(session: &Session) -> Result<()> {
+    let admin = session.fs.admin();
+    let noted = match admin.check_status().await {
+        Ok(status) if !status.faults.is_empty() => {
+            let what = "the backup is written, but the masters have found faults in their state, which it may contain";
+            let step = "keep the older backups; `gfs cluster compare` says what to do";
+            return Err(error_with_advice(exit::CORRUPTION, what, step));
+        }
+        Ok(status) if !status.is_on => return Ok(()),
+        Ok(_) => admin.note_backup().await,
+        Err(error) => Err(error),
+    };
+    if let Err(error) = noted
+        && !failed_with!(error, NotUpgraded)
+    {
+        tracing::warn!(%error, "the backup is complete, but the masters could not note its date");
+    }
+    Ok(())
 }
 
 /// The keys to which a backup is encrypted; none if it is written in clear.

@@ -5,6 +5,7 @@
 pub(crate) mod chunks;
 pub(crate) mod chunkservers;
 pub(crate) mod column_widths;
+pub(crate) mod compare;
 pub(crate) mod df;
 pub(crate) mod findings;
 pub(crate) mod fsck;

@@ -25,6 +25,23 @@ pub(crate) async fn change_settings(session: &Session, args: &ClusterSet) -> Res
             format!("each chunkserver copies up to {} per second for repairs", show_bytes(rate))
         })?;
     }
+    if let Some(allowed) = args.deletions {
+        session.fs.admin().set_deletions(allowed).await?;
+        session.print(&json!({"deletions": allowed}), || {
+            let verb = if allowed { "are deleted" } else { "stay, until `gfs cluster set --deletions true`" };
+            format!("surplus replicas and expired trash {verb}")
+        })?;
+    }
+    if let Some(period) = args.backup_every {
+        session.fs.admin().set_backup_period(period).await?;
+        session.print(&json!({"backup_every_ms": u64::try_from(period.as_millis()).ok()}), || {
+            if period.is_zero() {
+                "no backup is expected".to_owned()
+            } else {
+                format!("a backup is expected every {}", show_rough_duration(period))
+            }
+        })?;
+    }
     if let Some(hold) = args.hold_version {
         let version = session.fs.admin().hold_version(hold).await?;
         session.print(&json!({"version": version, "version_held": hold}), || {

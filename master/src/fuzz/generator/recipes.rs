@@ -8,6 +8,7 @@ use super::Scope;
 use super::pick::Pick;
 use crate::state::lookup::read;
 use crate::state::schema::actor::{Actor, ActorKind};
+use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, LEVEL};
 use crate::state::{
     Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy, WriteReport,
@@ -86,6 +87,7 @@ const OTHERS: &[Recipe] = &[
     (4, |pick| Command::ChangeAccess { change: access_change(pick) }),
     (1, |_| Command::SkipIds {}),
     (1, |_| Command::ReleaseSkipped {}),
+    (2, command_of_checks),
     (12, |pick| Command::Make {
         at: pick.target_address(),
         kind: pick.kind(),
@@ -189,6 +191,24 @@ pub(super) fn bootstrap(pick: &mut Pick<'_, '_>) -> Command {
         master: MasterId::from_raw(pick.number(32)),
         uuid: pick.uuid(),
         address: pick.text(),
+    }
+}
+
+/// Ends an alarm if there is one, so that the commands that delete get their turn.
+fn command_of_checks(pick: &mut Pick<'_, '_>) -> Command {
+    if crate::state::alarm(pick.view).is_ok_and(|alarm| alarm.is_some()) {
+        return Command::ResumeDeletions {};
+    }
+    match pick.dice.below(5) {
+        0 => Command::Compare { with_cache: pick.coin() },
+        1 => Command::NoteRound { round: Round::default(), was_flawless: pick.coin() },
+        2 => {
+            let fault =
+                Fault { text: pick.text(), masters: Vec::new(), rule: pick.coin().then(|| pick.text()) };
+            Command::StopDeletions { faults: vec![fault] }
+        }
+        3 => Command::NoteBackup {},
+        _ => Command::SetBackupPeriod { period_ms: pick.number(99) },
     }
 }
 

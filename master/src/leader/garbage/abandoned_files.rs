@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Reign;
 use crate::leader::parts::LeaderParts;
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::lookup::read;
 use crate::state::namespace::append_lock;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
@@ -60,6 +61,9 @@ impl AbandonedFiles {
 
     pub(crate) async fn remove_next(&self, parts: &LeaderParts, reign: &Reign) -> Result<()> {
         let context = &parts.context;
+        if are_deletions_stopped(&*context.log.view()) {
+            return Ok(());
+        }
         let abandoned = self.0.lock().step(&*context.log.view(), context.clock.moment())?;
         for UnfinishedFile { directory, name, entry } in abandoned {
             let Ok(path) = FilePath::root().join(&name) else { continue };

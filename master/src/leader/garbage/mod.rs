@@ -1,6 +1,6 @@
 //! Finds and removes what nobody needs: stale and deleted replicas, and the files of killed writers.
 //!
-//! May use: `parts`, `shared`.
+//! May use: `parts`, `self_check`, `shared`.
 
 pub(crate) mod abandoned_files;
 pub(crate) mod sweep;

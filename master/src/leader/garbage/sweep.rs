@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, Reign};
 use crate::leader::parts::LeaderParts;
+use crate::leader::self_check::clearance::{Clearance, LoneCheck};
 use crate::leader::shared::chunkserver_calls::GarbageReplica;
 use crate::leader::shared::context::Context;
 use crate::plan::garbage::{KeepReason, keep_reason_from_membership};
 use crate::raft::Node;
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::lookup::read;
 use crate::state::{DraftRange, Rejected, View};
 
@@ -66,11 +68,17 @@ pub(crate) struct Sweeper {
     context: Arc<Context>,
     parts: Arc<LeaderParts>,
     passes: Mutex<BTreeMap<ServerId, Pass>>,
+    lone_check: LoneCheck,
 }
 
 impl Sweeper {
     pub(crate) fn new(parts: Arc<LeaderParts>) -> Self {
-        Self { context: parts.context.clone(), parts, passes: Mutex::default() }
+        Self {
+            context: parts.context.clone(),
+            parts,
+            passes: Mutex::default(),
+            lone_check: LoneCheck::default(),
+        }
     }
 
     pub(crate) async fn sweep_garbage(&self, node: &Node, reign: &Reign) -> Result<()> {
@@ -80,22 +88,24 @@ impl Sweeper {
             return Ok(());
         }
         node.until_applied(index.index).await?;
-        self.sweep_servers(reign, &|| node.view().check()).await
+        let clearance = Clearance::new(node, &*self.context.clock, &self.lone_check);
+        self.sweep_servers(reign, &|| node.view().check(), Some(&clearance)).await
     }
 
     /// Takes a step on all servers in parallel. `check_state` fails if a read of the state has failed: a chunk may then
-    /// only seem to be deleted.
+    /// only seem to be deleted. Only tests without other masters have no `clearance`.
     pub(crate) async fn sweep_servers(
         &self,
         reign: &Reign,
         check_state: &(dyn Fn() -> Result<()> + Sync),
+        clearance: Option<&Clearance<'_>>,
     ) -> Result<()> {
         let mut steps: Vec<ServerStep> = self.context.soft.with(|cluster, _, now| {
             let step =
                 |server: &ServerId| ServerStep { server: *server, ends: now.plus(SWEEP_PERIOD), deleted: 0 };
             cluster.servers().keys().map(step).collect()
         });
-        let sweeping = steps.iter_mut().map(|step| self.sweep_server(reign, step, check_state));
+        let sweeping = steps.iter_mut().map(|step| self.sweep_server(reign, step, check_state, clearance));
         let swept = futures::future::try_join_all(sweeping).await.map(drop);
         let replicas: usize = steps.iter().map(|step| step.deleted).sum();
         if replicas > 0 {
@@ -110,12 +120,16 @@ impl Sweeper {
         reign: &Reign,
         step: &mut ServerStep,
         check_state: &(dyn Fn() -> Result<()> + Sync),
+        clearance: Option<&Clearance<'_>>,
     ) -> Result<()> {
         let server = step.server;
         let mut kept = 0;
         for _ in 0..PAGES_MAX {
             let pass = self.passes.lock().get(&server).copied().unwrap_or_default();
-            let Some(page) = self.find_garbage(server, pass.next)? else { break };
+            let Some(mut page) = self.find_garbage(server, pass.next)? else { break };
+            if let Some(clearance) = clearance {
+                page.garbage = clearance.confirm(server, page.garbage).await?;
+            }
             check_state()?;
             let answered = self.delete_garbage(reign, step, &page.garbage).await?;
             // If a page's deletions fail, the sweep goes on to the next page: one bad disk must not stop the others.
@@ -136,6 +150,11 @@ impl Sweeper {
         Ok(())
     }
 
+    /// Guard swept_after_alarm: the alarm may have been raised since the garbage was found.
+    fn is_stopped(&self) -> bool {
+        are_deletions_stopped(&*self.context.log.view())
+    }
+
     fn is_over(&self, reign: &Reign, step: &ServerStep) -> bool {
         reign.over.is_cancelled() || self.context.clock.moment() >= step.ends
     }
@@ -145,7 +164,7 @@ impl Sweeper {
         self.context.soft.with(|cluster, view, now| {
             let server =
                 cluster.server(id).filter(|server| server.is_usable(now) && server.has_full_report());
-            let Some(server) = server else { return Ok(None) };
+            let Some(server) = server.filter(|_| !are_deletions_stopped(view)) else { return Ok(None) };
             let next_handle = read::next_chunk_handle(view)?;
             let inputs = SweepInputs { cluster, view, now, next_handle, drafts: read::draft_ranges(view)? };
             let mut page = SweptPage::default();
@@ -206,7 +225,7 @@ impl Sweeper {
     ) -> Result<Option<usize>> {
         let server = step.server;
         let mut answered = 0;
-        while answered < garbage.len() && !reign.over.is_cancelled() {
+        while answered < garbage.len() && !reign.over.is_cancelled() && !self.is_stopped() {
             let rest = &garbage[answered..];
             fault::try_reach("leader::before_delete").await?;
             let answer = self.parts.servers.delete_replicas(reign, server, rest).await;

@@ -14,6 +14,7 @@ use crate::cluster::{Reign, chunk_health};
 use crate::leader::shared::chunkserver_calls::is_intact;
 use crate::leader::shared::context::Context;
 use crate::plan::health::Health;
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::chunks::truncate::TAIL_CHUNKS_MAX;
 use crate::state::lookup::read;
 use crate::state::schema::command::COPIES_LEVEL;
@@ -37,7 +38,11 @@ struct OrphanedCopy {
 pub(crate) async fn replace_lost_chunks(context: &Context, reign: &Reign) -> Result<()> {
     let Context { soft, log, .. } = context;
     let is_lost = soft.with(|cluster, _, _| !cluster.unreadable_chunks().is_empty());
-    if !is_lost || read::cluster_level(&*log.view())? < COPIES_LEVEL || !soft.has_all_reports()? {
+    if !is_lost
+        || are_deletions_stopped(&*log.view())
+        || read::cluster_level(&*log.view())? < COPIES_LEVEL
+        || !soft.has_all_reports()?
+    {
         return Ok(());
     }
     let orphans =

@@ -16,6 +16,7 @@ use crate::plan::copy_limits::{CopyTraffic, Direction, PlannedCopy};
 use crate::plan::grant_members::ChosenMembers;
 use crate::plan::placement::{self, Candidate};
 use crate::plan::repair::{self, BACKOFFS_MAX, RepairBackoffs, RepairRank, RepairStage};
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 
@@ -344,6 +345,10 @@ impl Repairer {
         }
         let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
         planner.plan_missing_replicas(weak, running.filter_map(|job| job.purpose.stage()).min(), backoffs);
+        // All further jobs take a replica away from a server.
+        if are_deletions_stopped(view) {
+            return Ok(planner.jobs);
+        }
         let is_eligible = |handle: ChunkHandle| failures(backoffs, handle).is_some();
         let surplus = cluster.over_replicated_chunks().iter().copied().take(SEARCHED_MAX);
         let surplus: Vec<_> =

@@ -31,7 +31,7 @@ fn reserve(stage: &Stage, count: usize) -> Vec<ChunkHandle> {
 }
 
 async fn sweep(stage: &Stage, duties: &Duties) {
-    stage.during(duties.sweeper.sweep_servers(&stage.reign, &|| Ok(()))).await.0.unwrap();
+    stage.during(duties.sweeper.sweep_servers(&stage.reign, &|| Ok(()), None)).await.0.unwrap();
 }
 
 fn garbage_of(stage: &Stage, raw: u64) -> usize {
@@ -101,9 +101,36 @@ async fn older_server_gets_an_order_for_each_replica() {
 async fn nothing_is_deleted_after_a_failed_read_of_the_state() {
     let stage = Stage::new(1);
     reports_unknown(&stage, 1, &reserve(&stage, 3));
-    let swept = stage.duties().sweeper.sweep_servers(&stage.reign, &|| Err(Error::unavailable("disk"))).await;
+    let swept =
+        stage.duties().sweeper.sweep_servers(&stage.reign, &|| Err(Error::unavailable("disk")), None).await;
     assert!(swept.is_err());
     assert_eq!(stage.servers.trace(), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn alarm_stops_the_sweep_the_trash_and_trimming() {
+    let stage = Stage::new(3);
+    let duties = stage.duties();
+    let handle = stage.leased_chunk().await;
+    (1..=3).for_each(|raw| reports_unknown(&stage, raw, &[handle]));
+    let held = ReportedReplica { version: VERSION, ..ReportedReplica::default() };
+    stage.reports(1, reserve(&stage, 1)[0], held, 3);
+    fill_trash(&stage, 2);
+    let changes = Changes { replication: Some(2), ..Changes::default() };
+    let at = Address::from(&FilePath::parse("/f").unwrap());
+    stage.propose(Command::Change { at, condition: Condition::default(), changes }).unwrap();
+    duties.advance_file_updates().await.unwrap();
+    stage.pass(Duration::from_secs(11)).await;
+    for (command, expected) in
+        [(Command::StopDeletions { faults: Vec::new() }, (1, 3, 0)), (Command::ResumeDeletions {}, (0, 1, 1))]
+    {
+        stage.propose(command).unwrap();
+        sweep(&stage, &duties).await;
+        duties.expire_trash_sessions_and_plans().await.unwrap();
+        let files = read::counters(&*stage.view()).unwrap().files;
+        let trimmed = duties.repairer.plan_and_reserve_repairs().unwrap().len();
+        assert_eq!((garbage_of(&stage, 1), files, trimmed), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

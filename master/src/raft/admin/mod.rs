@@ -3,5 +3,6 @@
 //! May use: `membership`, `node`, `reports`, `start`, `storage`, `transport`.
 
 pub(crate) mod backup;
+mod examine;
 pub(crate) mod group_changes;
 pub(crate) mod new_group;

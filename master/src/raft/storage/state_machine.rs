@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::store::{CheckpointHandle, DirectView, StateStore};
 use super::types::{ApplyResult, EncodedProposal, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::ChangedChunks;
-use crate::state::{self, Overlay, Proposal};
+use crate::state::{self, Command, Overlay, Proposal, comparison};
 
 /// Maximum number of entries applied in one write.
 const BATCH_ENTRIES_MAX: usize = 256;
@@ -82,15 +82,29 @@ impl StateMachine {
     /// Applies a batch of entries, writes the changes and answers the callers. No sync is needed: a quorum
     /// has the entries in its logs.
     pub(crate) fn apply_batch(&self, items: Vec<EntryToApply>) -> io::Result<()> {
-        let Some(last) = items.last().map(|(entry, _)| entry.log_id) else { return Ok(()) };
         let _guard = self.store.poison.panic_guard();
+        let mut items = items.into_iter();
+        while items.len() > 0 {
+            self.apply_up_to_comparison(&mut items)?;
+        }
+        Ok(())
+    }
+
+    /// Applies entries with one write. A command `Compare` is the last of them, because batches differ between masters,
+    /// and all must keep the state at the same index.
+    fn apply_up_to_comparison(&self, items: &mut std::vec::IntoIter<EntryToApply>) -> io::Result<()> {
+        let mut running = self.store.comparisons.running_checksum();
+        let (mut last, mut compares_cache) = (None, None);
         let live = self.store.live_database();
         let base = DirectView { live: &live, poison: &self.store.poison };
         let mut overlay = Overlay::new(&base);
         let mut membership = None;
         let mut answers = Vec::with_capacity(items.len());
         let mut touched = Vec::new();
-        for (entry, responder) in items {
+        while compares_cache.is_none()
+            && let Some((entry, responder)) = items.next()
+        {
+            last = Some(entry.log_id);
             let reply = match entry.payload {
                 EntryPayload::Blank => ApplyResult::default(),
                 EntryPayload::Membership(new) => {
@@ -99,7 +113,14 @@ impl StateMachine {
                 }
                 EntryPayload::Normal(operation) => {
                     let index = LogIndex::from_raw(entry.log_id.index);
-                    let outcome = self.apply_one(&mut overlay, index, &operation)?;
+                    let (command, mut outcome) = self.apply_one(&overlay, index, &operation)?;
+                    if let Some(running) = &mut running {
+                        running.crc = comparison::add_writes(running.crc, index, &outcome.writes);
+                    }
+                    overlay.merge_writes(std::mem::take(&mut outcome.writes));
+                    if let Command::Compare { with_cache } = command {
+                        compares_cache = Some(with_cache);
+                    }
                     if !outcome.touched.is_empty() {
                         touched.push(ChangedChunks::Chunks(index, outcome.touched.clone()));
                     }
@@ -108,8 +129,12 @@ impl StateMachine {
             };
             answers.push((responder, reply));
         }
-        let writes = overlay.into_writes();
-        self.store.write(&writes, last, membership)?;
+        let Some(last) = last else { return Ok(()) };
+        self.store.write(&overlay.into_writes(), last, membership)?;
+        self.store.comparisons.set_running_checksum(running);
+        if let Some(with_cache) = compares_cache {
+            self.store.keep_for_comparison(index_of(Some(last)), with_cache);
+        }
         touched.into_iter().for_each(|touched| self.notifiers.announce_changed_chunks(touched));
         self.notifiers.applied.send_replace(index_of(Some(last)));
         fault::at("raft::apply::before_answer");
@@ -139,24 +164,23 @@ impl StateMachine {
 
     fn apply_one(
         &self,
-        overlay: &mut Overlay<'_>,
+        overlay: &Overlay<'_>,
         index: LogIndex,
         operation: &EncodedProposal,
-    ) -> io::Result<state::Outcome> {
+    ) -> io::Result<(Command, state::Outcome)> {
         // An entry that can't be decoded is damaged or from a later version. Stop the node: if it skipped the
         // entry, its state would differ from the other masters'.
         let poison = &self.store.poison;
         let proposal = Proposal::decode(&operation.0)
             .map_err(|error| poison.record_failure(format!("can't decode log entry {index}: {error}")))?;
-        let mut outcome = state::apply(overlay, index, &proposal);
+        let outcome = state::apply(overlay, index, &proposal);
         if outcome.is_damaged() {
             return Err(
                 poison.record_failure(format!("log entry {index} ({proposal}): the state is damaged"))
             );
         }
         assert!(outcome.reply.is_ok() || outcome.touched.is_empty(), "a refused command changed a chunk");
-        overlay.merge_writes(std::mem::take(&mut outcome.writes));
-        Ok(outcome)
+        Ok((proposal.command, outcome))
     }
 }
 

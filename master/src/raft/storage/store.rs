@@ -9,6 +9,7 @@
 //! A crash loses the newest writes. Their entries are still in the log and are applied again.
 
 mod checkpoint;
+mod comparisons;
 mod flush;
 mod install;
 mod row_cache;
@@ -35,6 +36,7 @@ pub(crate) use checkpoint::{
     CheckpointFile, CheckpointHandle, FILES_MAX, check_file_name, delete_leftover_directories,
 };
 pub(crate) use checkpoint::{clean_up_and_open_checkpoint, open_checkpoint};
+pub(crate) use comparisons::Comparisons;
 use flush::BackgroundFlush;
 use row_cache::RowCache;
 pub(crate) use view::DirectView;
@@ -90,6 +92,7 @@ pub(crate) struct StateStore {
     building: Mutex<()>,
     serial: AtomicU64,
     flush: BackgroundFlush,
+    pub(crate) comparisons: Comparisons,
     pub(crate) poison: Arc<Poison>,
 }
 
@@ -294,6 +297,7 @@ impl StateStore {
             building: Mutex::new(()),
             serial: AtomicU64::new(serial + 1),
             flush: BackgroundFlush::default(),
+            comparisons: Comparisons::default(),
             poison: Arc::new(Poison::new()),
         })
     }

@@ -6,6 +6,14 @@ use crate::raft::reports::disk_space::FreeSpace;
 use crate::raft::storage::poison::Poison;
 use crate::raft::transport::network::Network;
 use crate::raft::{Node, RaftService};
+use crate::state::Table;
+
+/// Where a test spoils a row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SpoiledPlace {
+    Database,
+    Cache,
+}
 
 impl Node {
     pub(super) fn poison(&self) -> &Poison {
@@ -15,6 +23,11 @@ impl Node {
     /// Acts as if a read of the state had failed.
     pub(crate) fn fail_a_read(&self) {
         self.inner.store.poison.record_failure("injected failure");
+    }
+
+    /// Changes a row on this master alone; `None` removes it.
+    pub(crate) fn spoil(&self, table: Table, key: &[u8], value: Option<&[u8]>, places: &[SpoiledPlace]) {
+        self.inner.store.spoil(table, key, value, places);
     }
 
     /// Makes each sync of the log take this long.

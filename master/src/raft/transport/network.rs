@@ -61,6 +61,8 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for joining, which commits two entries.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout of a question about a master's state. The master may first have to catch up.
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout of each call on a connection. Callers also set shorter timeouts of their own, except for the
 /// transfer of a checkpoint.
 const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -76,6 +78,8 @@ enum ConnectionPurpose {
     Overview,
     /// Finding out whether a process runs.
     Probe,
+    /// Questions about the state.
+    Comparison,
 }
 
 pub(crate) struct Network {
@@ -321,6 +325,21 @@ impl Network {
             address: own_address.to_owned(),
         };
         Ok(self.call_with_timeout(address, PEER_TIMEOUT, peer.introduce(introduction)).await?.master)
+    }
+
+    /// Asks another master about its state.
+    pub(crate) async fn examine(
+        &self,
+        address: &str,
+        question: pb::ExamineRequest,
+    ) -> gfs_proto::Result<pb::ExamineReply> {
+        let mut master =
+            pb::checks_client::ChecksClient::new(self.channel(address, ConnectionPurpose::Comparison)?);
+        let Ok(answer) = tokio::time::timeout(EXAMINE_TIMEOUT, master.examine(question)).await else {
+            self.drop_connection(address, ConnectionPurpose::Comparison);
+            return Err(Error::unavailable(format!("{address} did not answer in time")));
+        };
+        Ok(answer?.into_inner())
     }
 
     async fn call_with_timeout<T>(

@@ -3,6 +3,7 @@
 //! May use: `audit`, `messages`.
 
 pub(crate) mod access;
+pub(crate) mod checks;
 pub(crate) mod close_and_renew;
 pub(crate) mod fsck;
 pub(crate) mod fsck_scan;

@@ -12,6 +12,7 @@ use crate::cluster::{Cluster, DrainProgress, SILENCE};
 use crate::leader::busy_error;
 use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::lookup::read;
 use crate::state::{Chunk, Command, Rejected, Server, View};
 
@@ -239,7 +240,9 @@ impl Service {
         let maintenance_ms = plans.maintenance_until.map(|until| self.millis_until(until));
         let chunk_bytes = read::settings(view).map(|settings| settings.chunk_bytes.raw()).unwrap_or_default();
         let waits_for = chunks_left.and_then(|_| cluster.drain_obstacle(server, chunk_bytes, now));
-        let waits_for = waits_for.unwrap_or_default();
+        let is_stopped = chunks_left.is_some_and(|left| left > 0) && are_deletions_stopped(view);
+        let waits_for =
+            is_stopped.then(|| "deletions, which are stopped".to_owned()).or(waits_for).unwrap_or_default();
         PlanStatus { drains: drained.is_some(), chunks_left, maintenance_ms, waits_for }
     }
 

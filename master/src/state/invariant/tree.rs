@@ -14,28 +14,12 @@ use crate::state::schema::table::{Table, View};
 
 type Entries = BTreeMap<u64, Entry>;
 
-/// Checks the rows of additional hard links, and removes these links from `names`.
-pub(super) fn check_and_remove_links(
-    view: &dyn View,
-    entries: &Entries,
-    names: &mut BTreeMap<Vec<u8>, EntryId>,
-) -> Result<(), String> {
-    let mut found: BTreeMap<u64, u32> = BTreeMap::new();
-    for (id, entry) in entries {
+/// Each entry knows the number of its additional hard links.
+pub(super) fn check_link_counts(view: &dyn View, entries: &Entries) -> Result<(), String> {
+    for entry in entries.values() {
         let (from, until) = format::link_key_range(entry.id);
-        for (key, _) in view.scan(Table::Entry, &from, &until, usize::MAX) {
-            let (parent, name) =
-                format::parse_link_key(&key).ok_or_else(|| format!("the key {key:02x?} has no name"))?;
-            let of = names.remove(&format::name_key(parent, name));
-            ensure(of == Some(entry.id), || {
-                format!("the name {name} in {parent} leads to {of:?}, not to {entry}")
-            })?;
-            let is_directory = entries.get(&parent.raw()).is_some_and(Entry::is_directory);
-            ensure(is_directory, || format!("{entry} has a name in {parent}, which is no directory"))?;
-            *found.entry(*id).or_default() += 1;
-        }
-        let count = found.get(id).copied().unwrap_or_default();
-        ensure(count == entry.more.further_names, || {
+        let count = view.scan(Table::Entry, &from, &until, usize::MAX).len();
+        ensure(count == entry.more.further_names as usize, || {
             format!("{entry} has {count} further names, not {}", entry.more.further_names)
         })?;
         let may_have = !entry.is_directory() && matches!(entry.place, Place::In { .. });

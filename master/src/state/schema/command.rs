@@ -14,6 +14,7 @@ use crate::state::schema::access::AccessChange;
 use crate::state::schema::actor::Actor;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
+use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 
@@ -31,7 +32,10 @@ use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 /// - 7: tags 82 to 85
 /// - 8: tag 86
 /// - 9: the changes of access from tag 12 on, and new results of older commands (see the constants below)
-pub const LEVEL: u32 = 9;
+/// - 10: tags 87 to 92. While deletions are stopped, the commands that delete for good are refused
+pub const LEVEL: u32 = 10;
+/// From this level on, the masters compare their states, and know the date of the last backup.
+pub const CHECKS_LEVEL: u32 = 10;
 /// From this level on, deleted entries remember the directories that were above them, whose modes and quotas then
 /// apply to users.
 pub const USER_TRASH_LEVEL: u32 = 9;
@@ -568,6 +572,30 @@ tagged! {
         86 PublishAll {
             files: Vec<Framed<SmallFile>>,
         }
+        /// Changes nothing. Each master keeps its state at this log index for some seconds, so that the leader can
+        /// compare them (docs/develop/decisions/0050). This and the following commands, up to tag 92, need level 10.
+        87 Compare {
+            /// Whether each master also checks its cache of rows.
+            with_cache: bool,
+        }
+        /// Stores how far the masters have compared their rows.
+        88 NoteRound {
+            round: Round,
+            /// Whether a round has just ended in which no row broke an invariant.
+            was_flawless: bool,
+        }
+        /// Raises the alarm, or adds faults to it. Without faults, an operator stops the deletions.
+        89 StopDeletions {
+            faults: Vec<Fault>,
+        }
+        /// An operator ends the alarm.
+        90 ResumeDeletions {}
+        /// Stores the command's date as that of the last backup.
+        91 NoteBackup {}
+        92 SetBackupPeriod {
+            /// 0 if no backup is expected.
+            period_ms: u64,
+        }
     }
 }
 
@@ -687,9 +715,26 @@ impl Command {
             | Self::SetLostAfter { .. }
             | Self::SetRepairRate { .. }
             | Self::ChangeAccess { .. }
+            | Self::Compare { .. }
+            | Self::NoteRound { .. }
+            | Self::StopDeletions { .. }
+            | Self::ResumeDeletions { .. }
+            | Self::NoteBackup { .. }
+            | Self::SetBackupPeriod { .. }
             | Self::Unclaim { .. }
             | Self::ReplaceLost { .. } => false,
         }
+    }
+
+    /// Whether the command gives up data that is still there. Such commands are refused while deletions are stopped.
+    pub(crate) fn deletes_for_good(&self) -> bool {
+        matches!(
+            self,
+            Self::CollectTrash { .. }
+                | Self::Expedite { .. }
+                | Self::ReleaseSkipped {}
+                | Self::ReplaceLost { .. }
+        )
     }
 
     /// The session that this command renews or closes; `None` for other commands.
@@ -728,6 +773,7 @@ impl Command {
             82 if matches!(self, Self::ChangeAccess { change } if change.tag() >= 12) => KEY_CHANGES_LEVEL,
             82..=85 => ACCESS_LEVEL,
             86 => GROUPS_LEVEL,
+            87..=92 => CHECKS_LEVEL,
             _ => LEVEL,
         }
     }

@@ -18,6 +18,10 @@
 //!             0d 02                                 list of SHA-256: tokens of monitors
 //!             0d 03                                 number of keys that were revoked before the newest CA was added
 //!             0d 04 name                            SHA-256: the CA that a user has confirmed in a renewal
+//!             0e                                    Alarm: deletions are stopped
+//!             0e 01                                 Acquittal: the last end of an alarm
+//!             0e 02                                 Round: how far the masters have compared their rows
+//!             0f                                    Backups: the last one, and how often one is expected
 //!             10 server(8)                          Server
 //!             11 master(8)                          Master
 //!             20 uuid(16)                           id of the server with this identity
@@ -445,6 +449,10 @@ pub(crate) mod system {
     pub(crate) const MONITORS: [u8; 2] = [0x0d, 0x02];
     pub(crate) const REVOKED_EARLIER: [u8; 2] = [0x0d, 0x03];
     pub(crate) const CONFIRMED_AUTHORITIES: [u8; 2] = [0x0d, 0x04];
+    pub(crate) const ALARM: [u8; 1] = [0x0e];
+    pub(crate) const ACQUITTAL: [u8; 2] = [0x0e, 0x01];
+    pub(crate) const ROUND: [u8; 2] = [0x0e, 0x02];
+    pub(crate) const BACKUPS: [u8; 1] = [0x0f];
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
 
     // The first byte of each kind of multi-byte key. All keys of one kind lie in the range `[byte]..[byte + 1]`.

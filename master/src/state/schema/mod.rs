@@ -7,6 +7,7 @@ pub mod access;
 pub mod actor;
 pub mod address;
 pub mod attributes;
+pub mod checks;
 pub(crate) mod codec;
 pub mod command;
 pub mod format;

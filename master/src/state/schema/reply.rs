@@ -339,6 +339,8 @@ tagged! {
             what: String,
             why: Denial,
         }
+        /// The command would delete something for good while the alarm is raised. From cluster version 10 on.
+        43 DeletionsStopped {}
     }
 }
 
@@ -561,6 +563,7 @@ impl fmt::Display for Rejected {
             Self::Claimed { directory, client } => write!(f, "{directory} is claimed by {client}"),
             Self::Changed { .. }
             | Self::Denied { .. }
+            | Self::DeletionsStopped {}
             | Self::OverQuota { .. }
             | Self::NotFound { .. }
             | Self::AlreadyExists { .. }
@@ -646,6 +649,7 @@ impl From<Rejected> for Error {
             Rejected::SnapshotCancelled { handle } if handle.raw() == 0 => Self::unavailable(rejected),
             Rejected::SnapshotCancelled { handle } => Self::NoReplica { handle },
             Rejected::TooEarly {} => Self::NotUpgraded { what: rejected.to_string() },
+            Rejected::DeletionsStopped {} => Self::DeletionsStopped {},
             Rejected::Access { why } => Self::from(&why),
             Rejected::Changed { entry } => Self::Changed { what: entry.to_string() },
             Rejected::Denied { what, why } => Self::Denied { what: format!("{what}: {why}") },

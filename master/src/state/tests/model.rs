@@ -232,6 +232,12 @@ impl Model {
             | Command::PlanServer { .. }
             | Command::SetLostAfter { .. }
             | Command::SetRepairRate { .. }
+            | Command::Compare { .. }
+            | Command::NoteRound { .. }
+            | Command::StopDeletions { .. }
+            | Command::ResumeDeletions { .. }
+            | Command::NoteBackup { .. }
+            | Command::SetBackupPeriod { .. }
             | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }

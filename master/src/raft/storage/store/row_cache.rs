@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::state::{Table, Writes};
+use crate::state::{Table, View, Writes};
 
 /// Maximum number of rows of one table. A full cache is emptied: the rows that matter are back with the next command.
 const ROWS_MAX: usize = 2048;
@@ -38,6 +38,17 @@ impl RowCache {
             rows.insert(key.into(), value.clone());
         }
         value
+    }
+
+    /// The keys of the rows that this cache has otherwise than the database, in order.
+    pub(super) fn stale_rows(&self, database: &dyn View) -> Vec<(Table, Vec<u8>)> {
+        let mut stale = Vec::new();
+        for (table, rows) in Table::ALL.into_iter().zip(&self.0) {
+            let differing = rows.iter().filter(|(key, value)| database.get(table, key) != **value);
+            stale.extend(differing.map(|(key, _)| (table, key.to_vec())));
+        }
+        stale.sort();
+        stale
     }
 
     /// Follows a write to the database.

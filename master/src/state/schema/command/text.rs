@@ -163,6 +163,12 @@ impl fmt::Display for Command {
             Self::SetRepairRate { bytes_per_second } => {
                 write!(f, "limit repairs to {bytes_per_second} bytes a second")
             }
+            Self::Compare { .. } => f.write_str("compare the states"),
+            Self::NoteRound { .. } => f.write_str("note how far the states are compared"),
+            Self::StopDeletions { faults } => write!(f, "stop deletions because of {} faults", faults.len()),
+            Self::ResumeDeletions {} => f.write_str("let deletions go on"),
+            Self::NoteBackup {} => f.write_str("note a backup"),
+            Self::SetBackupPeriod { period_ms } => write!(f, "expect a backup every {period_ms} ms"),
             Self::CopyChunk { file, index, old, version, copy, members } => {
                 write!(
                     f,

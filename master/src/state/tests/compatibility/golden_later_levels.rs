@@ -3,10 +3,13 @@
 
 use expect_test::expect;
 use gfs_fuzz::hex;
-use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, ServerId, Uuid};
+use gfs_proto::id::{
+    ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, LogIndex, MasterId, ServerId, Uuid,
+};
 use gfs_proto::time::UnixMs;
 
 use super::golden_level_1::{self, golden, golden_enum};
+use crate::state::schema::checks::{Acquittal, Alarm, BackupPeriod, Backups, Fault, Round, RowPosition};
 use crate::state::schema::format::{self, system};
 use crate::state::schema::reply::{Limit, Quota};
 use crate::state::tests::script::path;
@@ -129,7 +132,27 @@ pub(in crate::state::tests) fn commands() -> Vec<Command> {
     let changes = Changes { mode: Some(0o600), ..Changes::default() };
     let file =
         Framed(SmallFile { at: at("/a/n"), id: Some(FILE), length: 300, handle: HANDLE, members, changes });
-    [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }]].concat()
+    [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }], checks()].concat()
+}
+fn checks() -> Vec<Command> {
+    vec![
+        Command::Compare { with_cache: true },
+        Command::NoteRound { round: round(), was_flawless: true },
+        Command::StopDeletions { faults: vec![fault()] },
+        Command::ResumeDeletions {},
+        Command::NoteBackup {},
+        Command::SetBackupPeriod { period_ms: 300 },
+    ]
+}
+fn round() -> Round {
+    Round {
+        next: RowPosition { table: 4, key: vec![0, 255] },
+        has_broken_rows: true,
+        last_ended_at: Some(TIME),
+    }
+}
+fn fault() -> Fault {
+    Fault { text: "a".to_owned(), masters: vec![MasterId::from_raw(300)], rule: Some("b".to_owned()) }
 }
 fn claims() -> Vec<Command> {
     let members = vec![ServerId::from_raw(1), ServerId::from_raw(2)];
@@ -224,6 +247,7 @@ fn rejected() -> Vec<Rejected> {
         Rejected::Claimed { directory: FILE, client: CLIENT },
         Rejected::Access { why: crate::state::schema::access::AccessRefusal::NoKeys {} },
         Rejected::Denied { what: "/a".to_owned(), why: crate::state::schema::reply::Denial::Read {} },
+        Rejected::DeletionsStopped {},
     ]
 }
 
@@ -393,6 +417,19 @@ fn keys_of_level_2_keep_their_golden_bytes() {
         holder               0000000000000004040000000000000006
     "#]]
     .assert_eq(&encoded);
+}
+
+#[test]
+fn rows_of_level_10_keep_their_golden_bytes() {
+    let period = Some(BackupPeriod { period_ms: 300, set_at: TIME });
+    let acquittal = Acquittal { index: LogIndex::from_raw(300), rules: vec!["b".to_owned()] };
+    let encoded = [
+        golden(&hex(&system::ALARM), &Alarm { since: TIME, faults: vec![fault()] }),
+        golden(&hex(&system::ACQUITTAL), &acquittal),
+        golden(&hex(&system::ROUND), &round()),
+        golden(&hex(&system::BACKUPS), &Backups { last_at: Some(TIME), period }),
+    ];
+    expect![[r#""#]].assert_eq(&encoded.concat());
 }
 
 #[test]

@@ -1,0 +1,60 @@
+//! Calls for operators: the masters' checks of themselves, and the dates of backups.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use gfs_proto::leader::Master;
+use gfs_proto::{Result, pb};
+
+use crate::state::core::{Core, unimplemented_to_not_upgraded};
+
+/// How often the leader is asked how far a comparison is.
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// A backup is complete without its date, so the call that stores the date gives up soon.
+const NOTE_PATIENCE: Duration = Duration::from_secs(5);
+
+impl Core {
+    #[gfs_proto::boxed]
+    pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
+        self.ask_upgraded_leader(|master: Master| async move {
+            master.checks().status(pb::CheckStatusRequest {}).await
+        })
+        .await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {
+        let mut request = pb::CompareAllRequest { ticket: 0 };
+        loop {
+            let ask = move |master: Master| async move { master.checks().compare_all(request).await };
+            let comparison = self.ask_upgraded_leader(ask).await?;
+            if comparison.is_done {
+                return Ok(comparison);
+            }
+            request.ticket = comparison.ticket;
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
+        let request = pb::SetDeletionsRequest { allowed };
+        self.change_setting(move |master| async move { master.checks().set_deletions(request).await }).await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
+        let request =
+            pb::SetBackupPeriodRequest { period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) };
+        self.change_setting(move |master| async move { master.checks().set_backup_period(request).await })
+            .await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn note_backup(&self) -> Result<()> {
+        let ask = |master: Master| async move {
+            master.checks().note_backup(pb::NoteBackupRequest {}).map(unimplemented_to_not_upgraded).await
+        };
+        self.ask_leader(self.patience().min(NOTE_PATIENCE), ask).await.map(drop)
+    }
+}

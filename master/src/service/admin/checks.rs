@@ -1,0 +1,107 @@
+//! The service `Checks`: what the masters' comparisons have found, the end of an alarm, and the dates of backups.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gfs_proto::id::MasterId;
+use gfs_proto::time::UnixMs;
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+use crate::service::audit::note_change;
+use crate::service::{Answer, Service};
+use crate::state::Command;
+use crate::state::admin::checks;
+use crate::state::lookup::read;
+use crate::state::schema::command::CHECKS_LEVEL;
+
+/// Longest time between two backups that can be expected.
+const BACKUP_PERIOD_MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+
+#[tonic::async_trait]
+impl pb::checks_server::Checks for Service {
+    async fn status(&self, _: Request<pb::CheckStatusRequest>) -> Answer<pb::CheckStatus> {
+        self.leader.require_leadership()?;
+        self.read_state(None, |_| Ok(())).await?;
+        Ok(Response::new(self.check_status()?))
+    }
+
+    async fn compare_all(&self, request: Request<pb::CompareAllRequest>) -> Answer<pb::StateComparison> {
+        self.require_leader_at_level(CHECKS_LEVEL).await?;
+        // Each step of a round adds to the log, so a new ticket is higher than that of any round that has begun.
+        let new = self.node.read_index().await?.raw().saturating_add(1);
+        let ticket =
+            Some(request.into_inner().ticket).filter(|ticket| *ticket > 0).map_or(new, |old| old.min(new));
+        Ok(Response::new(self.leader.duties().rounds.ask_for_round(ticket)))
+    }
+
+    async fn set_deletions(&self, request: Request<pb::SetDeletionsRequest>) -> Answer<pb::RevReply> {
+        self.require_leader_at_level(CHECKS_LEVEL).await?;
+        if !request.into_inner().allowed {
+            note_change("stop deletions");
+            let rev = self.propose(None, 0, Command::StopDeletions { faults: Vec::new() }).await?.rev;
+            tracing::warn!("an operator stopped all deletions");
+            return Ok(Response::new(pb::RevReply { rev }));
+        }
+        self.read_state(None, |_| Ok(())).await?;
+        if let Some(odd) = self.check_status()?.odd_masters.first() {
+            let name = MasterId::from_raw(*odd).name();
+            return Err(Error::bad_argument(format!(
+                "{name} differs from the other masters, and could become their leader: first replace it, beginning \
+                 with `gfs master remove {name}`"
+            ))
+            .into());
+        }
+        let rev = self.propose(None, 0, Command::ResumeDeletions {}).await?.rev;
+        tracing::info!("an operator let deletions go on");
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn set_backup_period(&self, request: Request<pb::SetBackupPeriodRequest>) -> Answer<pb::RevReply> {
+        let period_ms = request.into_inner().period_ms;
+        if Duration::from_millis(period_ms) > BACKUP_PERIOD_MAX {
+            return Err(Error::bad_argument(
+                "the time between backups can be ten years at most; 0s expects none",
+            )
+            .into());
+        }
+        self.leader.require_leadership()?;
+        let rev = self.propose(None, 0, Command::SetBackupPeriod { period_ms }).await?.rev;
+        tracing::info!(period_ms, "an operator set how often a backup is expected");
+        Ok(Response::new(pb::RevReply { rev }))
+    }
+
+    async fn note_backup(&self, _: Request<pb::NoteBackupRequest>) -> Answer<pb::RevReply> {
+        self.leader.require_leadership()?;
+        Ok(Response::new(pb::RevReply { rev: self.propose(None, 0, Command::NoteBackup {}).await?.rev }))
+    }
+
+    async fn examine(&self, request: Request<pb::ExamineRequest>) -> Answer<pb::ExamineReply> {
+        let question = request.into_inner();
+        self.check_cluster(&question.cluster)?;
+        let _permit = self.acquire_call_permit()?;
+        Ok(Response::new(self.node.answer_examination(question).await?))
+    }
+}
+
+impl Service {
+    /// The alarm and the dates of comparisons and backups, from four rows of this master's state. Only the leader knows
+    /// `compared_equal_ms`.
+    pub(crate) fn check_status(&self) -> Result<pb::CheckStatus> {
+        let view = self.node.view();
+        let mut status = pb::CheckStatus::default();
+        status.is_on = read::cluster_level(&view)? >= CHECKS_LEVEL;
+        if let Some(alarm) = checks::alarm(&view)? {
+            let members: BTreeSet<MasterId> = self.node.membership().iter().map(|member| member.id).collect();
+            status.deletions_stopped_ms = Some(alarm.since.raw());
+            status.odd_masters = alarm.odd_masters(&members).iter().map(|master| master.raw()).collect();
+            status.faults = alarm.faults.into_iter().map(|fault| fault.text).collect();
+        }
+        status.compared_equal_ms = self.leader.duties().rounds.equal_at().map(UnixMs::raw);
+        status.round_ended_ms = checks::round(&view)?.last_ended_at.map(UnixMs::raw);
+        let backups = checks::backups(&view)?;
+        status.last_backup_ms = backups.last_at.map(UnixMs::raw);
+        status.backup_due_ms = backups.due_at().map(UnixMs::raw);
+        view.check().map(|()| status)
+    }
+}
