@@ -7,7 +7,7 @@ RUN = $(CARGO) run --locked --release --quiet --bin
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
-.PHONY: help setup build python demo install package check-package test releases doors posix verify fix jepsen proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup build python demo install package check-package test releases doors page posix verify fix jepsen proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
 
 help:
 	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
@@ -23,6 +23,7 @@ help:
 	@echo "make verify   formatting and lints, changes nothing"
 	@echo "make fix      formats, and applies what the lints can correct"
 	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python and iproute2 (DOORS=name for one)"
+	@echo "make page     clicks through the web page in Chromium, and takes screenshots; needs Chromium and npm (PARTS=name for one)"
 	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
 	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
 	@echo "make faults   triggers every fail point under load; wrong clocks and slow disks (40 minutes)"
@@ -84,6 +85,11 @@ releases: setup
 DOORS ?=
 doors: build
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/doors/run $(DOORS)
+
+# tests/page/run describes the parts. The screenshots go to target/page.
+page: setup
+	$(BUILD) --bin gfs --example page_fixtures
+	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/page/run $(PARTS)
 
 # The programs come from crates.io, and are kept in target/judges.
 posix: build

@@ -9,6 +9,7 @@ mod exit;
 mod files;
 #[cfg(test)]
 mod fuzz;
+mod listeners;
 mod output;
 mod process;
 mod values;

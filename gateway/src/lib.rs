@@ -35,6 +35,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::access_keys as keys;
 pub use crate::config::{CertificateSource, Config};
+pub use crate::http::https::tls_from_files;
+pub use crate::mapping::object_paths::is_bucket_name;
 
 use crate::auth::access_check::KeyCache;
 use crate::auth::request_context::Gateway;

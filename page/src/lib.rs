@@ -1,1 +1,22 @@
 //! The web page that shows and manages a cluster.
+//!
+//! The server renders all HTML, with templates that escape every value. One script swaps the content, and sends forms
+//! and files. Masters of an open cluster show `cluster` through [`answer_for_master`]. `gfs page` runs [`Page`], which adds
+//! `screens` and `actions`. It changes the cluster only by handing a command line to its [`Shell`].
+
+mod actions;
+mod address;
+mod cluster;
+mod context;
+mod front_page;
+mod look;
+mod responses;
+mod screens;
+mod server;
+mod shell;
+mod viewer;
+
+pub use crate::front_page::{answer_for_master, show_cluster};
+pub use crate::server::{Config, Page};
+pub use crate::shell::{CommandLine, Content, Expected, Failure, ListedKey, Outcome, Shell};
+pub use crate::viewer::Viewer;

@@ -8,6 +8,7 @@ pub mod error;
 pub mod fault;
 pub mod files;
 pub mod frame;
+pub mod front_page;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod id;

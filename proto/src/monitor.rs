@@ -23,6 +23,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tower::Service;
 
+use crate::front_page::{self, FrontPage};
 use crate::method::Method;
 use crate::time::Clock;
 
@@ -92,6 +93,10 @@ pub trait Monitored: Send + Sync + 'static {
     fn check_ready(&self) -> BoxFuture<'_, Result<(), String>>;
     /// Called after each gRPC call. [`crate::Error::is_fault`] says what a fault is.
     fn count_call(&self, _method: Method, _is_fault: bool) {}
+    /// What the server shows a browser, if anything.
+    fn front_page(&self) -> Option<FrontPage> {
+        None
+    }
 }
 
 /// Adds the pages to the gRPC services of a server, and records the time of each call.
@@ -119,8 +124,11 @@ pub fn with_monitoring_pages(
             }
         }
     };
-    let router = services
-        .into_axum_router()
+    let shown = server.clone();
+    let front_page = get(move |request| front_page::answer(shown.front_page(), request));
+    let router = front_page::PATHS
+        .into_iter()
+        .fold(services.into_axum_router(), |router, path| router.route(path, front_page.clone()))
         .route("/metrics", get(metrics))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready));

@@ -38,13 +38,13 @@ pub fn shell_quote(path: &str) -> String {
 /// Formats a size: `1.5 GiB`.
 pub fn show_bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
+    for unit in ["B", "KiB", "MiB", "GiB", "TiB"] {
         if value < 1024.0 {
             return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
         }
         value /= 1024.0;
     }
-    format!("{value:.1} TiB")
+    format!("{value:.1} PiB")
 }
 
 /// A time in the largest unit of which it has at least two, rounded down: `90 s`, `14 min`, `5 h`, `3 days`.

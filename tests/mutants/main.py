@@ -76,7 +76,7 @@ def lines_to_change(files: list[str], base: str) -> dict[str, set[int] | None]:
             hunks = re.findall(r"^@@ \S+ \+(\d+),?(\d*)", git("diff", "-U0", base, "--", file), re.MULTILINE)
             lines[file] = {int(first) - 1 + at for first, count in hunks for at in range(int(count or 1))}
     product = re.compile(
-        r"(proto|master|chunkserver|client|gateway|mount|cli)/src/(?!.*\b(tests|fake|fuzz)\b).*\.rs"
+        r"(proto|master|chunkserver|client|gateway|mount|page|cli)/src/(?!.*\b(tests|fake|fuzz)\b).*\.rs"
     )
     return {file: wanted for file, wanted in lines.items() if product.fullmatch(file)}
 

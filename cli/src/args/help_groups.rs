@@ -19,7 +19,7 @@ pub(super) const GROUPS: [Group; 5] = [
     },
     Group {
         heading: "Cluster",
-        commands: &["cluster", "top", "notify", "df", "fsck", "chunks", "slow", "stats", "backup", "backup-key", "restore"],
+        commands: &["cluster", "page", "top", "notify", "df", "fsck", "chunks", "slow", "stats", "backup", "backup-key", "restore"],
     },
     Group {
         heading: "Access",

@@ -49,6 +49,7 @@ pub(crate) use serve::gateway::Gateway;
 pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, WatchChunkserver};
 pub(crate) use serve::mount::Mount;
 pub(crate) use trails::{Slow, Stats};
+pub(crate) use serve::page::Page;
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
 pub(crate) use watch::{Notify, Top};
@@ -140,6 +141,8 @@ pub(crate) enum Command {
     Key(Key),
     /// Mount the cluster as a file system
     Mount(Mount),
+    /// See and manage the cluster in a browser
+    Page(Page),
     /// List a directory
     Ls(Ls),
     /// Make directories

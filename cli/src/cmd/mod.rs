@@ -1,7 +1,7 @@
 //! The commands, in a folder for each topic. A new command gets its flags in `args/`, a file here, and a line in
 //! [`run`].
 //!
-//! May use: `args`, `config`, `connection`, `exit`, `files`, `output`, `process`, `values`.
+//! May use: `args`, `config`, `connection`, `exit`, `files`, `listeners`, `output`, `process`, `values`.
 
 mod access;
 mod attributes;
@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 mod completions_and_man;
 mod listing;
 mod namespace;
+mod page;
 pub(crate) mod serve;
 mod trails;
 mod transfer;
@@ -42,6 +43,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Key(args) => s3_keys::run(&top, args).await,
         Command::Ls(args) => run_allowing_stale_reads(&top, &args.settings, ls::run, &args).await,
         Command::Mount(args) => mount::run(&top, args).await,
+        Command::Page(args) => run_connected(&top, &args.settings, page::run, &args).await,
         Command::Mkdir(args) => run_connected(&top, &args.settings, mkdir::run, &args).await,
         Command::Put(args) => {
             Session::connect_with_durability(&top, &args.settings, args.durability)

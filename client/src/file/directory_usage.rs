@@ -2,6 +2,7 @@
 //! each file for its length.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::ready;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -39,6 +40,9 @@ pub struct Usage {
     pub trash_entries: u64,
     /// The bytes of these entries.
     pub trash_bytes: u64,
+    /// How long an entry that is deleted in this directory stays in the trash, unless it has a time of its own. `None`
+    /// for a file, and from masters of an older release.
+    pub trash: Option<Duration>,
 }
 
 /// How many files are asked for their lengths at the same time.
@@ -109,6 +113,7 @@ impl Core {
             bytes_left: reply.bytes_left,
             trash_entries: reply.trash_entries,
             trash_bytes: reply.trash_bytes,
+            trash: reply.trash_ms.map(Duration::from_millis),
         })
     }
 }

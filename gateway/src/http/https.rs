@@ -4,6 +4,7 @@ mod cluster_certificate;
 mod pem_files;
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -214,6 +215,16 @@ impl Https {
         };
         tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
     }
+}
+
+/// TLS for another server of the program, with a certificate in files. The future reads them again when they change.
+pub async fn tls_from_files(
+    chain: &Path,
+    key: &Path,
+) -> Result<(TlsAcceptor, impl Future<Output = ()> + use<>), Cause> {
+    let (files, first) = CertificateFiles::load(chain, key).await?;
+    let (https, refresher) = Https::with_certificate(Supplier::Files(files), first)?;
+    Ok((https.acceptor, refresher.run()))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ impl BucketRoot {
     }
 }
 
-pub(crate) fn is_bucket_name(name: &str) -> bool {
+pub fn is_bucket_name(name: &str) -> bool {
     check_bucket_name(name)
 }
 

@@ -6,6 +6,7 @@ mod admin;
 mod audit;
 mod clients;
 mod connections;
+mod front_page;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod members;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_proto::access::table::{Allowed, Method};
+use gfs_proto::front_page::FrontPage;
 use gfs_proto::monitor::{Monitored, gauge_value};
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb;
@@ -50,6 +51,10 @@ impl Monitored for Service {
             }
         }
         .boxed()
+    }
+
+    fn front_page(&self) -> Option<FrontPage> {
+        Some(self.offer_to_browser())
     }
 
     fn check_ready(&self) -> BoxFuture<'_, Result<(), String>> {

@@ -178,7 +178,8 @@ impl Service<Request<Body>> for CheckedRoutes {
 }
 
 impl Front {
-    /// Only `/metrics` needs a check: the other paths are health pages, or don't exist.
+    /// Only `/metrics` needs a check: the other paths are health pages, or don't exist. A master
+    /// offers its [front page](crate::front_page) only while the cluster is open.
     async fn check_and_answer_page(&self, request: Request<Body>) -> Response<Body> {
         if request.uri().path() == "/metrics" && !may_read_metrics(self.server.gate(), &request) {
             let text = "this cluster is closed: send the token of a monitor over HTTPS (`gfs user add NAME --monitor`)\n";

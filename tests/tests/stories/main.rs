@@ -34,6 +34,7 @@ mod monitoring;
 mod mount;
 mod mount_life;
 mod mount_names;
+mod page;
 mod passes;
 mod permissions;
 mod reboots;

@@ -30,13 +30,14 @@ const PURE: [(&str, &[&str]); 3] = [
     ),
 ];
 /// For each crate, the higher crates that it must not use.
-const LAYERS: [(&str, &[&str]); 6] = [
+const LAYERS: [(&str, &[&str]); 7] = [
     ("proto", &["gfs_master::", "gfs_chunkserver::", "gfs_client::"]),
     ("client", &["gfs_master::", "gfs_chunkserver::"]),
-    ("master", &["gfs_chunkserver::", "gfs_client::"]),
+    ("master", &["gfs_chunkserver::", "gfs_client::", "gfs_page::"]),
     ("chunkserver", &["gfs_master::", "gfs_client::"]),
     ("gateway", &["gfs_master::", "gfs_chunkserver::", "gfs_mount::"]),
     ("mount", &["gfs_master::", "gfs_chunkserver::", "gfs_gateway::"]),
+    ("page", &["gfs_master::", "gfs_chunkserver::", "gfs_gateway::", "gfs_mount::"]),
 ];
 
 pub(crate) fn workspace() -> PathBuf {
@@ -68,7 +69,7 @@ fn sources(folder: &str) -> Vec<(String, String)> {
 }
 
 fn all_sources() -> Vec<(String, String)> {
-    let servers = ["proto", "client", "chunkserver", "master", "gateway", "mount"];
+    let servers = ["proto", "client", "chunkserver", "master", "gateway", "mount", "page"];
     let crates = servers.into_iter().chain(["cli", "tests", "bench", "jepsen", "fuzz"]);
     crates.flat_map(sources).collect()
 }
@@ -134,6 +135,30 @@ fn crates_use_only_lower_crates() {
         });
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
+}
+
+#[test]
+fn page_escapes_every_value_and_changes_nothing_itself() {
+    let unescaped = ["PreEscaped", "buffer.push", "innerHTML", "outerHTML", "insertAdjacentHTML"];
+    let changes = [
+        "fs.remove",
+        "fs.rename",
+        "fs.create",
+        "fs.make",
+        "fs.upload",
+        "fs.write",
+        "fs.change",
+        "fs.restore",
+    ];
+    let of_admins = ["drain_server(", "maintain_server(", ".add_user(", ".replace_user(", ".remove_user("];
+    let page = [sources("page"), files("page/assets", "js")].concat();
+    assert!(page.len() > 20, "only {} files found", page.len());
+    let wrong = complaints(&page, |_, text| {
+        let code: String = code(text).split_whitespace().collect();
+        let mut banned = unescaped.iter().chain(&changes).chain(&of_admins);
+        banned.find(|word| code.contains(**word)).map(|word| format!("uses {word}"))
+    });
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]

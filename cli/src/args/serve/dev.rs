@@ -11,6 +11,7 @@ If you start it again with the same --dir, the cluster has the same data, ports 
 With one or two chunkservers, a new cluster stores one or two replicas of each file.
 DIR/cluster.json lists the masters and all processes; it is written when all of them are up.
 DIR/logs/ holds one log per process. DIR/s3.json holds the key for S3.
+The link to the page works once; `gfs page` makes another one.
 
 Example:
   gfs dev --dir ./gfs-dev --chunkservers 5 &
@@ -40,13 +41,16 @@ pub(crate) struct Dev {
     /// Port of the S3 gateway; 0 for none [default: the first free one from 9000 on]
     #[arg(long, value_name = "PORT")]
     pub(crate) s3: Option<u16>,
+    /// Port of the web page; 0 for none [default: a free one]
+    #[arg(long, value_name = "PORT")]
+    pub(crate) page: Option<u16>,
     /// Make a new cluster a closed one; DIR/token is the token of an administrator
     #[arg(long)]
     pub(crate) closed: bool,
     /// Restart a server that dies
     #[arg(long)]
     pub(crate) restart: bool,
-    /// Print the contents of cluster.json when all servers are up
+    /// Print the contents of cluster.json, and the link to the page, when all servers are up
     #[arg(long)]
     pub(crate) json: bool,
 }

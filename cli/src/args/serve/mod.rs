@@ -6,3 +6,4 @@ pub(crate) mod dev;
 pub(crate) mod gateway;
 pub(crate) mod master_and_chunkserver;
 pub(crate) mod mount;
+pub(crate) mod page;

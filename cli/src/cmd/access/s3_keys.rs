@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
 use futures::TryStreamExt;
-use gfs_client::fs::Error;
+use gfs_client::fs::{Error, Gfs};
 use gfs_gateway::keys::{self, Grant, Key};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
@@ -23,19 +23,21 @@ pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     }
 }
 
-async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
+pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<Key> {
     let grant = |write| move |path: &String| Grant { path: normalize_path(path), write };
     let grants = args.read.iter().map(grant(false)).chain(args.write.iter().map(grant(true)));
     let mut grants: Vec<Grant> = grants.collect();
     if grants.is_empty() {
         grants.push(Grant { path: "/".to_owned(), write: true });
     }
-    let key = match &args.user {
-        Some(name) => {
-            keys::create_for_user(&session.fs, grants, name.trim()).await.map_err(explain_missing_user)?
-        }
-        None => keys::create(&session.fs, grants).await?,
-    };
+    match &args.user {
+        Some(name) => keys::create_for_user(fs, grants, name.trim()).await.map_err(explain_missing_user),
+        None => Ok(keys::create(fs, grants).await?),
+    }
+}
+
+async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
+    let key = create_key(&session.fs, args).await?;
     let mut value = as_json(&key);
     value["secret"] = key.secret.clone().into();
     session.print(&value, || {
@@ -62,9 +64,13 @@ async fn list(session: &Session, _: &KeyList) -> Result<()> {
     Ok(())
 }
 
+pub(crate) async fn remove_key(fs: &Gfs, id: &str) -> Result<()> {
+    keys::remove(fs, id).await.map_err(|error| explain_missing_key(id, error))
+}
+
 async fn remove(session: &Session, args: &KeyRemove) -> Result<()> {
     for id in &args.keys {
-        keys::remove(&session.fs, id).await.map_err(|error| explain_missing_key(id, error))?;
+        remove_key(&session.fs, id).await?;
         session.print(&json!({"key": id, "removed": true}), String::new)?;
     }
     Ok(())

@@ -3,7 +3,7 @@
 use std::ffi::CString;
 
 use anyhow::Result;
-use gfs_client::fs::{Gfs, User, UserKind};
+use gfs_client::fs::{Gfs, Token, User, UserKind};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
@@ -19,16 +19,21 @@ pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
     }
 }
 
-/// Prints only the token on stdout, so that it can go to a file.
-async fn add(session: &Session, args: &UserAdd) -> Result<()> {
-    let old = if args.replace { find(&session.fs, &args.name).await? } else { None };
+pub(crate) async fn add_user(fs: &Gfs, args: &UserAdd) -> Result<(User, Token)> {
+    let old = if args.replace { find(fs, &args.name).await? } else { None };
     let user = describe_user(args, old)?;
-    let admin = session.fs.admin();
+    let admin = fs.admin();
     let added = if args.replace { admin.replace_user(&user).await } else { admin.add_user(&user).await };
     let token = added.map_err(|error| match failed_with!(error, AlreadyExists) {
         true => exit::with_advice(error, "--replace gives this user a new token, and ends the old one"),
         false => error.into(),
     })?;
+    Ok((user, token))
+}
+
+/// Prints only the token on stdout, so that it can go to a file.
+async fn add(session: &Session, args: &UserAdd) -> Result<()> {
+    let (user, token) = add_user(&session.fs, args).await?;
     let mut value = as_json(&user);
     value["token"] = json!(token.to_text());
     if !session.json {
@@ -115,18 +120,20 @@ async fn list(session: &Session, _: &Plain) -> Result<()> {
     })
 }
 
-async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
+pub(crate) async fn remove_user(fs: &Gfs, args: &UserRemove) -> Result<()> {
     // Remove the user's S3 keys, so that a later user with this name doesn't inherit them. Do that before removing
     // the user, who may be the caller. Callers that are not administrators fail at `find`, before any change.
-    if find(&session.fs, &args.name).await?.is_some() {
-        gfs_gateway::keys::remove_of_user(&session.fs, &args.name).await?;
+    if find(fs, &args.name).await?.is_some() {
+        gfs_gateway::keys::remove_of_user(fs, &args.name).await?;
     }
-    session.fs.admin().remove_user(&args.name).await.map_err(|error| {
-        match failed_with!(error, NotFound) {
-            true => exit::with_advice(error, "`gfs user list` shows the users"),
-            false => error.into(),
-        }
-    })?;
+    fs.admin().remove_user(&args.name).await.map_err(|error| match failed_with!(error, NotFound) {
+        true => exit::with_advice(error, "`gfs user list` shows the users"),
+        false => error.into(),
+    })
+}
+
+async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
+    remove_user(&session.fs, args).await?;
     session.print(&json!({"user": args.name, "removed": true}), || {
         format!("{} is removed, and its token and S3 keys have ended; its files stay", args.name)
     })

@@ -1,7 +1,7 @@
 //! `gfs set`: replication, time in the trash, and the limits of a directory.
 
-use anyhow::Result;
-use gfs_client::fs::{At, Attributes, Changes, Usage};
+use anyhow::{Result, bail};
+use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage};
 use gfs_proto::text::{escape_controls, show_bytes};
 use serde_json::{Value, json};
 
@@ -36,14 +36,29 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
         }
         change(session, At::from(path), args.recursive, |entry| {
-            let changes = args.changes.iter().fold(Changes::new(), |changes, setting| {
-                add_setting(changes, *setting, entry, entry.id == top.id)
-            });
-            (!changes.is_empty()).then(|| changes.into())
+            changes_of(args, entry, entry.id == top.id).map(Into::into)
         })
         .await
     })
     .await
+}
+
+/// Changes the settings of the entry with this id.
+pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> {
+    let entry = fs.attributes(&args.path).await?;
+    if entry.id != id {
+        bail!("{} was replaced meanwhile", args.path);
+    }
+    if let Some(changes) = changes_of(args, &entry, true) {
+        fs.change(&entry, changes).await.map_err(|error| error.named(&args.path))?;
+    }
+    Ok(())
+}
+
+/// What has to change at an entry, if anything.
+fn changes_of(args: &Set, entry: &Attributes, is_top: bool) -> Option<Changes> {
+    let add = |changes, setting: &Setting| add_setting(changes, *setting, entry, is_top);
+    Some(args.changes.iter().fold(Changes::new(), add)).filter(|changes| !changes.is_empty())
 }
 
 /// Adds a setting to the changes of an entry, unless the entry has that value already. With `-R`, entries

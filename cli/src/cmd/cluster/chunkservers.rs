@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use gfs_client::fs::Error;
+use gfs_client::fs::{Error, Gfs};
 use gfs_client::{AffectedFile, Drain, ListedServer, StopCheck};
 use gfs_proto::id::ServerId;
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
@@ -106,10 +106,19 @@ fn as_text(server: &ListedServer, widths: ColumnWidths) -> String {
     )
 }
 
+/// Returns how long the maintenance lasts.
+pub(crate) async fn begin_or_end_maintenance(fs: &Gfs, args: &ServerMaintenance) -> Result<Duration> {
+    let time = if args.end { Duration::ZERO } else { args.time };
+    fs.admin()
+        .maintain_server(ServerId::from_raw(args.server), time)
+        .await
+        .map_err(explain_unknown_server)?;
+    Ok(time)
+}
+
 async fn set_maintenance(session: &Session, args: &ServerMaintenance) -> Result<()> {
     let server = ServerId::from_raw(args.server);
-    let time = if args.end { Duration::ZERO } else { args.time };
-    session.fs.admin().maintain_server(server, time).await.map_err(explain_unknown_server)?;
+    let time = begin_or_end_maintenance(&session.fs, args).await?;
     let maintenance_ms = (!time.is_zero()).then(|| u64::try_from(time.as_millis()).ok()).flatten();
     session.print(&json!({"server": args.server, "maintenance_ms": maintenance_ms}), || {
         match time.is_zero() {
@@ -130,9 +139,16 @@ pub(crate) fn show_drain(drain: Drain, awaited: Option<&str>) -> String {
     }
 }
 
+pub(crate) async fn begin_or_cancel_drain(fs: &Gfs, args: &ServerDrain) -> Result<()> {
+    fs.admin()
+        .drain_server(ServerId::from_raw(args.server), args.cancel)
+        .await
+        .map_err(explain_unknown_server)
+}
+
 async fn drain(session: &Session, args: &ServerDrain) -> Result<()> {
     let server = ServerId::from_raw(args.server);
-    session.fs.admin().drain_server(server, args.cancel).await.map_err(explain_unknown_server)?;
+    begin_or_cancel_drain(&session.fs, args).await?;
     if args.cancel {
         return session.print(&json!({"server": args.server, "draining": false}), || {
             format!("{server} gets new replicas again")

@@ -14,12 +14,12 @@ use crate::args::{
     MasterTransferLeader, TopSettings,
 };
 use crate::cmd::cluster::column_widths::ColumnWidths;
-use crate::cmd::serve::master_and_chunkserver;
 use crate::config;
 use crate::connection::master_certificate;
 use crate::connection::quorum_advice;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::listeners::listen_as_server;
 use crate::output::{print_json, print_line};
 use crate::values::date::show_date_from_ms;
 use crate::values::local_path;
@@ -44,8 +44,7 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
     let (config, listen) = config::master_settings(top, flags)?;
     let (data, is_closed) = (config.data.clone(), config.access.closed);
     let environment = Environment::real();
-    let listener =
-        master_and_chunkserver::bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
+    let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     let cluster = gfs_master::create(config, environment, listener).await?;
     if json || top.json {
         return print_json(&json!({"cluster": cluster.to_string()}));

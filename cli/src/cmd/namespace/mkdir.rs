@@ -1,6 +1,7 @@
 //! `gfs mkdir`
 
 use anyhow::Result;
+use gfs_client::fs::Attributes;
 use serde_json::json;
 
 use crate::args::Mkdir;
@@ -17,11 +18,15 @@ pub(crate) async fn run(session: &Session, args: &Mkdir) -> Result<()> {
         literal_paths(&args.paths),
         REQUESTS_AT_A_TIME,
         leader_probe(fs),
-        async |path| match args.parents {
-            true => Ok(modes.create_directory_and_parents(path).await?),
-            false => Ok(modes.create_directory(path).await?),
-        },
+        async |path| make(&modes, args, path).await,
         |path, entry| session.print(&json!({"path": path, "id": entry.id.raw()}), String::new),
     )
     .await
+}
+
+pub(crate) async fn make(modes: &NewModes, args: &Mkdir, path: &str) -> Result<Attributes> {
+    match args.parents {
+        true => Ok(modes.create_directory_and_parents(path).await?),
+        false => Ok(modes.create_directory(path).await?),
+    }
 }

@@ -1,7 +1,7 @@
 //! `gfs rm`
 
 use anyhow::Result;
-
+use gfs_client::fs::{Gfs, Remove};
 use serde_json::json;
 
 use crate::args::Rm;
@@ -17,12 +17,11 @@ pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
     if args.force {
         paths.retain(|path| !path.as_ref().is_err_and(|error| exit::code_of(error) == exit::NOT_FOUND));
     }
-    let remove = |path: &str| if args.recursive { fs.remove(path).recursive() } else { fs.remove(path) };
     for_each_path_concurrently(
         paths,
         REQUESTS_AT_A_TIME,
         leader_probe(fs),
-        async |path| match remove(path).await {
+        async |path| match removal(fs, args, path).await {
             Ok(()) => Ok(true),
             Err(error) if failed_with!(error, NotFound) && args.force => Ok(false),
             Err(error) => Err(error.into()),
@@ -30,4 +29,8 @@ pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
         |path, removed| session.print(&json!({"path": path, "removed": removed}), String::new),
     )
     .await
+}
+
+pub(crate) fn removal(fs: &Gfs, args: &Rm, path: &str) -> Remove {
+    if args.recursive { fs.remove(path).recursive() } else { fs.remove(path) }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use futures::TryStreamExt;
-use gfs_client::fs::{At, Cause, Error, File, Kind, Trashed};
+use gfs_client::fs::{At, Cause, EntryId, Error, File, Gfs, Kind, Trashed};
 use gfs_proto::text::{escape_controls, shell_quote};
 use serde_json::{Value, json};
 
@@ -30,8 +30,7 @@ pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
         None => return Err(not_in_trash_error(session, path, args.id).await?),
     };
     let id = trashed.entry.id;
-    let restored = session.fs.restore(target).id(id).await;
-    restored.map_err(|error| explain_restore_error(path, target, error))?;
+    restore(&session.fs, path, target, id).await?;
     session.print(&json!({"path": path, "target": target, "id": id.raw()}), String::new)?;
     // If the restored directory is empty, its files may have been deleted one by one before it: restore them too.
     if args.id.is_none()
@@ -41,6 +40,11 @@ pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
         undelete_below(session, path, target).await?;
     }
     Ok(())
+}
+
+/// Restores the entry that was deleted at `path`. It never replaces anything.
+pub(crate) async fn restore(fs: &Gfs, path: &str, target: &str, id: EntryId) -> Result<()> {
+    fs.restore(target).id(id).await.map_err(|error| explain_restore_error(path, target, error))
 }
 
 /// Restores entries that were deleted one by one below a directory, as S3 clients do. Creates missing directories and

@@ -6,12 +6,12 @@ use std::path::Path;
 
 use anyhow::Result;
 use gfs_proto::Environment;
-use gfs_proto::net::Listener;
 use gfs_proto::text::shell_quote;
 use rustix::fs::Access;
 use tokio_util::sync::CancellationToken;
 
 use crate::exit::usage_error;
+use crate::listeners::listen_as_server;
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::process::telemetry::publish_metrics;
@@ -24,8 +24,9 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
     create_data_directory(&config.data)?;
     check_directory_access(&config.data)?;
     let environment = Environment::real();
-    let listener = bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
+    let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
+    gfs_proto::front_page::set_renderer(gfs_page::answer_for_master);
     gfs_master::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
     Ok(())
@@ -39,7 +40,7 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
     config.watcher = vec![program.into(), "watch-chunkserver".into(), "--".into()];
     config.watcher.extend(config.data.iter().map(Into::into));
     let environment = Environment::real();
-    let listener = bind_listener(&environment, &listen, config.advertise.as_deref()).await?;
+    let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
     gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
@@ -88,31 +89,6 @@ fn check_directory_access(directory: &Path) -> Result<()> {
         "the user {user}, who runs this server, can't write in {path}, which belongs to {owner}: `chown -R {user} {}` changes that",
         shell_quote(&path)
     )))
-}
-
-pub(crate) async fn bind_listener(
-    environment: &Environment,
-    listen: &str,
-    advertise: Option<&str>,
-) -> Result<Box<dyn Listener>> {
-    let listener = environment.net.listen(listen).await.map_err(|error| {
-        let why = if error.kind() == ErrorKind::AddrInUse {
-            ": this server runs already, or another program uses the port"
-        } else if error.kind() == ErrorKind::AddrNotAvailable {
-            ": this machine does not have the address; if other servers reach this machine at that address, \
-             pass it as --advertise"
-        } else {
-            ""
-        };
-        anyhow::Error::from(error).context(format!("can't listen on {listen}{why}"))
-    })?;
-    let bound = listener.local_address()?;
-    if advertise.is_none() {
-        // A name, too, can stand for the wildcard.
-        crate::values::address::require_advertise_if_wildcard(listen, &bound.to_string())?;
-    }
-    tracing::info!(address = %bound, version = args::version(), "listening");
-    Ok(listener)
 }
 
 pub(crate) fn stop_on_signal() -> Result<CancellationToken> {

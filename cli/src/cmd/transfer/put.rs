@@ -22,6 +22,7 @@ use gfs_proto::text::escape_controls;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::store::store_stream;
 use crate::args::Put;
 use crate::cmd::transfer::jobs_and_progress::{
     FileSearch, Progress, SearchResult, SearchSender, TransferReport, print_report, stop_on_signal,

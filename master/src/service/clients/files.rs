@@ -21,7 +21,7 @@ use crate::state::lookup::read::NameFilter;
 use crate::state::lookup::{path_permissions, path_walk, read};
 use crate::state::metadata::{extended_attributes, quota};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
-use crate::state::{Address, Applied, Command, Condition, Entry, replication_and_quota_left};
+use crate::state::{Address, Applied, Command, Condition, Entry, replication_and_quota_left, trash_ms_in};
 
 #[tonic::async_trait]
 impl pb::files_server::Files for Service {
@@ -245,11 +245,13 @@ impl pb::files_server::Files for Service {
                 false => (entry.replication, None),
             };
             let trash = quota::trash_sums(view, entry.id)?;
-            Ok((entry, sums, trash, is_complete, allowance))
+            let trash_ms = entry.is_directory().then(|| trash_ms_in(view, entry.id)).transpose()?;
+            Ok((entry, sums, trash, trash_ms, is_complete, allowance))
         };
-        let ((entry, sums, trash, complete, allowance), rev) =
+        let ((entry, sums, trash, trash_ms, complete, allowance), rev) =
             self.read_state(request.freshness, usage).await?;
         Ok(Response::new(pb::UsageReply {
+            trash_ms,
             files: sums.files,
             directories: sums.directories,
             bytes: sums.bytes,

@@ -4,6 +4,7 @@
 
 mod child_processes;
 mod credentials;
+mod page;
 mod plan;
 mod preflight;
 mod s3;
@@ -86,9 +87,10 @@ pub(crate) async fn run(flags: args::Dev) -> Result<()> {
 async fn supervise(flags: &args::Dev, plan: &ClusterPlan, children: &mut ServerProcesses) -> Result<()> {
     wait_until_up(flags, plan, children).await?;
     let s3 = s3::start_gateway(flags, &plan.master_addresses(), children).await;
+    let page = page::start_page(flags, &plan.master_addresses()).await;
     write_cluster_file(&flags.dir, plan, children)?;
     // The cluster keeps running even if nobody reads its output any more.
-    if let Err(error) = print_instructions(flags, plan, children, s3) {
+    if let Err(error) = print_instructions(flags, plan, children, s3, page.as_ref().map(|page| &*page.link)) {
         tracing::debug!(%error, "can't print the announcement");
     }
     loop {
@@ -197,9 +199,14 @@ fn print_instructions(
     plan: &ClusterPlan,
     children: &ServerProcesses,
     s3: Option<RunningGateway>,
+    page: Option<&str>,
 ) -> Result<()> {
     if flags.json {
-        return print_json(&cluster_file(plan, children.servers_with_pids()));
+        let mut value = serde_json::to_value(cluster_file(plan, children.servers_with_pids()))?;
+        if let Some(link) = page {
+            value["page"] = link.into();
+        }
+        return print_json(&value);
     }
     print_line(&format!(
         "A cluster of {}, {} and {} is up in {}. To use it, run in another terminal:",
@@ -217,12 +224,16 @@ fn print_instructions(
     if plan.chunkservers == 0 {
         print_line("The cluster has no chunkserver: it can make directories, but can't store files.")?;
         print_line("To store files, stop the cluster, and start it again with --chunkservers 3.")?;
-        return Ok(());
+    } else {
+        print_line("  echo hello | gfs put - /hello")?;
+        print_line("  gfs cat /hello")?;
+        if let Some(s3) = s3 {
+            s3.print_instructions()?;
+        }
     }
-    print_line("  echo hello | gfs put - /hello")?;
-    print_line("  gfs cat /hello")?;
-    if let Some(s3) = s3 {
-        s3.print_instructions()?;
+    if let Some(link) = page {
+        print_line("To see and manage the cluster in a browser, open this link. It works once:")?;
+        print_line(&format!("  {link}"))?;
     }
     print_line("Ctrl-C stops the cluster; the same command starts it again with its data.")
 }

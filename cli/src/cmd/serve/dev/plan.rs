@@ -260,6 +260,7 @@ mod tests {
 
     fn flags(dir: &Path) -> args::Dev {
         args::Dev {
+            page: None,
             dir: dir.to_owned(),
             masters: None,
             shadows: None,

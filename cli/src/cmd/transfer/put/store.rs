@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 
 use anyhow::{Context, Result};
-use gfs_client::fs::{At, Attributes, Cause, Changes, Gfs, New, Upload};
+use gfs_client::fs::{At, Attributes, Cause, Changes, Gfs, New, Upload, Version};
 use rustix::fs::FileType;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -26,7 +26,7 @@ use crate::cmd::transfer::xattrs::{self, EntryOrigin};
 use crate::exit::{self, IfFound, Interrupted, failed_with};
 use crate::files::entry_json::fill_in_length;
 use crate::files::remote_temp_entry::{remote_temporary_path_beside, rename_over_or_discard};
-use crate::files::umask::FILE_MODE;
+use crate::files::umask::{FILE_MODE, NewModes};
 
 /// Stores one file that the search has found. An error names its local path.
 pub(super) async fn store_job(context: Arc<StoreContext>, job: StoreJob) -> Result<FileOutcome> {
@@ -62,7 +62,9 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
     let (file, holes) = open_and_find_holes(&job.local, stop).await?;
     let changes = match preserve {
         true => owner_mode_and_times(&metadata),
-        false => owner_and_mode_of_copy(context, existing.filter(|_| replace), metadata.mode()).await?,
+        false => {
+            owner_and_mode_of_copy(&context.modes, existing.filter(|_| replace), metadata.mode()).await?
+        }
     };
     let source = StoppableReader::new(HoleSkippingReader::new(file, holes.clone()), stop);
     let upload = fs.upload(&job.remote, source).changes(changes).holes(holes);
@@ -76,12 +78,12 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
 /// As for `cp`, a file that is replaced keeps its owner and mode, and a new file gets the mode of its source without the
 /// bits of the umask.
 async fn owner_and_mode_of_copy(
-    context: &StoreContext,
+    modes: &NewModes,
     replaced: Option<Attributes>,
     source: u32,
 ) -> Result<Changes> {
     let Some(replaced) = replaced.filter(|replaced| replaced.is_file() && replaced.change > 0) else {
-        return Ok(context.modes.for_file(source).await?);
+        return Ok(modes.for_file(source).await?);
     };
     let changes = Changes::new().mode(replaced.mode);
     let changes = replaced.owner.map_or(changes.clone(), |owner| changes.owner(owner));
@@ -101,11 +103,32 @@ pub(super) async fn store_stdin(context: &StoreContext, remote: &str) -> Result<
         true => context.fs.attributes(At::from(remote).itself()).await.if_found()?,
         false => None,
     };
-    let changes = owner_and_mode_of_copy(context, replaced, mode_of_stdin()).await?;
+    let changes = owner_and_mode_of_copy(&context.modes, replaced, mode_of_stdin()).await?;
     let source = StoppableReader::new(tokio::io::stdin(), &context.stop);
     let upload = context.fs.upload(remote, source).changes(changes);
     let stored = run_upload(context, upload, remote, context.force).await?;
     Ok(FileOutcome::Transferred(stored.length.unwrap_or(0)))
+}
+
+/// Stores a stream as `gfs put -` does. It replaces a file only in the version that the user has `seen`.
+pub(crate) async fn store_stream(
+    fs: &Gfs,
+    modes: &NewModes,
+    remote: &str,
+    source: impl AsyncRead + Unpin + Send,
+    seen: Option<Version>,
+) -> Result<()> {
+    let replaced = match seen {
+        Some(_) => fs.attributes(At::from(remote).itself()).await.if_found()?,
+        None => None,
+    };
+    let changes = owner_and_mode_of_copy(modes, replaced, FILE_MODE).await?;
+    let upload = fs.upload(remote, source).changes(changes).fresh();
+    match seen {
+        Some(seen) => upload.if_unchanged(seen).await?,
+        None => upload.only_new().await?,
+    };
+    Ok(())
 }
 
 /// Runs an upload with the command's options. The new file inherits no attributes from a file that it replaces:

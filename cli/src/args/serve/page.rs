@@ -1,0 +1,36 @@
+//! The arguments of `gfs page`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::args::common_flags::ClientSettings;
+
+const PAGE_HELP: &str = "\
+Prints a link, and serves the page until Ctrl-C. The link works once: the browser that opens it gets your rights. \
+Other machines need HTTPS, unless your token is that of a monitor, which can only look.
+
+Examples:
+  gfs page
+  gfs page --listen 127.0.0.1:7080                    a fixed port, for ssh -L 7080:127.0.0.1:7080
+  gfs page --listen admin.example.com:7443 --tls-cert admin.pem
+  gfs page --listen :7080 --token-file wall.token     a wall screen, with the token of a monitor";
+
+#[derive(Args, Debug)]
+#[command(after_help = PAGE_HELP)]
+pub(crate) struct Page {
+    /// HOST:PORT, or :PORT for every address of this machine [default: a free port of 127.0.0.1]
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) listen: Option<String>,
+    /// Speak HTTPS with this certificate and its chain, in PEM; it is read again when it changes
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// The key of --tls-cert, in PEM [default: the same file]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// The directory whose subdirectories are the buckets: the --root of the gateways
+    #[arg(long, value_name = "PATH", default_value = "/")]
+    pub(crate) buckets: String,
+    #[command(flatten)]
+    pub(crate) settings: ClientSettings,
+}

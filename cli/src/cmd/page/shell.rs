@@ -1,0 +1,121 @@
+//! Runs the command lines of the page. They are parsed like typed ones, and go to the same functions as their commands,
+//! which then only print.
+
+use anyhow::{Result, bail};
+use clap::Parser;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use gfs_client::fs::{self, EntryId, Gfs, Version};
+use gfs_gateway::keys::{self, Key};
+use gfs_page::{CommandLine, Content, Expected, Failure, ListedKey, Outcome, Shell};
+
+use crate::args::{self, Cli, Command};
+use crate::cmd::access::{s3_keys, user_and_invite};
+use crate::cmd::attributes::set;
+use crate::cmd::cluster::chunkservers;
+use crate::cmd::namespace::{mkdir, rm, trash};
+use crate::cmd::transfer::put;
+use crate::exit::{self, IfFound, usage_error};
+use crate::files::remote_path::utf8_remote_path;
+use crate::files::umask::NewModes;
+
+pub(super) struct Commands {
+    fs: Gfs,
+    modes: NewModes,
+}
+
+impl Commands {
+    pub(super) fn new(fs: &Gfs) -> Self {
+        Self { fs: fs.clone(), modes: NewModes::new(fs) }
+    }
+
+    async fn run_line(&self, line: &CommandLine, content: Option<Content>) -> Result<Outcome> {
+        let fs = &self.fs;
+        let (id, version): (Option<EntryId>, Option<Version>) = match line.expected {
+            Some(Expected::Id(id)) => (Some(id), None),
+            Some(Expected::Version(version)) => (None, Some(version)),
+            None => (None, None),
+        };
+        match (&parse(line)?, content) {
+            (Command::Put(args), Some(content)) if let [_, remote] = &args.paths[..] => {
+                put::store_stream(fs, &self.modes, utf8_remote_path(remote)?, content, version).await?;
+            }
+            (Command::Mkdir(args), None) if let [path] = &args.paths[..] => {
+                mkdir::make(&self.modes, args, path).await?;
+            }
+            (Command::Mv(args), None) if let [source, target] = &args.paths[..] => {
+                fs.rename(source, target).await?;
+            }
+            (Command::Rm(args), None) if let ([path], Some(id)) = (&args.paths[..], id) => {
+                rm::removal(fs, args, path).if_id(id).await?;
+            }
+            (Command::Set(args), None) if let Some(id) = id => set::change_one(fs, args, id).await?,
+            (Command::Undelete(args), None) if let Some(id) = args.id => {
+                trash::restore(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), EntryId::from_raw(id))
+                    .await?;
+            }
+            (Command::Trash(args::Trash::Empty(args)), None) if let Some(id) = args.id => {
+                fs.remove_from_trash(EntryId::from_raw(id)).await.if_found()?;
+            }
+            (Command::Key(args::Key::Create(args)), None) => {
+                let Key { id, secret, .. } = s3_keys::create_key(fs, args).await?;
+                return Ok(Outcome::Key { id, secret });
+            }
+            (Command::Key(args::Key::Remove(args)), None) if let [id] = &args.keys[..] => {
+                s3_keys::remove_key(fs, id).await?
+            }
+            (Command::User(args::User::Add(args)), None) => {
+                return Ok(Outcome::Token(user_and_invite::add_user(fs, args).await?.1.to_text()));
+            }
+            (Command::User(args::User::Remove(args)), None) => user_and_invite::remove_user(fs, args).await?,
+            (Command::Server(args::Server::Drain(args)), None) => {
+                chunkservers::begin_or_cancel_drain(fs, args).await?
+            }
+            (Command::Server(args::Server::Maintenance(args)), None) => {
+                chunkservers::begin_or_end_maintenance(fs, args).await?;
+            }
+            _ => bail!("the page can't run `{line}`"),
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+fn parse(line: &CommandLine) -> Result<Command> {
+    // The first line of clap's error says what is wrong. The others are about the shell.
+    let first_line = |error: clap::Error| {
+        usage_error(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+    };
+    Ok(Cli::try_parse_from(line.words()).map_err(first_line)?.command)
+}
+
+fn failure_of(error: &anyhow::Error) -> Failure {
+    let may_have_happened =
+        error.chain().any(|cause| cause.downcast_ref().is_some_and(fs::Error::may_have_happened));
+    Failure { text: exit::message_of(error), may_have_happened }
+}
+
+fn without_secret(key: Key) -> ListedKey {
+    let paths = |write: bool| {
+        key.grants.iter().filter(|grant| grant.write == write).map(|grant| grant.path.clone()).collect()
+    };
+    let (reads, writes) = (paths(false), paths(true));
+    ListedKey { id: key.id, reads, writes, user: key.user.map(|user| user.name), created: key.created }
+}
+
+impl Shell for Commands {
+    fn run(&self, command: CommandLine, content: Option<Content>) -> BoxFuture<'_, Result<Outcome, Failure>> {
+        async move { self.run_line(&command, content).await.map_err(|error| failure_of(&error)) }.boxed()
+    }
+
+    fn keys(&self, skipped: usize, count: usize) -> BoxFuture<'_, Result<Vec<ListedKey>, Failure>> {
+        let keys = keys::list(&self.fs).map_ok(without_secret).enumerate();
+        let page = keys.filter_map(move |(index, key)| {
+            std::future::ready((index >= skipped || key.is_err()).then_some(key))
+        });
+        page.take(count).err_into().try_collect().boxed()
+    }
+
+    fn is_bucket_name(&self, name: &str) -> bool {
+        gfs_gateway::is_bucket_name(name)
+    }
+}

@@ -1,0 +1,46 @@
+//! The web page of a dev cluster. It runs in the process of `gfs dev`, so that its link passes through no log file.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use gfs_page::Page;
+use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::credentials;
+use crate::args;
+use crate::cmd::page::local_config;
+
+/// How long the page's calls wait for the cluster, like those of a command.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(super) struct RunningPage {
+    /// Whoever opens it first is an administrator: it must not get into `cluster.json`, which others may read.
+    pub(super) link: String,
+    _server: AbortOnDropHandle<()>,
+}
+
+/// Starts the page, except with `--page 0`. If the start fails, the cluster runs without it.
+pub(super) async fn start_page(flags: &args::Dev, masters: &[String]) -> Option<RunningPage> {
+    if flags.page == Some(0) {
+        return None;
+    }
+    let warn = |error: &anyhow::Error| {
+        tracing::warn!("the cluster runs without a page: {}", crate::exit::message_of(error))
+    };
+    try_start_page(flags, masters).await.inspect_err(warn).ok()
+}
+
+async fn try_start_page(flags: &args::Dev, masters: &[String]) -> Result<RunningPage> {
+    let port = flags.page.unwrap_or(0);
+    let listener =
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.with_context(|| format!("port {port}"))?;
+    let fs = credentials::connect(&flags.dir, masters, PATIENCE).await?;
+    let page = Page::new(local_config(&fs, listener.local_addr()?.to_string()).await?);
+    let link = page.link();
+    Ok(RunningPage {
+        link,
+        _server: AbortOnDropHandle::new(tokio::spawn(page.serve(listener, Box::pin(std::future::pending())))),
+    })
+}

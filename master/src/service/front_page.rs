@@ -1,0 +1,39 @@
+//! What a master offers to a browser: the overview of its cluster, as long as that is open.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use gfs_proto::Result;
+use gfs_proto::access::Mode;
+use gfs_proto::front_page::{FrontPage, Viewed};
+use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
+
+use super::Service;
+
+impl Service {
+    pub(super) fn offer_to_browser(&self) -> FrontPage {
+        let own = self.node.membership().into_iter().find(|member| member.id == self.node.id());
+        // A page has no caller whose rights could be checked. So it also ends while the cluster is only prepared.
+        let is_open = self.access.gate.mode() == Mode::Open;
+        FrontPage {
+            address: own.map(|member| member.address).unwrap_or_default(),
+            cluster: is_open.then(|| Arc::new(self.clone()) as Arc<dyn Viewed>),
+        }
+    }
+}
+
+impl Viewed for Service {
+    fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview>> {
+        self.overview_for_viewers().map(Ok).boxed()
+    }
+
+    fn traffic(&self, day: bool) -> BoxFuture<'_, Result<TrafficCurve>> {
+        ready(Ok(self.traffic_curve(day))).boxed()
+    }
+
+    fn finding_changes(&self, age: Duration) -> BoxFuture<'_, Result<Vec<FindingChange>>> {
+        ready(Ok(Self::finding_changes(self, age))).boxed()
+    }
+}

@@ -1,0 +1,376 @@
+// Keeps the page current, and sends its forms and files. All HTML comes from the server; this script only adds text.
+
+const REFRESH_MS = 5000;
+// Older data is not shown as the present state.
+const AGE_MAX_MS = 10000;
+const TYPING_PAUSE_MS = 150;
+const MESSAGE_MS = 5000;
+
+const [app, dialog, tray, stale] = ["app", "dialog", "tray", "stale"].map((id) => document.getElementById(id));
+
+function element(name, className = "", ...children) {
+  const made = Object.assign(document.createElement(name), { className });
+  made.append(...children);
+  return made;
+}
+
+const parse = (html) => new DOMParser().parseFromString(html, "text/html");
+
+async function load(address) {
+  const response = await fetch(address, { signal: AbortSignal.timeout(AGE_MAX_MS) });
+  if (!response.ok) throw new Error(`the server answers ${response.status}`);
+  return parse(await response.text());
+}
+
+// Changes a node until it equals another one. What stays the same keeps its focus, scroll position and typed text.
+function morph(old, fresh) {
+  if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return old.replaceWith(fresh);
+  if (old.nodeType !== Node.ELEMENT_NODE) {
+    if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
+    return;
+  }
+  if (old.open) fresh.open = true;
+  for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  const children = [...fresh.childNodes];
+  const ids = new Set(children.map((child) => child.id));
+  for (const child of [...old.children]) if (child.id && !ids.has(child.id)) child.remove();
+  children.forEach((child, index) => {
+    const present = old.childNodes[index];
+    if (!present || (child.id && child.id !== present.id)) old.insertBefore(child, present ?? null);
+    else morph(present, child);
+  });
+  while (old.childNodes.length > children.length) old.lastChild.remove();
+}
+
+// Refreshing
+
+let loadedAt = Date.now();
+let hasFailed = false;
+let latestLoad = 0;
+let runningLoads = 0;
+let title = document.title;
+
+// The result of a search is not refreshed, and says so itself.
+const isStill = () => app.querySelector("[data-still]") !== null;
+
+function showAge() {
+  const age = Date.now() - loadedAt;
+  const isStale = hasFailed || (age > AGE_MAX_MS && !isStill());
+  const why = hasFailed ? "The page can't be refreshed." : "The page is not up to date.";
+  const text = isStale ? `${why} It shows the state of ${new Date(loadedAt).toLocaleTimeString()}.` : "";
+  document.body.classList.toggle("stale", isStale);
+  if (stale.textContent !== text) stale.textContent = text;
+  document.title = isStale ? `(old) ${title}` : title;
+}
+
+// Shows the screen at the present address. Returns whether it did.
+async function refresh({ isNewScreen = false } = {}) {
+  const number = ++latestLoad;
+  runningLoads++;
+  const fresh = await load(location.href).catch(() => null);
+  runningLoads--;
+  if (number !== latestLoad) return false;
+  hasFailed = !fresh?.getElementById("app");
+  if (!hasFailed) {
+    if (isNewScreen) app.querySelector("main").replaceChildren();
+    morph(app, fresh.getElementById("app"));
+    [title, loadedAt] = [fresh.title, Date.now()];
+    drawCursor();
+  }
+  showAge();
+  return !hasFailed;
+}
+
+function refreshIfIdle() {
+  if (!document.hidden && runningLoads === 0 && !isStill()) refresh();
+  showAge();
+}
+
+// Changes the screen without loading a new document, so that uploads go on.
+async function go(address, { stays }) {
+  history.pushState(null, "", address);
+  const hadPanel = document.getElementById("panel") !== null;
+  if (!(await refresh({ isNewScreen: !stays }))) return;
+  for (const search of app.querySelectorAll("[name=find]")) search.value = search.defaultValue;
+  const panel = document.getElementById("panel");
+  if (!stays) {
+    scrollTo(0, 0);
+    app.querySelector("main").focus({ preventScroll: true });
+  }
+  if (panel && (!hadPanel || getComputedStyle(panel).position !== "sticky")) panel.scrollIntoView({ block: "nearest" });
+}
+
+function search(form) {
+  history.replaceState(null, "", `${form.getAttribute("action")}?${new URLSearchParams(new FormData(form))}`);
+  refresh();
+}
+
+// Dialogs
+
+function toast(content) {
+  tray.querySelector(".toast:not(.upload)")?.remove();
+  tray.append(content);
+  setTimeout(() => content.remove(), MESSAGE_MS);
+}
+
+function showDialog(content) {
+  dialog.replaceChildren(content);
+  if (!dialog.open) dialog.showModal();
+  const first = dialog.querySelector("input, textarea") ?? dialog.querySelector("[data-close]");
+  first.focus();
+  if (first.name === "to") first.select();
+}
+
+function message(heading, text) {
+  const close = element("button", "primary", "Close");
+  close.dataset.close = "";
+  const top = Object.assign(element("h2", "", heading), { id: "dialog-title" });
+  return element("div", "dialog", top, element("p", "failure", text), element("footer", "", close));
+}
+
+const NO_ANSWER = "The connection broke before an answer came. Look whether the change was made before you try again.";
+const unknownOutcome = () => message("The outcome is unknown", NO_ANSWER);
+
+// The server's answer to a form: a message or a dialog.
+const answerIn = (text) => parse(text).querySelector(".toast, .dialog") ?? message("Nothing was changed", text);
+
+const fieldsOf = (form) => `${form.dataset.fields}&${new URLSearchParams(new FormData(form))}`;
+
+async function fetchDialog(address) {
+  const failed = () => message("Nothing was changed", "The page gets no answer. Does gfs page still run?");
+  return load(address).then((answer) => answer.querySelector(".dialog"), failed);
+}
+
+let latestPreview = 0;
+async function preview(form) {
+  const number = ++latestPreview;
+  const fresh = (await load(`preview?${fieldsOf(form)}`).catch(() => null))?.getElementById("preview");
+  if (fresh && number === latestPreview && form.isConnected) morph(form.querySelector("#preview"), fresh);
+}
+
+// A form is sent once. Whatever happens, the script never repeats it.
+async function send(form) {
+  const body = new URLSearchParams(fieldsOf(form));
+  for (const button of form.querySelectorAll("footer button")) button.disabled = true;
+  const sent = fetch("act", { method: "POST", body }).then((response) => response.text());
+  const answer = await sent.then(answerIn, unknownOutcome);
+  if (answer.matches(".toast")) {
+    if (form.isConnected) dialog.close();
+    toast(answer);
+  } else {
+    showDialog(answer);
+  }
+  refresh();
+}
+
+// Uploads
+
+let uploads = Promise.resolve();
+let runningUploads = 0;
+
+// Shows a dialog once no other is open. Returns the fields of its form, or nothing if it is closed without being sent.
+async function askUser(content) {
+  const closed = () => new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
+  while (dialog.open) await closed();
+  let fields = null;
+  content.addEventListener("submit", (event) => {
+    event.preventDefault();
+    event.stopPropagation();
+    fields = fieldsOf(content);
+    dialog.close();
+  });
+  showDialog(content);
+  await closed();
+  return fields;
+}
+
+// Sends a file, which the browser streams from its disk. Returns the answer, or nothing if the user has stopped it.
+function sendFile(fields, file, progress) {
+  return new Promise((resolve) => {
+    const request = new XMLHttpRequest();
+    progress.stop = () => request.abort();
+    request.upload.onprogress = (event) => progress.show(event.loaded);
+    request.onload = () => resolve(answerIn(request.responseText));
+    request.onerror = () => resolve(unknownOutcome());
+    request.onabort = () => resolve(null);
+    request.open("POST", `upload?${fields}`);
+    request.send(file);
+  });
+}
+
+async function uploadFile(directory, { name, file }, progress) {
+  const path = `${directory.replace(/\/$/, "")}/${name}`;
+  const answer = await fetchDialog(`ask?${new URLSearchParams({ do: "upload", path, parents: name.includes("/") ? "yes" : "" })}`);
+  const fields = "atOnce" in answer.dataset ? fieldsOf(answer) : await askUser(answer);
+  if (!fields || progress.isStopped) return false;
+  const outcome = await sendFile(fields, file, progress);
+  if (!outcome || outcome.matches(".toast")) return outcome !== null;
+  // The next files would probably fail in the same way.
+  progress.isStopped = true;
+  const heading = outcome.matches("form") ? "The upload has failed" : outcome.querySelector("h2").textContent;
+  await askUser(message(heading, outcome.querySelector(".failure").textContent));
+  return false;
+}
+
+async function uploadAll(directory, files) {
+  const [text, bar, stop] = [element("p"), element("progress"), element("button", "", "Stop")];
+  const box = element("div", "toast upload", element("div", "", text, bar), stop);
+  let [sentBytes, stored] = [0, 0];
+  const progress = { isStopped: false, stop() {}, show: (bytes) => (bar.value = sentBytes + bytes) };
+  bar.max = files.reduce((sum, { file }) => sum + file.size, 1);
+  bar.ariaLabel = "Upload";
+  stop.onclick = () => {
+    progress.isStopped = true;
+    progress.stop();
+  };
+  tray.append(box);
+  for (const [index, entry] of files.entries()) {
+    if (progress.isStopped) break;
+    text.textContent = `Uploading file ${index + 1} of ${files.length}`;
+    if (await uploadFile(directory, entry, progress)) stored++;
+    sentBytes += entry.file.size;
+  }
+  box.remove();
+  toast(element("div", "toast", element("p", "", `Uploaded ${stored} of ${files.length} file${files.length === 1 ? "" : "s"}.`)));
+  refresh();
+}
+
+function upload(directory, files) {
+  runningUploads++;
+  uploads = uploads
+    .then(async () => uploadAll(directory, await files))
+    .catch((error) => askUser(message("The upload has failed", error.message)))
+    .finally(() => runningUploads--);
+}
+
+// The files in a dropped file or folder, each with its path from there.
+async function filesIn(entry) {
+  const called = (method, target) => new Promise(method.bind(target));
+  if (entry.isFile) return [{ name: entry.fullPath.slice(1), file: await called(entry.file, entry) }];
+  const reader = entry.createReader();
+  let files = [];
+  for (let batch; (batch = await called(reader.readEntries, reader)).length > 0; ) {
+    files = files.concat(...(await Promise.all(batch.map(filesIn))));
+  }
+  return files;
+}
+
+const dropDirectory = () => app.querySelector("[data-drop]")?.dataset.drop;
+const named = (file) => ({ name: file.name, file });
+
+function pickFiles() {
+  const [input, directory] = [Object.assign(element("input"), { type: "file", multiple: true }), dropDirectory()];
+  input.onchange = () => upload(directory, [...input.files].map(named));
+  input.click();
+}
+
+function drop(event) {
+  const items = [...event.dataTransfer.items].filter((item) => item.kind === "file");
+  const found = items.map((item) => (item.webkitGetAsEntry() ? filesIn(item.webkitGetAsEntry()) : named(item.getAsFile())));
+  upload(dropDirectory(), Promise.all(found).then((files) => files.flat()));
+}
+
+// Charts
+
+// The chart that is being read, and the place in it, from 0 to 100.
+let cursor = null;
+
+function readingsOf(plot) {
+  const rows = plot.dataset.readings.split(";").filter(Boolean).map((text) => text.split("|"));
+  const readings = rows.map(([at, x, y1, y2, ...texts]) => ({ at: +at, x: +x, heights: [y1, y2], texts }));
+  const distance = (index) => Math.abs(readings[index].x - cursor.x);
+  return [readings, [...readings.keys()].reduce((best, index) => (distance(index) < distance(best) ? index : best), 0)];
+}
+
+function drawCursor() {
+  app.querySelector(".cursor")?.remove();
+  if (!cursor?.plot.isConnected) return;
+  const [readings, nearest] = readingsOf(cursor.plot);
+  const reading = readings[nearest];
+  if (!reading) return;
+  const box = element("div", "", element("small", "", new Date(reading.at).toLocaleTimeString()));
+  const line = element("div", reading.x > 50 ? "cursor late" : "cursor", box);
+  box.role = "status";
+  line.style.left = `${reading.x}%`;
+  cursor.plot.querySelectorAll(".end").forEach((label, index) => {
+    const [tone, dot] = [label.classList[1], element("i", label.classList[1])];
+    dot.style.top = `${reading.heights[index]}%`;
+    line.append(dot);
+    box.append("\n", element("span", `swatch ${tone}`), element("strong", "", reading.texts[index]), ` ${label.textContent}`);
+  });
+  cursor.plot.append(line);
+}
+
+function moveCursor(plot, x) {
+  if (!plot && !cursor) return;
+  cursor = plot && { plot, x };
+  drawCursor();
+}
+
+// Events
+
+async function copy(button) {
+  const code = button.parentElement.querySelector("code");
+  // Browsers offer the clipboard only to HTTPS and loopback.
+  if (navigator.clipboard) await navigator.clipboard.writeText(code.textContent);
+  else getSelection().selectAllChildren(code), document.execCommand("copy");
+  button.classList.add("copied");
+  setTimeout(() => button.classList.remove("copied"), 1500);
+}
+
+addEventListener("click", async (event) => {
+  const target = event.target.closest("a[href], button");
+  if (!target) return;
+  if ("copy" in target.dataset) copy(target);
+  else if ("close" in target.dataset) dialog.close();
+  else if ("pick" in target.dataset) pickFiles();
+  else if (target.dataset.ask) showDialog(await fetchDialog(target.dataset.ask));
+  else if (app && target.href && !target.hasAttribute("download") && !(event.ctrlKey || event.metaKey || event.shiftKey)) {
+    event.preventDefault();
+    go(target.href, { stays: "stay" in target.dataset });
+  }
+});
+
+// The page of a closed master has no frame, and nothing to refresh.
+if (app) {
+  let typing;
+  addEventListener("input", ({ target: { form } }) => {
+    clearTimeout(typing);
+    if (form) typing = setTimeout(() => form.isConnected && (form.matches(".search") ? search : preview)(form), TYPING_PAUSE_MS);
+  });
+  addEventListener("submit", (event) => {
+    event.preventDefault();
+    clearTimeout(typing);
+    (event.target.matches(".search") ? search : send)(event.target);
+  });
+  // A secret must not stay in the document.
+  dialog.addEventListener("close", () => dialog.open || dialog.replaceChildren());
+  addEventListener("popstate", () => refresh({ isNewScreen: true }));
+  addEventListener("beforeunload", (event) => runningUploads > 0 && event.preventDefault());
+  for (const type of ["dragover", "dragleave", "drop"]) {
+    addEventListener(type, (event) => {
+      if (!event.dataTransfer.types.includes("Files")) return;
+      event.preventDefault();
+      document.body.classList.toggle("dropping", type === "dragover");
+      if (type === "drop" && dropDirectory()) drop(event);
+    });
+  }
+  addEventListener("pointermove", ({ target, clientX }) => {
+    if (target.dateTime) target.title = new Date(target.dateTime).toLocaleString();
+    const plot = target.closest?.(".plot");
+    const box = plot?.getBoundingClientRect();
+    moveCursor(plot, plot && (100 * (clientX - box.left)) / box.width);
+  });
+  addEventListener("focusin", ({ target }) => moveCursor(target.closest?.(".plot"), cursor?.x ?? 100));
+  addEventListener("keydown", ({ key, target }) => {
+    const step = { ArrowLeft: -1, ArrowRight: 1 }[key];
+    if (!step || !target.matches(".plot")) return;
+    cursor = { plot: target, x: cursor?.x ?? 100 };
+    const [readings, nearest] = readingsOf(target);
+    moveCursor(target, readings[nearest + step]?.x ?? cursor.x);
+  });
+  document.addEventListener("visibilitychange", refreshIfIdle);
+  setInterval(refreshIfIdle, REFRESH_MS);
+  setInterval(showAge, 500);
+}

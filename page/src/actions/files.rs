@@ -1,0 +1,168 @@
+//! Makes, uploads, renames and deletes files, directories and buckets.
+
+use gfs_client::fs::{Attributes, EntryId, Version};
+use gfs_proto::overview::Color;
+use gfs_proto::path::Name;
+use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
+use maud::{Markup, html};
+
+use super::plan::{Plan, input};
+use crate::address::{Fields, directory_of, join_path, last_name};
+use crate::context::{Context, checked_path};
+use crate::look::parts;
+use crate::look::values::{moment, ms_of, name};
+use crate::shell::{CommandLine, Expected, Failure};
+
+/// The path and the entry that an action is about. Fails if it is not the entry that the screen has shown.
+pub(super) async fn shown_entry<'a>(
+    context: &Context<'_>,
+    fields: &'a Fields,
+) -> Result<(&'a str, Attributes), Failure> {
+    let path = checked_path(fields.text("path"))?;
+    let id = EntryId::from_raw(fields.required("id")?);
+    match context.find(path).await? {
+        Some(entry) if entry.id == id => Ok((path, entry)),
+        Some(_) => Err(Failure::new(format!("{path} was replaced meanwhile. Look at it again."))),
+        None => Err(Failure::new(format!("{path} was moved or deleted meanwhile."))),
+    }
+}
+
+/// Says what becomes of an entry that is deleted or replaced. Also returns the name to type, if it may be gone for good.
+async fn fate(context: &Context<'_>, path: &str, entry: &Attributes) -> (Markup, Option<String>) {
+    let warning = match context.trash_time(path, entry).await {
+        Some(time) if !time.is_zero() && entry.links > 1 && !entry.is_directory() => {
+            return (html! { p.muted { "Its content stays under its other names." } }, None);
+        }
+        Some(time) if !time.is_zero() => {
+            return (
+                html! { p.muted { "You can restore it from the trash for " (show_rough_duration(time)) "." } },
+                None,
+            );
+        }
+        Some(_) => "There is no trash here: it will be gone for good.",
+        None => "It is unknown whether there is a trash here: it may be gone for good.",
+    };
+    (parts::note(Color::Yellow, warning), Some(last_name(path).to_owned()))
+}
+
+pub(super) fn make_directory(fields: &Fields) -> Result<Plan, Failure> {
+    let (above, typed) = (checked_path(fields.text("in"))?, fields.text("name"));
+    let path = join_path(above, typed);
+    let lack = match Name::parse(typed) {
+        _ if typed.is_empty() => Some("Type a name.".to_owned()),
+        Err(reason) => Some(format!("This name can't be used: {reason}.")),
+        Ok(_) => checked_path(&path).err().map(|failure| failure.text),
+    };
+    let body = input("Name", "name", typed, &format!("In {}", escape_controls(above)));
+    let plan = Plan::new(
+        "New directory",
+        "Create",
+        CommandLine::new("mkdir").operand(&path),
+        format!("Made {path}."),
+    );
+    Ok(Plan { body, lack, ..plan }.keeping(fields, &["in"]))
+}
+
+pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let path = checked_path(fields.text("path"))?;
+    let existing = context.find(path).await?;
+    // Only the first request may choose the version to replace. Later ones keep what the user was asked about.
+    let seen: Option<Version> =
+        if fields.has("asked") { fields.parsed("seen") } else { existing.as_ref().map(Into::into) };
+    let put = CommandLine::new("put").operand(format!("./{}", last_name(path))).operand(path);
+    let put = put.flag_if(seen.is_some(), "--force").expecting(seen.map(Expected::Version));
+    let mut plan = Plan::new("Replace this file?", "Replace", put, format!("Stored {path}."))
+        .keeping(fields, &["path", "parents"]);
+    match existing {
+        Some(entry) if !entry.is_file() => {
+            return Err(Failure::new(format!("{path} exists, and is no file.")));
+        }
+        Some(entry) if seen == Some(entry.version()) => {
+            let (fate, typed) = fate(context, path, &entry).await;
+            let size = entry.length.map(|length| format!("{}, ", show_bytes(length))).unwrap_or_default();
+            let body = html! { p { strong { (name(path)) } " exists: " (size) "modified " (moment(ms_of(entry.modified), context.now_ms)) "." } (fate) };
+            plan.hidden.push(("seen", entry.version().to_string()));
+            return Ok(Plan { body, typed, is_destructive: true, ..plan });
+        }
+        None if seen.is_none() => {}
+        Some(_) | None => {
+            return Err(Failure::new(format!("{path} has changed meanwhile. Upload it again.")));
+        }
+    }
+    if fields.has("parents") && context.find(directory_of(path)).await?.is_none() {
+        plan.commands.insert(0, CommandLine::new("mkdir").operand(directory_of(path)).flag_if(true, "-p"));
+    }
+    Ok(Plan { title: "Upload", verb: "Upload", needs_no_question: true, ..plan })
+}
+
+pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let (path, _) = shown_entry(context, fields).await?;
+    let typed = fields.find("to").unwrap_or(last_name(path));
+    let mut target =
+        if typed.starts_with('/') { typed.to_owned() } else { join_path(directory_of(path), typed) };
+    if target.len() > 1 && target.ends_with('/') && !typed.is_empty() {
+        target.push_str(last_name(path));
+    } else if target != path
+        && checked_path(&target).is_ok()
+        && context.fs.attributes(&target).await.is_ok_and(|there| there.is_directory())
+    {
+        // As in the shell.
+        target = join_path(&target, last_name(path));
+    }
+    let lack = match typed.is_empty() || target == path {
+        true => Some("Type a new name.".to_owned()),
+        false => checked_path(&target).err().map(|failure| failure.text),
+    };
+    let body = input("New name", "to", typed, "A path moves it to another directory. Nothing is replaced.");
+    let command = CommandLine::new("mv").operand(path).operand(&target);
+    Ok(Plan { body, lack, ..Plan::new("Rename", "Rename", command, format!("Renamed to {target}.")) }
+        .keeping(fields, &["path", "id"]))
+}
+
+pub(super) async fn delete(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let (path, entry) = shown_entry(context, fields).await?;
+    let may_count = entry.is_directory() && context.viewer.may_list(&entry);
+    let below = if may_count { context.fs.usage(entry.id).await.ok() } else { None };
+    let what = html! {
+        p {
+            strong { (name(path)) }
+            @if let Some(below) = below { ", with " (count_of(below.files, "file")) " of " (show_bytes(below.bytes)) }
+        }
+    };
+    let title = if entry.is_directory() { "Delete this directory?" } else { "Delete this file?" };
+    let command = CommandLine::new("rm").flag_if(entry.is_directory(), "-r");
+    Ok(Plan { title, ..removal(context, fields, &entry, command, what).await })
+}
+
+pub(super) async fn delete_bucket(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let (path, entry) = shown_entry(context, fields).await?;
+    // Without `-r`, the masters refuse a bucket that is not empty, also if an object arrives at the last moment.
+    let what = html! { p { strong { (name(last_name(path))) } " must be empty. To delete it with all it holds, use the screen Files." } };
+    Ok(Plan {
+        title: "Delete this bucket?",
+        ..removal(context, fields, &entry, CommandLine::new("rm"), what).await
+    })
+}
+
+async fn removal(
+    context: &Context<'_>,
+    fields: &Fields,
+    entry: &Attributes,
+    command: CommandLine,
+    what: Markup,
+) -> Plan {
+    let path = fields.text("path");
+    let (fate, typed) = fate(context, path, entry).await;
+    let command = command.operand(path).expecting(Some(Expected::Id(entry.id)));
+    let plan = Plan::new("", "Delete", command, format!("Deleted {path}."));
+    Plan { body: html! { (what) (fate) }, typed, is_destructive: true, ..plan }
+        .keeping(fields, &["path", "id"])
+}
+
+pub(super) fn create_bucket(context: &Context<'_>, fields: &Fields) -> Plan {
+    let typed = fields.text("name").trim();
+    let lack = (!context.shell.is_bucket_name(typed)).then(|| "Type a name that S3 allows.".to_owned());
+    let body = input("Name", "name", typed, "3 to 63 small letters, digits, dots and dashes.");
+    let command = CommandLine::new("mkdir").operand(join_path(context.buckets, typed));
+    Plan { body, lack, ..Plan::new("New bucket", "Create", command, format!("Made the bucket {typed}.")) }
+}

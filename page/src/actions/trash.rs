@@ -1,0 +1,47 @@
+//! Restores deleted entries, or deletes them for good.
+
+use gfs_client::fs::EntryId;
+use gfs_proto::text::count_of;
+use maud::html;
+
+use super::plan::{Plan, input};
+use crate::address::{Fields, last_name};
+use crate::context::checked_path;
+use crate::look::parts::ROWS_MAX;
+use crate::look::values::name;
+use crate::shell::{CommandLine, Failure};
+
+pub(super) fn restore(fields: &Fields) -> Result<Plan, Failure> {
+    let (path, id) = (checked_path(fields.text("path"))?, EntryId::from_raw(fields.required("id")?));
+    let typed = fields.text("to");
+    let target = if typed.is_empty() { path } else { typed };
+    let command =
+        CommandLine::new("undelete").operand(path).option("--id", &id.to_string()).option("--to", typed);
+    let body = html! { p { strong { (name(path)) } } (input("Another path", "to", typed, "Empty for its old path. Nothing is replaced.")) };
+    let lack = checked_path(target).err().map(|failure| failure.text);
+    Ok(Plan { body, lack, ..Plan::new("Restore", "Restore", command, format!("Restored {target}.")) }
+        .keeping(fields, &["path", "id"]))
+}
+
+/// Deletes only the ids that the screen has shown, and nothing that came into the trash later.
+pub(super) fn empty(fields: &Fields) -> Result<Plan, Failure> {
+    let ids: Vec<u64> = fields.all("id").filter_map(|id| id.parse().ok()).take(ROWS_MAX).collect();
+    fields.required::<u64>("id")?;
+    let command =
+        |id: &u64| CommandLine::new("trash empty").option("--id", &EntryId::from_raw(*id).to_string());
+    let (what, typed) = match fields.find("path") {
+        Some(path) => (path.to_owned(), last_name(path)),
+        None => (format!("the {} of the trash", count_of(ids.len() as u64, "row")), "trash"),
+    };
+    let plan = Plan {
+        title: "Delete for good?",
+        verb: "Delete for good",
+        is_destructive: true,
+        body: html! { p { "Nobody can restore " strong { (name(&what)) } " afterwards." } },
+        commands: ids.iter().map(command).collect(),
+        typed: Some(typed.to_owned()),
+        done: format!("Deleted {what} for good."),
+        ..Plan::default()
+    };
+    Ok(plan.keeping(fields, &["path", "id"]))
+}

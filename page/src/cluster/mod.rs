@@ -1,0 +1,52 @@
+//! The screens about the cluster itself. They have no names of files or users, so masters show them too.
+//!
+//! May use: `address`, `look`, `viewer`.
+
+mod background;
+mod findings;
+mod overview;
+mod racks;
+mod servers;
+mod tiles;
+
+use std::time::Duration;
+
+use gfs_proto::front_page::Viewed;
+use gfs_proto::overview::Color;
+use maud::{Markup, html};
+use tokio::time::timeout;
+
+use crate::address::Fields;
+use crate::look::layout::Frame;
+use crate::look::parts;
+use crate::viewer::{Screen, Viewer};
+
+/// How long the overview waits for its charts and history. It is shown without them if they take longer.
+const EXTRAS_PATIENCE: Duration = Duration::from_secs(3);
+/// How far the list of changes looks back.
+const CHANGES_AGE: Duration = Duration::from_secs(86_400);
+
+/// The overview or the servers, as a whole document.
+pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, query: &Fields) -> Markup {
+    let is_day = query.text("span") == "day";
+    let extras = async {
+        if screen != Screen::Overview {
+            return (None, None);
+        }
+        let (curve, changes) = tokio::join!(
+            timeout(EXTRAS_PATIENCE, cluster.traffic(is_day)),
+            timeout(EXTRAS_PATIENCE, cluster.finding_changes(CHANGES_AGE))
+        );
+        (curve.ok().and_then(Result::ok), changes.ok().and_then(Result::ok))
+    };
+    let (overview, (curve, changes)) = tokio::join!(cluster.overview(), extras);
+    let content = match &overview {
+        Ok(overview) if screen == Screen::Servers => servers::show(overview, viewer, query),
+        Ok(overview) => overview::show(overview, viewer, &overview::History { is_day, curve, changes }),
+        Err(error) => html! {
+            (overview::hero(Color::Grey, "The state of the cluster is unknown.", "The page asks again every five seconds."))
+            (parts::note(Color::Grey, &error.to_string()))
+        },
+    };
+    Frame { viewer, screen, overview: overview.as_ref().ok() }.around(content)
+}

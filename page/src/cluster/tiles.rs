@@ -1,0 +1,97 @@
+//! The four tiles of the overview: space, files, throughput, and what may fail next.
+
+use gfs_proto::overview::{ClusterOverview, Color};
+use gfs_proto::text::{show_bytes, show_count};
+use maud::{Markup, Render, html};
+
+use crate::look::parts::{self, fact};
+use crate::look::values::{bytes_a_second, count_a_second};
+
+const UNKNOWN: &str = "unknown";
+
+pub(super) fn show(overview: &ClusterOverview) -> Markup {
+    html! { section #tiles aria-label="Numbers" { (space(overview)) (files(overview)) (throughput(overview)) (spare(overview)) } }
+}
+
+/// `value` is a number, and the words after it.
+fn tile(title: &str, value: Option<String>, picture: impl Render, facts: Markup) -> Markup {
+    let words = value.as_deref().map(|value| value.split_once(' ').unwrap_or((value, "")));
+    html! {
+        div.card.tile {
+            h2 { (title) }
+            p.figure { @if let Some((number, unit)) = words { (number) " " small { (unit) } } @else { span.muted { (UNKNOWN) } } }
+            (picture)
+            dl.facts { (facts) }
+        }
+    }
+}
+
+fn keyed_fact(class: &str, label: &str, value: impl Render) -> Markup {
+    html! { div { dt { span.swatch.(class) {} (label) } dd { (value) } } }
+}
+
+fn space(overview: &ClusterOverview) -> Markup {
+    // The leader knows the length of the trash, but not the replicas of each file in it.
+    let trash = overview
+        .trash_bytes
+        .map(|bytes| bytes.saturating_mul(overview.replication.into()).min(overview.replica_bytes));
+    let files = overview.replica_bytes - trash.unwrap_or(0);
+    let all = overview.replica_bytes.saturating_add(overview.free_bytes);
+    let facts = html! {
+        (keyed_fact("first", "Files, all replicas", show_bytes(files)))
+        (keyed_fact("second", "Trash", trash.map_or_else(|| UNKNOWN.to_owned(), show_bytes)))
+    };
+    let bar = parts::bar(&[("first", files), ("second", trash.unwrap_or(0))], all);
+    tile("Space", Some(format!("{} free", show_bytes(overview.free_bytes))), bar, facts)
+}
+
+fn files(overview: &ClusterOverview) -> Markup {
+    let (unreadable, few) = (overview.chunks_unreadable, overview.chunks_below_goal);
+    let counted = unreadable.zip(few).map(|(unreadable, few)| (unreadable, few.saturating_sub(unreadable)));
+    let bar = match counted {
+        // Even one bad chunk among millions gets a visible piece.
+        Some((unreadable, few)) => {
+            let [unreadable, few] =
+                [unreadable, few].map(|bad| if bad == 0 { 0 } else { bad.max(overview.chunks / 50) });
+            let whole = overview.chunks.saturating_sub(unreadable.saturating_add(few));
+            parts::bar(&[("green", whole), ("yellow", few), ("red", unreadable)], overview.chunks)
+        }
+        None => parts::bar(&[], 0),
+    };
+    let facts = html! {
+        @match counted {
+            Some((0, 0)) => (keyed_fact("green", "Healthy chunks", show_count(overview.chunks))),
+            Some((0, few)) => (keyed_fact("yellow", "Chunks to repair", show_count(few))),
+            Some((unreadable, _)) => (keyed_fact("red", "Unreadable", show_count(unreadable))),
+            None => (fact("Chunks", show_count(overview.chunks))),
+        }
+        (fact("Directories", show_count(overview.directories)))
+    };
+    tile("Files", Some(show_count(overview.files)), bar, facts)
+}
+
+fn throughput(overview: &ClusterOverview) -> Markup {
+    let Some(now) = &overview.traffic else { return tile("Throughput", None, parts::bar(&[], 0), html! {}) };
+    let [read, written] = [now.read_bytes, now.written_bytes].map(crate::look::values::whole);
+    let facts = html! {
+        (keyed_fact("first", "Read", bytes_a_second(now.read_bytes)))
+        (keyed_fact("second", "Written", bytes_a_second(now.written_bytes)))
+    };
+    let bar = html! { div title={ "Calls: " (count_a_second(now.calls)) } { (parts::bar(&[("first", read), ("second", written)], read.saturating_add(written))) } };
+    tile("Throughput", Some(bytes_a_second(now.read_bytes + now.written_bytes)), bar, facts)
+}
+
+fn spare(overview: &ClusterOverview) -> Markup {
+    let show = |spare: Option<u32>| match spare {
+        None => parts::state(Color::Grey, UNKNOWN),
+        Some(0) => parts::state(Color::Yellow, "none"),
+        Some(spare) => html! { "any " (spare) },
+    };
+    let least = overview
+        .spare_masters
+        .zip(overview.spare_chunkservers)
+        .map(|(masters, servers)| masters.min(servers));
+    let value = least.map(|least| format!("{least} {}", if least == 1 { "server" } else { "servers" }));
+    let facts = html! { (fact("Masters", show(overview.spare_masters))) (fact("Chunkservers", show(overview.spare_chunkservers))) };
+    tile("May fail next", value, html! { p.caption { "whichever, without harm" } }, facts)
+}

@@ -1,0 +1,80 @@
+//! Icons: lines on a square of 24 units.
+
+use gfs_proto::overview::Color;
+use maud::{Markup, Render, html};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Icon {
+    Overview,
+    Server,
+    Folder,
+    File,
+    Link,
+    Bucket,
+    Trash,
+    Key,
+    User,
+    Upload,
+    Download,
+    Plus,
+    Rename,
+    Settings,
+    Restore,
+    Copy,
+    Search,
+    Lock,
+    Check,
+    Warning,
+    Cross,
+    Question,
+    Down,
+    Pause,
+    More,
+}
+
+impl Icon {
+    pub(crate) fn of(color: Color) -> Self {
+        match color {
+            Color::Green => Self::Check,
+            Color::Grey => Self::Question,
+            Color::Yellow => Self::Warning,
+            Color::Red => Self::Cross,
+        }
+    }
+
+    fn path(self) -> &'static str {
+        match self {
+            Self::Overview => "M3 12h4l3-7 4 14 3-7h4",
+            Self::Server => "M4 4h16v6.5H4zM4 13.5h16V20H4zM8 7.25h.01M8 16.75h.01",
+            Self::Folder => "M3 7a2 2 0 0 1 2-2h4l2 3h8a2 2 0 0 1 2 2v7a2 2 0 0 1-2 2H5a2 2 0 0 1-2-2z",
+            Self::File => "M6 3h8l5 5v13H6zM13 3v6h6",
+            Self::Link => "M5 19v-4a5 5 0 0 1 5-5h9M15 6l4 4-4 4",
+            Self::Bucket => "M4 7c0-4 16-4 16 0s-16 4-16 0l2 11c0 4 12 4 12 0l2-11",
+            Self::Trash => "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13M10 11v5M14 11v5",
+            Self::Key => "M11 13a4.5 4.5 0 1 0 .01.01L20 4M17 7l3 3M14 10l2 2",
+            Self::User => "M8 8a4 4 0 1 0 8 0 4 4 0 0 0-8 0M4 21c1-8 15-8 16 0",
+            Self::Upload => "M12 15V4M7 9l5-5 5 5M4 16v4h16v-4",
+            Self::Download => "M12 4v11M7 10l5 5 5-5M4 16v4h16v-4",
+            Self::Plus => "M12 5v14M5 12h14",
+            Self::Rename => "M4 20l1-5L16 4l4 4L9 19zM14 6l4 4",
+            Self::Settings => "M4 7h10M18 7h2M4 17h2M10 17h10M14 4v6M10 14v6",
+            Self::Restore => "M9 5L4 10l5 5M4 10h11a5 5 0 0 1 0 10h-4",
+            Self::Copy => "M9 9h11v11H9zM5 15H4V4h11v1",
+            Self::Search => "M4 11a7 7 0 1 0 14 0 7 7 0 0 0-14 0M16 16l4 4",
+            Self::Lock => "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",
+            Self::Check => "M5 13l4.5 4.5L19 7",
+            Self::Warning => "M12 5v9M12 19h.01",
+            Self::Cross => "M6 6l12 12M18 6L6 18",
+            Self::Question => "M8 9a4 4 0 1 1 6 3.4c-1.4.8-2 1.3-2 2.6M12 19.5h.01",
+            Self::Down => "M12 5v14M6 13l6 6 6-6",
+            Self::More => "M12 4.5v1M12 11.5v1M12 18.5v1",
+            Self::Pause => "M9 6v12M15 6v12",
+        }
+    }
+}
+
+impl Render for Icon {
+    fn render(&self) -> Markup {
+        html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(self.path()) {} } }
+    }
+}

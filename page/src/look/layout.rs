@@ -1,0 +1,112 @@
+//! The frame around every screen: the document, the sidebar, and the places that the script fills.
+
+use gfs_proto::overview::{ClusterOverview, Color};
+use maud::{DOCTYPE, Markup, html};
+
+use crate::look::icons::Icon;
+use crate::look::values::name;
+use crate::viewer::{Screen, Viewer};
+
+type Group = (&'static str, &'static [(Screen, Icon)]);
+const GROUPS: [Group; 3] = [
+    ("Cluster", &[(Screen::Overview, Icon::Overview), (Screen::Servers, Icon::Server)]),
+    ("Data", &[(Screen::Files, Icon::Folder), (Screen::Buckets, Icon::Bucket), (Screen::Trash, Icon::Trash)]),
+    ("Access", &[(Screen::Keys, Icon::Key), (Screen::Users, Icon::User)]),
+];
+
+pub(crate) struct Frame<'a> {
+    pub(crate) viewer: &'a Viewer,
+    pub(crate) screen: Screen,
+    /// `None` if the cluster has not answered in time.
+    pub(crate) overview: Option<&'a ClusterOverview>,
+}
+
+impl Frame<'_> {
+    pub(crate) fn around(&self, content: Markup) -> Markup {
+        let body = html! {
+            div #app {
+                (self.sidebar())
+                main #main tabindex="-1" { (content) }
+            }
+            div #stale role="alert" {}
+            section #tray aria-label="Messages" aria-live="polite" {}
+            dialog #dialog aria-labelledby="dialog-title" {}
+        };
+        let to_do = self.things_to_do().map(|(count, _)| format!("({count}) ")).unwrap_or_default();
+        document(&format!("{to_do}{} \u{b7} gfs", self.screen.title()), body)
+    }
+
+    fn things_to_do(&self) -> Option<(usize, Color)> {
+        let overview = self.overview?;
+        let count = overview.findings.iter().filter(|finding| finding.color() >= Color::Yellow).count();
+        (count > 0).then(|| (count, overview.color()))
+    }
+
+    fn sidebar(&self) -> Markup {
+        let cluster: String =
+            self.overview.iter().flat_map(|overview| overview.cluster.chars().take(8)).collect();
+        html! {
+            header.sidebar {
+                a.brand href="./" { img src="icon.svg" alt="" width="28" height="28"; strong { "gfs" } code title="The id of the cluster" { (cluster) } }
+                nav aria-label="Screens" {
+                    @for (title, screens) in GROUPS {
+                        @if screens.iter().any(|(screen, _)| self.viewer.has(*screen)) { p { (title) } }
+                        @for (screen, icon) in screens.iter().filter(|(screen, _)| self.viewer.has(*screen)) {
+                            a href=(screen.path()) aria-current=[(*screen == self.screen).then_some("page")] {
+                                (icon) span.label { (screen.title()) }
+                                @if let (Screen::Overview, Some((count, color))) = (screen, self.things_to_do()) {
+                                    span.count.(color.name()) title="Things to do" { (count) }
+                                }
+                            }
+                        }
+                    }
+                }
+                div.who { (self.who()) }
+            }
+        }
+    }
+
+    fn who(&self) -> Markup {
+        let (icon, title, text) = match self.viewer {
+            Viewer::Visitor => {
+                (Icon::Overview, html! { "Only to look" }, html! { code { "gfs page" } " also manages" })
+            }
+            Viewer::Wall => (Icon::Overview, html! { "Wall screen" }, html! { "only to look" }),
+            Viewer::Client(identity) => match &identity.user {
+                Some(user) => (
+                    Icon::User,
+                    name(&user.name),
+                    html! { (user.kind.name()) " \u{b7} " (identity.mode.name()) " cluster" },
+                ),
+                None => (Icon::User, html! { "No login" }, html! { (identity.mode.name()) " cluster" }),
+            },
+        };
+        html! { span.emblem { (icon) } div { strong { (title) } small { (text) } } }
+    }
+}
+
+/// A page with one message, and without a sidebar.
+pub(crate) fn bare(content: Markup) -> Markup {
+    document(
+        "gfs",
+        html! { main.bare { h1.brand { img src="icon.svg" alt="" width="28" height="28"; strong { "gfs" } } div.card { (content) } } },
+    )
+}
+
+fn document(title: &str, body: Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (title) }
+                link rel="icon" href="icon.svg";
+                link rel="stylesheet" href="page.css";
+                script type="module" src="page.js" {}
+            }
+            body { noscript { "Without JavaScript, this page does not refresh, and its buttons do nothing." } (body) }
+        }
+    }
+}

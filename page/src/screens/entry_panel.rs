@@ -1,0 +1,119 @@
+//! The side panel of a file. Only raster images and text get a preview. Extended attributes are never shown, because
+//! some hold secrets.
+
+use std::time::Duration;
+
+use gfs_client::fs::Attributes;
+use gfs_proto::overview::Color;
+use gfs_proto::text::{escape_controls, show_bytes, show_count};
+use maud::{Markup, html};
+
+use crate::address::{Link, join_path};
+use crate::context::{Context, checked_path};
+use crate::look::icons::Icon;
+use crate::look::parts::{self, fact};
+use crate::look::values::{moment, ms_of, name};
+
+/// The beginning of a file that is read for its preview.
+const TEXT_BYTES_MAX: u64 = 8 << 10;
+/// Larger images get no preview: the browser would load them whole.
+pub(crate) const IMAGE_BYTES_MAX: u64 = 32 << 20;
+/// The panel is shown without a preview if the file's servers take longer.
+const PREVIEW_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The type of a raster image, from its first bytes. Its name proves nothing.
+pub(crate) fn image_type(start: &[u8]) -> Option<&'static str> {
+    match start {
+        [0x89, b'P', b'N', b'G', ..] => Some("image/png"),
+        [0xff, 0xd8, 0xff, ..] => Some("image/jpeg"),
+        [b'G', b'I', b'F', b'8', b'7' | b'9', b'a', ..] => Some("image/gif"),
+        [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'E', b'B', b'P', ..] => Some("image/webp"),
+        _ => None,
+    }
+}
+
+pub(super) fn icon_of(entry: &Attributes) -> Icon {
+    match entry {
+        _ if entry.is_directory() => Icon::Folder,
+        _ if entry.is_symlink() => Icon::Link,
+        _ => Icon::File,
+    }
+}
+
+pub(super) fn show_mode(mode: u32) -> String {
+    "rwxrwxrwx"
+        .chars()
+        .enumerate()
+        .map(|(index, letter)| if mode & (0o400 >> index) == 0 { '-' } else { letter })
+        .collect()
+}
+
+/// The panel of the entry `chosen` in a directory. Empty if none is chosen, or if it has gone.
+pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, close: &Link) -> Markup {
+    let path = join_path(directory, chosen);
+    if chosen.is_empty() || chosen.contains('/') || checked_path(&path).is_err() {
+        return html! {};
+    }
+    let Ok(Some(entry)) = context.find(&path).await else { return html! {} };
+    let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
+    let id = |id: Option<u32>| id.map_or_else(|| "not set".to_owned(), |id| id.to_string());
+    html! {
+        aside #panel .card aria-label="Details" {
+            (parts::panel_heading(icon_of(&entry), name(chosen), close))
+            @if entry.is_file() { (preview(context, &entry, &about(Link::to("image"))).await) }
+            dl.facts {
+                @if entry.is_symlink() { (fact("Leads to", html! { a href=(Link::to("files").with("path", &path)) { (name(&entry.target)) } })) }
+                @if let Some(length) = entry.length.filter(|_| entry.is_file()) {
+                    (fact("Size", html! { span title={ (show_count(length)) " bytes" } { (show_bytes(length)) } }))
+                    (fact("Chunks", entry.chunk_count))
+                }
+                @if let Some(replicas) = entry.replication { (fact("Replicas", replicas)) }
+                (fact("Modified", moment(ms_of(entry.modified), context.now_ms)))
+                (fact("Created", moment(ms_of(entry.created), context.now_ms)))
+                (fact("Owner, group", format!("{}, {}", id(entry.owner), id(entry.group))))
+                (fact("Mode", html! { code { (show_mode(entry.mode)) } }))
+                (fact("Id", html! { code { (entry.id.to_string()) } }))
+            }
+            div.buttons {
+                @if entry.is_file() { a.button.primary href=(about(Link::to("download"))) download { (Icon::Download) "Download" } }
+                @if !entry.is_symlink() { (parts::button(Icon::Settings, "Settings", &about(Link::ask("set")))) }
+                (parts::button(Icon::Rename, "Rename", &about(Link::ask("rename"))))
+                (parts::button(Icon::Trash, "Delete", &about(Link::ask("delete"))))
+            }
+        }
+    }
+}
+
+async fn preview(context: &Context<'_>, entry: &Attributes, image: &Link) -> Markup {
+    let read = async { context.fs.open(entry.id).await?.read_at(0, TEXT_BYTES_MAX).await };
+    let start = match tokio::time::timeout(PREVIEW_PATIENCE, read).await {
+        Ok(Ok(start)) => start,
+        Ok(Err(error)) => return parts::note(Color::Grey, &format!("No preview: {error}")),
+        Err(_) => return parts::note(Color::Grey, "No preview: the servers of this file don't answer."),
+    };
+    if image_type(&start).is_some() && entry.length.is_some_and(|length| length <= IMAGE_BYTES_MAX) {
+        return html! { img.preview src=(image.clone().with("change", entry.change)) alt="Preview"; };
+    }
+    html! { @if let Some(text) = as_text(&start) { pre.preview tabindex="0" role="group" aria-label="The beginning of the file" { (text) } } }
+}
+
+/// The beginning of a file, if it is text. Its last character may be cut.
+fn as_text(start: &[u8]) -> Option<String> {
+    let text = start.utf8_chunks().next()?.valid();
+    let lines = text.lines().map(|line| escape_controls(&line.replace('\t', "    ")));
+    (start.len() - text.len() < 4 && !text.is_empty() && !text.contains('\0'))
+        .then(|| lines.collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_raster_images_and_text_get_previews() {
+        assert_eq!(image_type(b"\x89PNG\r\n"), Some("image/png"));
+        assert_eq!(image_type(b"<svg xmlns="), None);
+        assert_eq!(as_text(b"a\tb\r\n\x1b[2J\xe4\xb8").as_deref(), Some("a    b\n\\u{1b}[2J"));
+        assert_eq!([as_text(b"a\0b"), as_text(b"a\xff more"), as_text(b"")], [None, None, None]);
+    }
+}

@@ -1,0 +1,160 @@
+//! The entries of a directory, with a breadcrumb and a place to drop files.
+
+use futures::future::{join_all, ready};
+use futures::{StreamExt, TryStreamExt};
+use gfs_client::fs::{Attributes, Usage};
+use gfs_proto::text::{count_of, escape_controls, show_bytes};
+use maud::{Markup, html};
+
+use super::entry_panel::{self, icon_of, show_mode};
+use crate::address::{Fields, Link, directory_of, join_path, last_name};
+use crate::context::{Context, RESERVED, checked_path, is_reserved, reserved_failure};
+use crate::look::icons::Icon;
+use crate::look::parts::{self, ROWS_MAX};
+use crate::look::values::{moment, ms_of, name};
+use crate::shell::Failure;
+
+/// A page of a directory.
+pub(super) struct Listing {
+    /// Each directory comes with its totals, if the viewer may know them.
+    pub(super) rows: Vec<(Attributes, Option<Usage>)>,
+    has_more: bool,
+}
+
+impl Listing {
+    /// The page that the query asks for, of the entries that are `wanted`.
+    pub(super) async fn fetch(
+        context: &Context<'_>,
+        path: &str,
+        query: &Fields,
+        wanted: impl Fn(&Attributes) -> bool,
+    ) -> Result<Self, Failure> {
+        let list = context.fs.list(path).prefix(query.text("find")).after(query.text("after"));
+        let is_shown = |entry: &Attributes| {
+            wanted(entry)
+                && !is_reserved(&join_path(path, &entry.name))
+                && !gfs_client::is_unfinished(&entry.name)
+        };
+        let entries = list.page_size(128).stream().try_filter(|entry| ready(is_shown(entry)));
+        let mut entries: Vec<Attributes> = entries.take(ROWS_MAX + 1).try_collect().await?;
+        let has_more = entries.len() > ROWS_MAX;
+        entries.truncate(ROWS_MAX);
+        let with_totals = entries.into_iter().map(|entry| async move {
+            let is_asked = entry.is_directory() && context.viewer.may_list(&entry);
+            let usage = if is_asked { context.fs.usage(entry.id).await.ok() } else { None };
+            (entry, usage)
+        });
+        Ok(Self { rows: join_all(with_totals).await, has_more })
+    }
+
+    pub(super) fn pager(&self, first: &Link, query: &Fields) -> Markup {
+        let next = self
+            .rows
+            .last()
+            .filter(|_| self.has_more)
+            .map(|(last, _)| first.clone().with("after", &last.name));
+        parts::pager("Sorted by name", query.has("after").then(|| ("First", first.clone())), next)
+    }
+}
+
+pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
+    let typed = checked_path(query.find("path").unwrap_or("/"))?;
+    let top = context.fs.attributes(typed).await?;
+    // The path of a file shows its directory, with the file's panel.
+    let (path, chosen, directory) = match top.is_directory() {
+        true => (typed, query.text("file"), top),
+        false => (directory_of(typed), last_name(typed), context.fs.attributes(directory_of(typed)).await?),
+    };
+    // A symbolic link may lead there, too.
+    let reserved = if context.viewer.may_read_keys() { context.find(RESERVED).await? } else { None };
+    if reserved.is_some_and(|reserved| reserved.id == directory.id || Some(reserved.id) == directory.parent) {
+        return Err(reserved_failure());
+    }
+    let first = Link::to("files").with("path", path).with("find", query.text("find"));
+    let page = first.clone().with("after", query.text("after"));
+    let (listing, usage, panel) = tokio::join!(
+        Listing::fetch(context, path, query, |_| true),
+        context.fs.usage(path),
+        entry_panel::show(context, path, chosen, &page)
+    );
+    let listing = listing?;
+    let buttons = html! {
+        (parts::button(Icon::Settings, "Settings", &Link::ask("set").with("path", path).with("id", directory.id.raw())))
+        (parts::button(Icon::Plus, "New directory", &Link::ask("mkdir").with("in", path)))
+        button.primary type="button" data-pick { (Icon::Upload) "Upload" }
+    };
+    Ok(html! {
+        (parts::heading(breadcrumb(path), usage.as_ref().map(totals).unwrap_or_default(), buttons))
+        div.split {
+            div #listing .card data-drop=(path) {
+                @if listing.rows.is_empty() && !query.has("find") && !query.has("after") {
+                    (parts::empty(Icon::Upload, "This directory is empty", "Drop files or folders here, or choose Upload.", ""))
+                } @else {
+                    div.toolbar { (parts::search("files", "Name begins with", query, &["path"])) span.muted.wide { "Drop files or folders here to upload them" } }
+                    @if listing.rows.is_empty() { p.padded.muted { "No name begins like that." } } @else {
+                        table {
+                            thead { tr { th.grow { "Name" } th.number { "Size" } th.number.wide { "Modified" } th.extra { "Mode" } th.actions { span.unseen { "Actions" } } } }
+                            tbody { @for (entry, usage) in &listing.rows { (row(context, path, entry, usage.as_ref(), chosen, &page)) } }
+                        }
+                    }
+                    (listing.pager(&first, query))
+                }
+            }
+            (panel)
+        }
+    })
+}
+
+fn totals(usage: &Usage) -> String {
+    let quota = usage.bytes_max.map(|max| format!(" of {}", show_bytes(max))).unwrap_or_default();
+    format!("{} \u{b7} {}{quota}", count_of(usage.files, "file"), show_bytes(usage.bytes))
+}
+
+fn breadcrumb(path: &str) -> Markup {
+    let ends = path.match_indices('/').skip(1).map(|(end, _)| end);
+    html! {
+        span.breadcrumb {
+            @if path == "/" { "Files" } @else {
+                a href="files" { "Files" }
+                @for above in ends.map(|end| &path[..end]) { i { "/" } a href=(Link::to("files").with("path", above)) { (name(last_name(above))) } }
+                i { "/" } span { (name(last_name(path))) }
+            }
+        }
+    }
+}
+
+fn row(
+    context: &Context<'_>,
+    directory: &str,
+    entry: &Attributes,
+    usage: Option<&Usage>,
+    chosen: &str,
+    page: &Link,
+) -> Markup {
+    let path = join_path(directory, &entry.name);
+    let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
+    let details = page.clone().with("file", &entry.name);
+    let size = if entry.is_file() { entry.length } else { usage.map(|usage| usage.bytes) };
+    html! {
+        tr.chosen[entry.name == chosen] {
+            td.grow.cut {
+                @if entry.is_directory() { a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Folder) (name(&entry.name)) } }
+                @else { a.row href=(details) data-stay { (icon_of(entry)) (name(&entry.name)) } }
+            }
+            td.number { (size.map_or_else(|| "\u{2013}".to_owned(), show_bytes)) }
+            td.number.wide.muted { (moment(ms_of(entry.modified), context.now_ms)) }
+            td.extra.muted { code { (show_mode(entry.mode)) } }
+            td.actions {
+                div.narrow { a.button.quiet href=(details) data-stay aria-label={ "Details " (escape_controls(&entry.name)) } { (Icon::More) } }
+                div.wide {
+                    @if entry.is_file() {
+                        a.button.quiet href=(about(Link::to("download"))) download title="Download" aria-label={ "Download " (escape_controls(&entry.name)) } { (Icon::Download) }
+                    }
+                    @if entry.is_directory() { (parts::row_button(Icon::Settings, "Settings", &entry.name, &about(Link::ask("set")))) }
+                    (parts::row_button(Icon::Rename, "Rename", &entry.name, &about(Link::ask("rename"))))
+                    (parts::row_button(Icon::Trash, "Delete", &entry.name, &about(Link::ask("delete"))))
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Decides who gets an answer: only the browser that has opened the link first, and only from the page's own forms.
+//!
+//! Browsers send a cookie to all ports of a host. So the page lives under a random path, and its cookie is limited to it.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use gfs_proto::random::{Random, SystemRandom};
+use hyper::header::{HeaderValue, SET_COOKIE};
+use hyper::http::request::Parts;
+use hyper::{Method, Response, StatusCode};
+use maud::{DOCTYPE, html};
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+
+use crate::address::Fields;
+use crate::responses::{self, authority_of, header_of};
+
+const COOKIE: &str = "gfs-page";
+/// A wall screen outlives restarts of its browser. The cookie is worthless once the process has ended.
+const COOKIE_SECONDS: u32 = 365 * 86_400;
+/// Forms that may be open at a time. The oldest one expires.
+const FORM_KEYS_MAX: usize = 1024;
+
+pub(super) struct Guard {
+    address: String,
+    is_encrypted: bool,
+    directory: String,
+    code: String,
+    is_code_used: AtomicBool,
+    cookie: String,
+    form_keys: Mutex<VecDeque<String>>,
+}
+
+fn new_secret() -> String {
+    format!("{:032x}", u128::from_le_bytes(SystemRandom.bits128()))
+}
+
+/// Compares hashes, so that the time of the comparison tells nothing about the secret.
+fn is_same(secret: &str, given: &str) -> bool {
+    digest(&SHA256, secret.as_bytes()).as_ref() == digest(&SHA256, given.as_bytes()).as_ref()
+}
+
+fn refuse(why: &str) -> Box<Response<String>> {
+    Box::new(responses::text(StatusCode::FORBIDDEN, why))
+}
+
+impl Guard {
+    pub(super) fn new(address: &str, is_encrypted: bool) -> Self {
+        Self {
+            address: address.to_owned(),
+            is_encrypted,
+            directory: new_secret()[..16].to_owned(),
+            code: new_secret(),
+            is_code_used: AtomicBool::new(false),
+            cookie: new_secret(),
+            form_keys: Mutex::default(),
+        }
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.is_encrypted { "https" } else { "http" }
+    }
+
+    pub(super) fn link(&self) -> String {
+        format!("{}://{}/{}/?code={}", self.scheme(), self.address, self.directory, self.code)
+    }
+
+    /// Returns the path below the page's directory, or else the answer to the request.
+    pub(super) fn admit<'a>(&self, request: &'a Parts) -> Result<&'a str, Box<Response<String>>> {
+        // With TLS the browser has checked the name against the certificate.
+        if !self.is_encrypted && !responses::is_own_host(request, &self.address) {
+            return Err(Box::new(responses::foreign_host()));
+        }
+        let (directory, path) =
+            request.uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
+        if !is_same(&self.directory, directory) {
+            return Err(refuse("Open the link that `gfs page` or `gfs dev` has printed."));
+        }
+        let cookies = cookies_of(request);
+        let has_cookie = cookies
+            .filter_map(|cookie| cookie.trim().split_once('='))
+            .any(|(name, value)| name == COOKIE && is_same(&self.cookie, value));
+        if let Some(code) =
+            Fields::of_query(&request.uri).find("code").filter(|_| request.method == Method::GET)
+        {
+            return Err(self.enter(request, code, has_cookie));
+        }
+        if !has_cookie {
+            return Err(refuse("This browser is not let in. Run `gfs page` for a new link."));
+        }
+        let is_own_form =
+            header_of(request, "origin") == format!("{}://{}", self.scheme(), authority_of(request));
+        // Other ports of this host count as the same site, so their requests have the cookie.
+        let is_from_elsewhere = matches!(header_of(request, "sec-fetch-site"), "same-site" | "cross-site");
+        if is_from_elsewhere || (request.method != Method::GET && !is_own_form) {
+            return Err(refuse("This request comes from another website."));
+        }
+        Ok(path)
+    }
+
+    /// Trades the code for the cookie.
+    fn enter(&self, request: &Parts, code: &str, has_cookie: bool) -> Box<Response<String>> {
+        // A browser may fetch a link while it is typed, and throw the answer away.
+        if header_of(request, "sec-purpose").contains("prefetch") {
+            return refuse("This link is not fetched in advance.");
+        }
+        if !has_cookie && (!is_same(&self.code, code) || self.is_code_used.swap(true, Ordering::SeqCst)) {
+            return refuse(
+                "This link works once, and was used. If that was not you, stop the program that printed it. `gfs page` prints a new one.",
+            );
+        }
+        // No redirect: after a click on another website, the browser would follow it without the cookie.
+        let onward = html! { (DOCTYPE) html lang="en" { head {
+            meta http-equiv="refresh" content="0; url=./"; meta name="color-scheme" content="light dark"; link rel="icon" href="icon.svg"; title { "gfs" }
+        } } };
+        let mut response = responses::html(StatusCode::OK, onward);
+        let secure = if self.is_encrypted { "; Secure" } else { "" };
+        let cookie = format!(
+            "{COOKIE}={}; Path=/{}/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict{secure}",
+            self.cookie, self.directory
+        );
+        response.headers_mut().extend(HeaderValue::try_from(cookie).ok().map(|cookie| (SET_COOKIE, cookie)));
+        Box::new(response)
+    }
+
+    pub(super) fn new_form_key(&self) -> String {
+        let (key, mut keys) = (new_secret(), self.form_keys.lock());
+        if keys.len() == FORM_KEYS_MAX {
+            keys.pop_front();
+        }
+        keys.push_back(key.clone());
+        key
+    }
+
+    /// Whether this is the key of a form that was not sent yet. From now on it was.
+    pub(super) fn take_form_key(&self, key: &str) -> bool {
+        let mut keys = self.form_keys.lock();
+        keys.iter().position(|open| open == key).and_then(|index| keys.remove(index)).is_some()
+    }
+}
+
+/// The cookies of a request. Those of other programs on this host may be no text.
+fn cookies_of(request: &Parts) -> impl Iterator<Item = &str> {
+    let cookies = request
+        .headers
+        .get_all("cookie")
+        .into_iter()
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    cookies.filter_map(|cookie| str::from_utf8(cookie).ok())
+}

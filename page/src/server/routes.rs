@@ -1,0 +1,185 @@
+//! Passes each admitted request to its screen, action or transfer.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use gfs_client::fs::{Admin, Span};
+use gfs_proto::front_page::Viewed;
+use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
+use gfs_proto::trail::Timing;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::http::request::Parts;
+use hyper::{Method, Request, Response, StatusCode};
+use maud::Markup;
+use tokio::time::timeout;
+
+use super::Page;
+use super::transfer::{self, Body, Purpose, whole_body};
+use crate::actions::{self, Answer};
+use crate::address::Fields;
+use crate::context::Context;
+use crate::look::layout::Frame;
+use crate::look::values::ms_of;
+use crate::shell::{Content, Failure};
+use crate::viewer::{Screen, Viewer};
+use crate::{cluster, responses, screens};
+
+/// How long a screen waits for what only its frame needs: the user's identity, and the number of findings.
+const FRAME_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a screen or a dialog waits for its lookups. The script gives up after ten seconds.
+const LOOKUP_PATIENCE: Duration = Duration::from_secs(7);
+/// The largest form: a hundred long paths for a key.
+const FORM_BYTES_MAX: usize = 1 << 20;
+
+struct ThroughSdk(Admin);
+
+impl Viewed for ThroughSdk {
+    fn overview(&self) -> BoxFuture<'_, gfs_proto::Result<ClusterOverview>> {
+        self.0.overview().err_into().boxed()
+    }
+    fn traffic(&self, day: bool) -> BoxFuture<'_, gfs_proto::Result<TrafficCurve>> {
+        self.0.traffic(if day { Span::Day } else { Span::Hour }).err_into().boxed()
+    }
+    fn finding_changes(&self, age: Duration) -> BoxFuture<'_, gfs_proto::Result<Vec<FindingChange>>> {
+        self.0.finding_changes(age).err_into().boxed()
+    }
+}
+
+async fn in_time(lookups: BoxFuture<'_, Result<Markup, Failure>>) -> Result<Markup, Failure> {
+    let late = |_| Err(Failure::new("The cluster does not answer. The overview may say why."));
+    timeout(LOOKUP_PATIENCE, lookups).await.unwrap_or_else(late)
+}
+
+fn refusal(status: StatusCode, text: &str) -> Response<String> {
+    responses::html(status, actions::refusal(&Failure::new(text)))
+}
+
+impl Page {
+    pub(super) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        let (request, body) = request.into_parts();
+        let path = match self.guard.admit(&request) {
+            Ok(path) => path,
+            Err(answer) => return answer.map(whole_body),
+        };
+        let query = Fields::of_query(&request.uri);
+        let response = match (&request.method, path) {
+            (&Method::GET, "") => self.show_cluster(Screen::Overview, &query).boxed().await,
+            (&Method::GET, "servers") => self.show_cluster(Screen::Servers, &query).boxed().await,
+            (&Method::GET, _) if let Some(asset) = responses::asset(path) => asset,
+            _ if self.config.is_wall => {
+                responses::text(StatusCode::FORBIDDEN, "This page is only to look at.")
+            }
+            (&Method::GET, "download") => return self.send_file(&query, Purpose::Download).boxed().await,
+            (&Method::GET, "image") => return self.send_file(&query, Purpose::Image).boxed().await,
+            (&Method::GET, "ask" | "preview") => self.ask(path, &query).await,
+            (&Method::GET, _) if let Some(screen) = screens::screen_at(path) => {
+                self.show(screen, path, &query).await
+            }
+            (&Method::POST, "act") => self.receive_form(body).await,
+            (&Method::POST, "upload") => self.receive_file(&request, query, body).await,
+            _ => responses::text(StatusCode::NOT_FOUND, "The page has no such address."),
+        };
+        response.map(whole_body)
+    }
+
+    fn context(&self) -> Context<'_> {
+        let config = &self.config;
+        let viewer = if config.is_wall { Viewer::Wall } else { Viewer::Client(self.identity.lock().clone()) };
+        Context {
+            fs: &config.fs,
+            shell: &*config.shell,
+            viewer,
+            buckets: &config.buckets,
+            now_ms: ms_of(SystemTime::now()),
+        }
+    }
+
+    /// Asks who the user is, for the next screen: the cluster may have been closed meanwhile.
+    async fn refresh_identity(&self) {
+        if let Ok(Ok(identity)) = timeout(FRAME_PATIENCE, self.config.fs.identity()).await {
+            *self.identity.lock() = identity;
+        }
+    }
+
+    async fn show_cluster(&self, screen: Screen, query: &Fields) -> Response<String> {
+        let (cluster, viewer) = (ThroughSdk(self.config.fs.admin()), self.context().viewer);
+        let (document, ()) =
+            tokio::join!(cluster::show(&cluster, &viewer, screen, query), self.refresh_identity());
+        responses::html(StatusCode::OK, document)
+    }
+
+    async fn show(&self, screen: Screen, path: &str, query: &Fields) -> Response<String> {
+        let (context, admin) = (self.context(), self.config.fs.admin());
+        let (content, overview, ()) = tokio::join!(
+            in_time(screens::show(&context, screen, path, query).boxed()),
+            timeout(FRAME_PATIENCE, admin.overview()),
+            self.refresh_identity()
+        );
+        let overview = overview.ok().and_then(Result::ok);
+        let content = content.unwrap_or_else(|failure| screens::failed(screen, &failure));
+        responses::html(
+            StatusCode::OK,
+            Frame { viewer: &context.viewer, screen, overview: overview.as_ref() }.around(content),
+        )
+    }
+
+    async fn ask(&self, path: &str, fields: &Fields) -> Response<String> {
+        let context = self.context();
+        let dialog = match path {
+            "preview" => in_time(actions::preview(&context, fields).boxed()).await,
+            _ => in_time(actions::ask(&context, fields, &self.guard.new_form_key()).boxed()).await,
+        };
+        responses::html(StatusCode::OK, dialog.unwrap_or_else(|failure| actions::refusal(&failure)))
+    }
+
+    async fn send_file(&self, query: &Fields, purpose: Purpose) -> Response<Body> {
+        let sent = transfer::send_file(&self.config.fs, query, purpose, self.transfers.clone()).await;
+        sent.unwrap_or_else(|(status, failure)| responses::text(status, &failure.text).map(whole_body))
+    }
+
+    async fn receive_form(self: Arc<Self>, body: Incoming) -> Response<String> {
+        let form = Limited::new(body, FORM_BYTES_MAX).collect();
+        match timeout(transfer::SILENCE_MAX, form).await {
+            Ok(Ok(form)) => self.act(Fields::parse(&form.to_bytes()), None).await,
+            Ok(Err(_)) | Err(_) => refusal(StatusCode::BAD_REQUEST, "The form is cut, or too large."),
+        }
+    }
+
+    async fn receive_file(
+        self: Arc<Self>,
+        request: &Parts,
+        fields: Fields,
+        body: Incoming,
+    ) -> Response<String> {
+        let Ok(length) = responses::header_of(request, "content-length").parse() else {
+            return refusal(StatusCode::LENGTH_REQUIRED, "An upload must announce its length.");
+        };
+        let _turn = self.transfers.clone().acquire_owned().await;
+        let (content, feed) = transfer::receive(body, length);
+        tokio::join!(self.act(fields, Some(content)), feed).0
+    }
+
+    /// Runs an action in a task of its own, so that it ends properly even if the browser leaves.
+    async fn act(self: Arc<Self>, fields: Fields, content: Option<Content>) -> Response<String> {
+        if !self.guard.take_form_key(fields.text("key")) {
+            return refusal(
+                StatusCode::CONFLICT,
+                "This form was sent already, or is too old. Look whether its change was made.",
+            );
+        }
+        let action = self.actions.clone().spawn(Timing::of_operation("page").scope(async move {
+            actions::run(&self.context(), &fields, content, || self.guard.new_form_key()).boxed().await
+        }));
+        match action.await {
+            Ok(Answer::Done(answer)) => responses::html(StatusCode::OK, answer),
+            Ok(Answer::Refused(answer)) => responses::html(StatusCode::UNPROCESSABLE_ENTITY, answer),
+            Err(error) => responses::html(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                actions::unknown_outcome(&Failure::new(error.to_string())),
+            ),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Streams files between the browser and the cluster. A transfer that is cut must never look complete.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use gfs_client::fs::{self, ErrorKind, Gfs};
+use gfs_proto::text::escape_controls;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, HeaderValue};
+use hyper::{Response, StatusCode};
+use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf};
+use tokio::sync::Semaphore;
+
+use crate::address::{Fields, last_name};
+use crate::context::checked_path;
+use crate::responses;
+use crate::screens::{IMAGE_BYTES_MAX, image_type};
+use crate::shell::{Content, Failure};
+
+/// A request is cut if its browser sends nothing for this long.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Data of an upload that has arrived, and that the SDK has not taken yet.
+const PIPE_BYTES: usize = 1 << 20;
+
+/// An error in a body makes hyper break the connection.
+pub(super) type Body = UnsyncBoxBody<Bytes, fs::Error>;
+
+pub(super) fn whole_body(text: String) -> Body {
+    Full::from(text).map_err(|never| match never {}).boxed_unsync()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Purpose {
+    Download,
+    Image,
+}
+
+type Refusal = (StatusCode, Failure);
+
+fn refusal_of(error: fs::Error) -> Refusal {
+    let statuses =
+        [(ErrorKind::NotFound, StatusCode::NOT_FOUND), (ErrorKind::PermissionDenied, StatusCode::FORBIDDEN)];
+    let status = statuses.into_iter().find(|(kind, _)| *kind == error.kind());
+    (status.map_or(StatusCode::BAD_GATEWAY, |(_, status)| status), error.into())
+}
+
+pub(super) async fn send_file(
+    fs: &Gfs,
+    query: &Fields,
+    purpose: Purpose,
+    turns: Arc<Semaphore>,
+) -> Result<Response<Body>, Refusal> {
+    let path = checked_path(query.text("path")).map_err(|failure| (StatusCode::BAD_REQUEST, failure))?;
+    let turn = turns.acquire_owned().await;
+    let (file, entry) = fs.open_to_read(path).await.map_err(refusal_of)?;
+    if query.parsed("id").is_some_and(|id: u64| id != entry.id.raw()) {
+        return Err((
+            StatusCode::CONFLICT,
+            Failure::new("The file was replaced meanwhile. Look at it again."),
+        ));
+    }
+    let length = entry.length.unwrap_or(0);
+    let content_type = match purpose {
+        Purpose::Download => "application/octet-stream",
+        Purpose::Image => image_type(&file.read_at(0, 16).await.map_err(refusal_of)?)
+            .filter(|_| length <= IMAGE_BYTES_MAX)
+            .ok_or_else(|| (StatusCode::UNSUPPORTED_MEDIA_TYPE, Failure::new("This file has no preview.")))?,
+    };
+    let frames = file.reader_within(0..length).stream().map_ok(move |bytes| {
+        // The hold on the file and the turn last as long as the body.
+        let _kept = (&file, &turn);
+        Frame::data(bytes)
+    });
+    let mut response =
+        responses::response(StatusCode::OK, content_type, StreamBody::new(frames).boxed_unsync());
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_LENGTH, length.into());
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(responses::SANDBOX));
+    headers.insert(CONTENT_DISPOSITION, attachment(last_name(path)));
+    Ok(response)
+}
+
+fn attachment(name: &str) -> HeaderValue {
+    let value = format!("attachment; filename*=UTF-8''{}", urlencoding::encode(&escape_controls(name)));
+    HeaderValue::try_from(value).unwrap_or(HeaderValue::from_static("attachment"))
+}
+
+/// The content of an upload, and the future that feeds it. That future reads the body to its end even if the upload has
+/// failed: browsers show an answer only after they have sent everything.
+pub(super) fn receive(mut body: Incoming, length: u64) -> (Content, impl Future<Output = ()>) {
+    let (mut inlet, pipe) = tokio::io::duplex(PIPE_BYTES);
+    let feed = async move {
+        while let Ok(Some(Ok(frame))) = tokio::time::timeout(SILENCE_MAX, body.frame()).await {
+            if let Some(data) = frame.data_ref() {
+                inlet.write_all(data).await.ok();
+            }
+        }
+    };
+    (Box::new(Announced { pipe, bytes_left: length }), feed)
+}
+
+/// A source that fails if it ends early. An upload takes the end of its source for success.
+struct Announced {
+    pipe: DuplexStream,
+    bytes_left: u64,
+}
+
+impl AsyncRead for Announced {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let room = buffer.remaining();
+        ready!(Pin::new(&mut self.pipe).poll_read(cx, buffer))?;
+        let read = (room - buffer.remaining()) as u64;
+        if read == 0 && room > 0 && self.bytes_left > 0 {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the upload was cut")));
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(read);
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,157 @@
+//! The page's only way to change a cluster: it hands a command line to the shell, which parses it and makes its calls.
+
+use std::fmt;
+use std::time::SystemTime;
+
+use futures::future::BoxFuture;
+use gfs_client::fs::{self, EntryId, Version};
+use gfs_proto::text::{escape_controls, shell_quote};
+use tokio::io::AsyncRead;
+
+/// The data of an upload.
+pub type Content = Box<dyn AsyncRead + Unpin + Send>;
+
+/// The commands of the program `gfs`, and what else only the program knows.
+pub trait Shell: Send + Sync {
+    /// Makes the calls of a command. Paths are no patterns here. `content` replaces the local file of `put`.
+    fn run(&self, command: CommandLine, content: Option<Content>) -> BoxFuture<'_, Result<Outcome, Failure>>;
+    /// Up to `count` keys for S3, after skipping `skipped`.
+    fn keys(&self, skipped: usize, count: usize) -> BoxFuture<'_, Result<Vec<ListedKey>, Failure>>;
+    fn is_bucket_name(&self, name: &str) -> bool;
+}
+
+/// A command of `gfs`, and what it must find.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CommandLine {
+    verb: &'static str,
+    flags: Vec<String>,
+    operands: Vec<String>,
+    pub expected: Option<Expected>,
+}
+
+/// The entry that the user has seen. A command that finds another one fails.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Expected {
+    Id(EntryId),
+    Version(Version),
+}
+
+impl CommandLine {
+    pub(crate) fn new(verb: &'static str) -> Self {
+        Self { verb, ..Self::default() }
+    }
+
+    pub(crate) fn operand(mut self, operand: impl Into<String>) -> Self {
+        self.operands.push(operand.into());
+        self
+    }
+
+    pub(crate) fn flag_if(mut self, is_given: bool, flag: &str) -> Self {
+        self.flags.extend(is_given.then(|| flag.to_owned()));
+        self
+    }
+
+    /// Adds a flag with a value, unless the value is empty. Both are one word, so that no value can be taken for a flag.
+    pub(crate) fn option(self, flag: &str, value: &str) -> Self {
+        self.flag_if(!value.is_empty(), &format!("{flag}={value}"))
+    }
+
+    pub(crate) fn expecting(self, expected: Option<Expected>) -> Self {
+        Self { expected, ..self }
+    }
+
+    /// The words of the command, from `gfs` on.
+    pub fn words(&self) -> Vec<&str> {
+        let flags = self.flags.iter().map(String::as_str);
+        let operands = self.operands.iter().map(String::as_str);
+        let start = ["gfs"].into_iter().chain(self.verb.split(' '));
+        if self.operands.iter().any(|operand| operand.starts_with('-')) {
+            start.chain(flags).chain(["--"]).chain(operands).collect()
+        } else {
+            start.chain(operands).chain(flags).collect()
+        }
+    }
+}
+
+/// As it has to be typed in bash.
+impl fmt::Display for CommandLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.words().into_iter().map(quote).collect::<Vec<_>>().join(" "))
+    }
+}
+
+/// Quotes a word. Control characters get escapes that bash reads, so that the command is safe to show and right to paste.
+pub(crate) fn quote(word: &str) -> String {
+    if escape_controls(word) == word {
+        return shell_quote(word);
+    }
+    let escape = |letter: char| match letter.to_string() {
+        text if letter == '\\' || letter == '\'' => format!("\\{text}"),
+        text if escape_controls(&text) == text => text,
+        _ => format!("\\u{:04x}", u32::from(letter)),
+    };
+    format!("$'{}'", word.chars().map(escape).collect::<String>())
+}
+
+/// What a command returns. It has no `Debug`, because it holds secrets.
+pub enum Outcome {
+    Done,
+    Token(String),
+    Key { id: String, secret: String },
+}
+
+/// Why a screen can't be shown, or an action has failed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, thiserror::Error)]
+#[error("{text}")]
+pub struct Failure {
+    pub text: String,
+    pub may_have_happened: bool,
+}
+
+impl Failure {
+    pub fn new(text: impl Into<String>) -> Self {
+        Self { text: text.into(), may_have_happened: false }
+    }
+}
+
+impl From<fs::Error> for Failure {
+    fn from(error: fs::Error) -> Self {
+        Self { text: error.to_string(), may_have_happened: error.may_have_happened() }
+    }
+}
+
+/// A key for S3, without its secret.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedKey {
+    pub id: String,
+    /// The paths that it may only read.
+    pub reads: Vec<String>,
+    /// The paths that it may read and write.
+    pub writes: Vec<String>,
+    pub user: Option<String>,
+    pub created: SystemTime,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn typed_text_never_becomes_a_flag() {
+        let add =
+            CommandLine::new("user add").operand("--admin").option("--uid", "--root").option("--gid", "");
+        assert_eq!(add.words(), ["gfs", "user", "add", "--uid=--root", "--", "--admin"]);
+    }
+
+    #[test]
+    fn shown_command_gives_bash_the_same_words() {
+        for name in ["/a b", "/it's $HOME", "/\u{202e}fdp.exe", "/a\n'\\b1"] {
+            let shown = CommandLine::new("rm").operand(name).to_string();
+            assert_eq!(escape_controls(&shown), shown);
+            let script = format!("gfs() {{ printf %s \"$2\"; }}; {shown}");
+            let bash =
+                std::process::Command::new("bash").env("LC_ALL", "C.UTF-8").args(["-c", &script]).output();
+            assert_eq!(String::from_utf8(bash.unwrap().stdout).unwrap(), name);
+        }
+    }
+}

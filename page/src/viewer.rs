@@ -1,0 +1,104 @@
+//! Who looks at the page, and which screens they get. This only hides what would be refused: the masters check each call.
+
+use gfs_client::fs::{AccessMode, Attributes, Identity, UserKind};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Viewer {
+    /// Somebody at the address of a master.
+    Visitor,
+    /// A wall screen. It never manages, whatever the masters would allow.
+    Wall,
+    /// The user of `gfs page`.
+    Client(Identity),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Screen {
+    Overview,
+    Servers,
+    Files,
+    Buckets,
+    Trash,
+    Keys,
+    Users,
+}
+
+impl Screen {
+    pub(crate) fn path(self) -> &'static str {
+        match self {
+            Self::Overview => "./",
+            Self::Servers => "servers",
+            Self::Files => "files",
+            Self::Buckets => "buckets",
+            Self::Trash => "trash",
+            Self::Keys => "keys",
+            Self::Users => "users",
+        }
+    }
+
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Overview => "Overview",
+            Self::Servers => "Servers",
+            Self::Files => "Files",
+            Self::Buckets => "Buckets",
+            Self::Trash => "Trash",
+            Self::Keys => "Keys",
+            Self::Users => "Users",
+        }
+    }
+}
+
+impl Viewer {
+    /// A client without a token has the rights of an administrator, as long as the cluster lets it in.
+    fn kind(&self) -> UserKind {
+        match self {
+            Self::Visitor | Self::Wall => UserKind::Monitor,
+            Self::Client(identity) => identity.user.as_ref().map_or(UserKind::Admin, |user| user.kind),
+        }
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.kind() == UserKind::Admin
+    }
+
+    pub(crate) fn may_read_keys(&self) -> bool {
+        matches!(self.kind(), UserKind::Admin | UserKind::Gateway)
+    }
+
+    pub(crate) fn name(&self) -> Option<&str> {
+        let Self::Client(identity) = self else { return None };
+        identity.user.as_ref().map(|user| user.name.as_str())
+    }
+
+    pub(crate) fn is_in_open_cluster(&self) -> bool {
+        matches!(self, Self::Client(identity) if identity.mode == AccessMode::Open)
+    }
+
+    /// Whether the masters list the users for this viewer.
+    pub(crate) fn knows_users(&self) -> bool {
+        self.is_admin() && self.name().is_some()
+    }
+
+    pub(crate) fn has(&self, screen: Screen) -> bool {
+        match screen {
+            Screen::Overview | Screen::Servers => true,
+            Screen::Files | Screen::Buckets | Screen::Trash => self.kind() != UserKind::Monitor,
+            Screen::Keys => self.is_admin(),
+            Screen::Users => self.knows_users() || self.is_in_open_cluster(),
+        }
+    }
+
+    /// Whether the mode of a directory lets the viewer list it. The page asks for nothing else on its own, because each
+    /// refusal is a line in the audit log.
+    pub(crate) fn may_list(&self, directory: &Attributes) -> bool {
+        let Self::Client(identity) = self else { return false };
+        let Some(user) = identity.user.as_ref().filter(|_| !self.is_admin()) else { return true };
+        let shift = match (directory.owner, directory.group) {
+            (Some(owner), _) if owner == user.uid => 6,
+            (_, Some(group)) if group == user.gid || user.groups.contains(&group) => 3,
+            _ => 0,
+        };
+        directory.mode >> shift & 0o5 == 0o5
+    }
+}

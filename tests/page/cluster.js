@@ -1,0 +1,73 @@
+// A cluster of `gfs dev` in a temporary directory, and the programs that use it.
+
+const { execFileSync, spawn } = require("node:child_process");
+const { once } = require("node:events");
+const fs = require("node:fs");
+const net = require("node:net");
+const readline = require("node:readline");
+
+const { GFS_BIN, OUTPUT } = process.env;
+// Below the ports that the kernel hands out.
+const PORTS = { first: 21000, last: 29000, step: 20 };
+
+async function isFree(port) {
+  const server = net.createServer().listen(port, "127.0.0.1");
+  const isListening = await once(server, "listening").then(() => true, () => false);
+  await new Promise((resolve) => server.close(resolve));
+  return isListening;
+}
+
+async function firstOfFreePorts() {
+  for (let first = PORTS.first; first < PORTS.last; first += PORTS.step) {
+    const ports = Array.from({ length: PORTS.step }, (_, index) => isFree(first + index));
+    if ((await Promise.all(ports)).every(Boolean)) return first;
+  }
+  throw new Error("no ports are free");
+}
+
+class Cluster {
+  children = [];
+  directory = fs.mkdtempSync(`${OUTPUT}/cluster-`);
+  // The tokens and settings of whoever runs the test stay out.
+  env = { HOME: this.directory, GFS_PARENT_PID: process.pid };
+
+  // Runs `use` with a cluster that has these flags of `gfs dev`.
+  static async with(flags, use) {
+    const cluster = new Cluster();
+    try {
+      const dev = ["dev", "--dir", cluster.directory, "--port", await firstOfFreePorts(), "--s3", 0, "--shadows", 0, ...flags];
+      Object.assign(cluster, await cluster.start(dev));
+      cluster.env.GFS_MASTERS = cluster.masters.join(",");
+      if (flags.includes("--closed")) cluster.env.GFS_TOKEN_FILE = `${cluster.directory}/token`;
+      await use(cluster);
+    } finally {
+      const running = cluster.children.filter((child) => child.exitCode === null && child.signalCode === null);
+      await Promise.all(running.map((child) => (child.kill(), once(child, "exit"))));
+      fs.rmSync(cluster.directory, { recursive: true });
+    }
+  }
+
+  // Starts a command that keeps running. Returns its first line of JSON, and its process as `child`.
+  async start(args) {
+    const child = spawn(GFS_BIN, [...args.map(String), "--json"], { env: this.env, stdio: ["ignore", "pipe", "pipe"] });
+    this.children.push(child);
+    let complaints = "";
+    child.stderr.on("data", (text) => (complaints += text));
+    for await (const line of readline.createInterface(child.stdout)) return { ...JSON.parse(line), child };
+    throw new Error(`gfs ${args.join(" ")} has ended: ${complaints}`);
+  }
+
+  run(args, input = "") {
+    return execFileSync(GFS_BIN, args, { env: this.env, input, encoding: "utf8", stdio: "pipe" });
+  }
+
+  json(...args) {
+    return this.run([...args, "--json"]).split("\n").filter(Boolean).map((line) => JSON.parse(line));
+  }
+
+  put(path, content) {
+    this.run(["put", "--force", "-", path], content);
+  }
+}
+
+module.exports = { Cluster };

@@ -1,0 +1,35 @@
+// Runs the parts that `run` describes.
+
+const { Browser } = require("./browser");
+const { clickThrough } = require("./actions");
+const { measureMemory } = require("./memory");
+const { shootFixtures } = require("./fixtures");
+
+const PARTS = {
+  fixtures: shootFixtures,
+  open: (browser) => clickThrough(browser, { closed: false }),
+  closed: (browser) => clickThrough(browser, { closed: true }),
+  memory: measureMemory,
+};
+
+async function main(names) {
+  const unknown = names.find((name) => !(name in PARTS));
+  if (unknown) throw new Error(`there is no part ${unknown}: choose from ${Object.keys(PARTS).join(", ")}`);
+  const browser = await Browser.start();
+  try {
+    for (const name of names.length > 0 ? names : Object.keys(PARTS)) {
+      console.log(name);
+      await PARTS[name](browser);
+    }
+  } finally {
+    await browser.close();
+    browser.problems.forEach((problem) => console.error(`PROBLEM ${problem}`));
+  }
+  if (browser.problems.size > 0) throw new Error(`${browser.problems.size} problems`);
+  console.log(`passed; the screenshots are in ${process.env.OUTPUT}`);
+}
+
+main(process.argv.slice(2)).catch((error) => {
+  console.error(error);
+  process.exit(1);
+});

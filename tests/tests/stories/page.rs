@@ -1,0 +1,254 @@
+//! The web page without a browser: its guards, its transfers, and what masters show. `make page` has the rest.
+
+mod same_as_shell;
+pub(crate) mod visitor;
+
+use std::io::Write;
+
+use anyhow::ensure;
+use gfs_tests::{Cluster, Role, Shape, eventually};
+
+use self::visitor::{Visitor, encode, get, request};
+use crate::access::{PATIENCE, Person, closed, operate};
+use crate::complaint;
+
+fn small() -> Shape {
+    Shape { chunkservers: 3, ..Shape::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_users_and_websites_get_nothing() {
+    let cluster = Cluster::start(small()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    let (address, home) = (&page.address, &page.directory);
+    for attribute in [&format!("Path={home};"), "HttpOnly", "SameSite=Strict"] {
+        assert!(page.set_cookie.contains(attribute), "{}", page.set_cookie);
+    }
+    let overview = page.get("");
+    assert!(overview.header("content-security-policy").contains("default-src 'none'; script-src 'self';"));
+    assert_eq!(["x-frame-options", "cache-control"].map(|name| overview.header(name)), ["DENY", "no-store"]);
+
+    // Another user knows the port, and may even have seen the used link.
+    for path in ["/", "/files", home, &format!("{home}files"), &page.link_path] {
+        assert_eq!(get(address, path).status, 403, "{path}");
+    }
+    assert_eq!(request(address, &format!("GET {home}"), &[("cookie", "gfs-page=0")], b"").status, 403);
+    let cookie = ("cookie", page.cookie());
+    assert_eq!(
+        request(address, &format!("GET {home}"), &[cookie, ("host", "other.example")], b"").status,
+        421
+    );
+    assert_eq!(
+        request(address, &format!("GET {home}files"), &[cookie, ("sec-fetch-site", "same-site")], b"").status,
+        403
+    );
+
+    let form = format!("{}&name=made", page.form("do=mkdir&in=/").unwrap());
+    for origin in ["", "null", "http://other.example", "http://127.0.0.1:1"] {
+        let answer =
+            request(address, &format!("POST {home}act"), &[cookie, ("origin", origin)], form.as_bytes());
+        assert_eq!(answer.status, 403, "{origin}");
+    }
+    assert_eq!(page.get(&format!("act?{form}")).status, 404);
+    assert_eq!(page.post("act", b"do=mkdir&in=/&name=made&key=0").status, 409);
+    assert!(!fs.exists("/made").await.unwrap());
+    assert_eq!(page.post("act", form.as_bytes()).status, 200);
+    fs.remove("/made").await.unwrap();
+    assert_eq!(page.post("act", form.as_bytes()).status, 409, "a form works once");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cut_upload_stores_nothing_and_cut_download_is_short() {
+    let mut cluster = Cluster::start(Shape { chunk_bytes: 1 << 20, ..small() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.write("/old", "old").await.unwrap();
+    let mut command = cluster.gfs(&["page", "--timeout", "3s"]).unwrap();
+    command.stderr(std::process::Stdio::null());
+    let page = Visitor::enter(command);
+    let names = async || fs.list("/").await.unwrap().into_iter().map(|entry| entry.name).collect::<Vec<_>>();
+
+    // The browser stops sending, but still listens: the answer shows that the upload has ended.
+    for (path, sent) in [("/new", 10), ("/new", 3 << 20), ("/old", 3 << 20)] {
+        let form = page.form(&format!("do=upload&path={path}")).unwrap();
+        let mut socket = page.begin_post(&format!("upload?{form}"), sent + 1);
+        socket.write_all(&vec![7; sent]).unwrap();
+        socket.shutdown(std::net::Shutdown::Write).unwrap();
+        let answer = visitor::Answer::read(socket);
+        assert!(answer.status == 422 && answer.body.contains("the upload was cut"), "{answer:?}");
+    }
+    // The browser vanishes.
+    let mut socket =
+        page.begin_post(&format!("upload?{}", page.form("do=upload&path=/new").unwrap()), 9 << 20);
+    socket.write_all(&vec![7; 4 << 20]).unwrap();
+    let count_is = async |count: usize| {
+        let has_count = async || Ok(ensure!(names().await.len() == count));
+        eventually("the hidden file has come or gone", PATIENCE, has_count).await.unwrap();
+    };
+    count_is(2).await;
+    drop(socket);
+    count_is(1).await;
+    assert_eq!(
+        (names().await, fs.read_to_string("/old").await.unwrap()),
+        (vec!["old".to_owned()], "old".to_owned())
+    );
+
+    page.upload("/large", &vec![b'x'; 3 << 20]).unwrap();
+    assert_eq!(page.get("download?path=/large").body.len(), 3 << 20);
+    for server in cluster.names(Role::Chunkserver) {
+        cluster.kill(&server).unwrap();
+    }
+    let cut = page.get("download?path=/large");
+    assert!(
+        cut.status != 200 || (cut.header("content-length") == "3145728" && cut.body.is_empty()),
+        "{cut:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_and_files_stay_text_and_secrets_stay_hidden() {
+    let cluster = Cluster::start(small()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    for name in ["<script>", "\"><img src=x>", "\u{202e}fdp.exe", "a+b %25#?\r\n", &"W".repeat(255)] {
+        let path = format!("/{name}");
+        page.upload(&path, b"<script>1</script>").unwrap();
+        let about = format!("path={}&id={}", encode(&path), fs.attributes(&path).await.unwrap().id.raw());
+        let file = page.get(&format!("download?{about}"));
+        assert_eq!(
+            (file.header("content-type"), &*file.body),
+            ("application/octet-stream", "<script>1</script>")
+        );
+        assert!(
+            file.header("content-disposition").starts_with("attachment;")
+                && file.header("content-security-policy").contains("sandbox")
+        );
+        assert_eq!(page.get(&format!("image?{about}")).status, 415);
+        let mut shown = ["files?", "ask?do=delete&", "ask?do=rename&", "ask?do=set&"]
+            .map(|screen| page.get(&format!("{screen}{about}")).body)
+            .concat();
+        shown += &page.act(&format!("do=delete&{about}"), "").unwrap();
+        shown += &page.get("trash").body;
+        assert!(shown.contains("&lt;script&gt;1&lt;/script&gt;"), "the preview is missing");
+        assert!(
+            !["<script>", "<img src=x", "\u{202e}", "\r"].iter().any(|raw| shown.contains(raw)),
+            "{name}"
+        );
+    }
+
+    let made = page.act("do=create-key", "read=/").unwrap();
+    let secret = made.split("AWS_SECRET_ACCESS_KEY=").nth(1).unwrap().split('<').next().unwrap();
+    let id = fs.list("/.gfs/keys").await.unwrap().remove(0).name;
+    assert!(page.get("keys").body.contains(&id) && !page.get("keys").body.contains(secret));
+    fs.symlink("/.gfs/keys", "/link").await.unwrap();
+    assert!(!page.get("files").body.contains(".gfs"));
+    for path in ["/.gfs/keys", "/link"] {
+        assert!(!page.get(&format!("files?path={path}")).body.contains(&id), "{path}");
+    }
+    assert!(page.act("do=create-key", "read=&write=").unwrap_err().contains("at least one path"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn actions_spare_what_the_user_has_not_seen() {
+    let cluster = Cluster::start(Shape { closed: true, ..small() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    let refusal = |path: &str, body: &str| {
+        let answer = page.post(path, body.as_bytes());
+        assert_eq!(answer.status, 422, "{answer:?}");
+        answer.body
+    };
+    let new = page.form("do=upload&path=/file").unwrap();
+    let first = fs.write("/file", "first").await.unwrap();
+    let replace = page.form("do=upload&path=/file").unwrap();
+    let delete = page.form(&format!("do=delete&path=/file&id={}", first.id.raw())).unwrap();
+    let second = fs.write("/file", "second").await.unwrap();
+    for form in [new, replace] {
+        assert!(refusal(&format!("upload?{form}"), "mine").contains("changed meanwhile"));
+    }
+    assert!(refusal("act", &delete).contains("replaced meanwhile"));
+
+    // The trash is switched off while the dialog is open.
+    let delete = format!("do=delete&path=/file&id={}", second.id.raw());
+    let form = page.form(&delete).unwrap();
+    operate(&cluster, &["set", "/", "trash=0s"]);
+    assert!(refusal("act", &form).contains("type the name"));
+    assert!(page.upload("/file", b"mine").unwrap_err().contains("type the name"));
+    assert_eq!(fs.read_to_string("/file").await.unwrap(), "second");
+    page.act(&delete, "typed=file").unwrap();
+
+    let me = fs.identity().await.unwrap().user.unwrap().name;
+    assert!(
+        page.act(&format!("do=remove-user&user={}", encode(&me)), "")
+            .unwrap_err()
+            .contains("lock yourself out")
+    );
+    assert!(page.act("do=add-user", "name=root&uid=").unwrap_err().contains("Type the uid"));
+    page.act("do=add-user", "name=ann&uid=1001").unwrap();
+    assert!(page.act("do=add-user", "name=bob&uid=1001").unwrap_err().contains("ann has the uid 1001"));
+    page.act("do=add-user", "name=bob&uid=1001&accepted=on").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_without_an_answer_is_not_offered_again() {
+    let mut cluster = Cluster::start(small()).await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page", "--timeout", "2s"]).unwrap());
+    page.act("do=mkdir&in=/", "name=first").unwrap();
+    let form = page.form("do=mkdir&in=/").unwrap();
+    cluster.pause(&cluster.names(Role::Master)[0]).unwrap();
+    let answer = page.post("act", format!("{form}&name=second").as_bytes());
+    assert!(answer.body.contains("may have happened") && !answer.body.contains("<form"), "{answer:?}");
+    assert!(page.get("").body.contains("data-light=\"no_leader\" data-color=\"red\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_machines_need_tls_or_a_monitor() {
+    let cluster = Cluster::start(Shape { chunkservers: 1, ..closed() }).await.unwrap();
+    let refused = cluster.run_gfs(&["page", "--listen", "0.0.0.0:0"]).unwrap();
+    assert!(refused.status.code() == Some(2) && complaint(&refused).contains("--tls-cert"), "{refused:?}");
+    let refused = cluster.run_gfs(&["page", "--tls-cert", "/dev/null"]).unwrap();
+    assert!(complaint(&refused).contains("no certificate"), "{refused:?}");
+
+    let monitor = Person::with_token(&cluster, "wall", &["--monitor"]);
+    let wall = Visitor::enter(monitor.command(&gfs_tests::gfs_binary().unwrap(), &["page"]));
+    assert!(
+        wall.get("servers?server=1").body.contains("Chunks")
+            && !wall.get("servers?server=1").body.contains("data-ask")
+    );
+    for path in ["files", "download?path=/a", "ask?do=mkdir&in=/", "users"] {
+        assert_eq!(wall.get(path).status, 403, "{path}");
+    }
+
+    // The masters of a closed cluster show nothing, not even over loopback.
+    for path in ["/", "/servers"] {
+        let answer = get(&cluster.masters()[0], path);
+        assert!(
+            answer.status == 403 && answer.body.contains("gfs page") && !answer.body.contains("127.0.0."),
+            "{answer:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_of_an_open_cluster_show_it_without_names_or_buttons() {
+    let cluster = Cluster::start(Shape { masters: 3, ..small() }).await.unwrap();
+    operate(&cluster, &["mkdir", "/private-name"]);
+    let chunkserver = cluster.address_of(&cluster.names(Role::Chunkserver)[0]).unwrap();
+    for master in cluster.masters() {
+        let shows_all = async || Ok(ensure!(get(&master, "/").body.contains("All files can be read.")));
+        eventually("the master shows the overview", PATIENCE, shows_all).await.unwrap();
+        let both = get(&master, "/").body + &get(&master, "/servers?server=1").body;
+        assert!(both.contains(&chunkserver) && !both.contains("private-name") && !both.contains("data-ask"));
+        assert_eq!(get(&master, "/page.css").header("content-type"), "text/css; charset=utf-8");
+        assert_eq!(request(&master, "GET /", &[("host", "other.example")], b"").status, 421);
+        assert!(!get(&master, "/files").body.contains("private-name"));
+    }
+    assert!(get(&chunkserver, "/").body.contains("run `gfs page`"));
+
+    let data = cluster.data_of(&cluster.names(Role::Master)[0]);
+    let mut prepare = cluster.gfs(&["access", "prepare", "--yes", "--data", data.to_str().unwrap()]).unwrap();
+    crate::printed(&prepare.env("GFS_TOKEN_FILE", cluster.directory().join("new-token")).output().unwrap());
+    let is_hidden =
+        async || Ok(ensure!(cluster.masters().iter().all(|master| get(master, "/").status == 403)));
+    eventually("a prepared cluster is hidden", PATIENCE, is_hidden).await.unwrap();
+}
