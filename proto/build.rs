@@ -15,6 +15,11 @@ const SHOWN_TO_PROGRAMS: &[&str] = &[
     "TrafficCurve",
     "TrailNote",
     "TimeSpent",
+    "Explanation",
+    "ExplainedChunk",
+    "ExplainedReplica",
+    "ExplainedServer",
+    "ProcessReport",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -27,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/servers.proto",
         "proto/masters.proto",
         "proto/chunkserver.proto",
+        "proto/diagnosis.proto",
         "proto/raft.proto",
         "proto/policy.proto",
         "proto/access.proto",

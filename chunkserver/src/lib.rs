@@ -33,6 +33,7 @@ use gfs_proto::leader::MasterChannel;
 use gfs_proto::monitor::with_monitoring_pages;
 use gfs_proto::net::{Connection, Listener};
 use gfs_proto::pb::chunkserver_server::ChunkserverServer;
+use gfs_proto::process::ProcessService;
 use gfs_proto::size::{CHUNK_BYTES_MAX, ChunkBytes, MESSAGE_BYTES_MAX};
 use gfs_proto::{Environment, Error, Result, frame};
 use tokio::sync::{Semaphore, mpsc};
@@ -211,8 +212,8 @@ async fn accept_connections(
     let service = ChunkserverServer::new(ControlService(server.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let services =
-        with_monitoring_pages(Routes::new(service), server.environment.clock.clone(), server.clone());
+    let services = Routes::new(service).add_service(ProcessService::for_server(server.clone()));
+    let services = with_monitoring_pages(services, server.environment.clock.clone(), server.clone());
     let services = with_access_check(services, server.clone());
     let ended = stop.clone();
     let control = tonic::transport::Server::builder().accept_http1(true).serve_with_incoming_shutdown(

@@ -3,8 +3,10 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use gfs_proto::Result;
+use gfs_proto::id::ClusterId;
 use gfs_proto::monitor::{Monitored, REQUEST_ERRORS, REQUEST_SECONDS, gauge_value};
 use gfs_proto::net::blocking;
+use gfs_proto::process::Described;
 use metrics::gauge;
 
 use crate::state::server::Chunkserver;
@@ -35,6 +37,12 @@ impl Chunkserver {
             .map(|disk| disk.failure.map(|failure| format!("{}: {failure}", disk.directory.display())));
         let failures: Option<Vec<String>> = failures.collect();
         failures.map(|failures| format!("no disk works: {}", failures.join("; ")))
+    }
+}
+
+impl Described for Chunkserver {
+    fn cluster_and_id(&self) -> Result<(ClusterId, String)> {
+        self.identity().map(|(cluster, server)| (cluster, server.to_string()))
     }
 }
 

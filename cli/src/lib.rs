@@ -52,7 +52,7 @@ pub fn main(commit: &str) -> ExitCode {
 }
 
 fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
-    process::telemetry::start_logging(verbosity)?;
+    process::logging::start_logging(verbosity)?;
     gfs_proto::fault::start()?;
     if verbosity == Verbosity::Server {
         process::exit_with_parent::exit_with_parent()?;

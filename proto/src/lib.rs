@@ -23,6 +23,7 @@ pub mod outcome;
 pub mod overview;
 pub mod path;
 pub mod pattern;
+pub mod process;
 pub mod random;
 pub mod retry;
 pub mod size;

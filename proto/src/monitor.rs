@@ -43,6 +43,10 @@ pub fn set_metrics_renderer(render: impl Fn() -> String + Send + Sync + 'static)
     }
 }
 
+pub(crate) fn render_metrics() -> String {
+    RENDERER.get().map_or_else(String::new, |render| render())
+}
+
 #[expect(clippy::cast_precision_loss, reason = "monitoring systems store floating-point numbers")]
 pub fn gauge_value(value: u64) -> f64 {
     value as f64
@@ -110,7 +114,7 @@ pub fn with_monitoring_pages(
         let server = measured.clone();
         async move {
             server.update_gauges().await;
-            let values = RENDERER.get().map_or_else(String::new, |render| render());
+            let values = render_metrics();
             ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], values)
         }
     };

@@ -11,7 +11,7 @@ pub fn escape_controls(text: &str) -> String {
 }
 
 /// Control characters, Unicode's separators of lines, and its marks for the direction of text.
-fn is_control(letter: char) -> bool {
+pub fn is_control(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -84,6 +84,21 @@ pub(crate) fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
     Ok(ReadFrom { max_age })
 }
 
+/// The form of a server's log lines.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LogFormat {
+    Text,
+    Json,
+}
+
+pub(crate) fn parse_log_format(text: &str) -> Result<LogFormat, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
+        _ => Err("write text or json; the variable RUST_LOG and `gfs log` set the level".to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;

@@ -9,7 +9,7 @@ pub(super) struct Group {
 
 /// Every command that is not hidden is in one group.
 #[rustfmt::skip]
-pub(super) const GROUPS: [Group; 5] = [
+pub(super) const GROUPS: [Group; 6] = [
     Group {
         heading: "Files",
         commands: &[
@@ -19,7 +19,11 @@ pub(super) const GROUPS: [Group; 5] = [
     },
     Group {
         heading: "Cluster",
-        commands: &["cluster", "page", "top", "notify", "df", "fsck", "chunks", "slow", "stats", "backup", "backup-key", "restore"],
+        commands: &["cluster", "page", "top", "notify", "df", "fsck", "chunks", "backup", "backup-key", "restore"],
+    },
+    Group {
+        heading: "Diagnosis",
+        commands: &["slow", "explain", "stats", "log", "debug"],
     },
     Group {
         heading: "Access",

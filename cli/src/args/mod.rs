@@ -8,6 +8,7 @@ mod attributes;
 mod backup;
 mod cluster;
 mod common_flags;
+mod diagnose;
 mod foreign_syntax;
 mod help_groups;
 mod listing;
@@ -40,7 +41,8 @@ pub(crate) use cluster::masters::{
     MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove, MasterTransferLeader,
 };
 pub(crate) use cluster::status_and_set::{Cluster, ClusterCompare, ClusterSet, ClusterStatus};
-pub(crate) use common_flags::{ClientSettings, ReadFrom, TopSettings, parse_read_from};
+pub(crate) use common_flags::{ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format, parse_read_from};
+pub(crate) use diagnose::{Bundle, DebugCommand, Explain, Log};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use namespace::{Ln, Mkdir, Mv, Rm, Snapshot};
@@ -188,6 +190,13 @@ pub(crate) enum Command {
     Chunks(Chunks),
     /// Find chunks with missing, lost or damaged replicas, and repair those that need a decision
     Fsck(Fsck),
+    /// Say where the chunks of a file are, what is wrong with them, and why their repair waits
+    Explain(Explain),
+    /// Show what servers log, or make them log more for some time
+    Log(Log),
+    /// Collect what a bug report needs
+    #[command(subcommand)]
+    Debug(DebugCommand),
     /// Show the disk space of every chunkserver
     Df(Df),
     /// List slow and failed operations, and say where their time went

@@ -8,6 +8,7 @@ mod attributes;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 mod completions_and_man;
+mod diagnose;
 mod listing;
 mod namespace;
 mod page;
@@ -22,6 +23,7 @@ use self::access::{closing, login, s3_keys, user_and_invite};
 use self::attributes::{chmod, chown, set, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
 use self::cluster::{chunks, chunkservers, compare, df, fsck, masters, settings, status};
+use self::diagnose::{bundle, explain, log};
 use self::listing::{du, find, ls, stat};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
 use self::serve::{dev, gateway, master_and_chunkserver, mount};
@@ -80,6 +82,9 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         }
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
+        Command::Explain(args) => run_connected(&top, &args.settings, explain::run, &args).await,
+        Command::Log(args) => run_connected(&top, &args.settings, log::run, &args).await,
+        Command::Debug(args::DebugCommand::Bundle(args)) => bundle::run(&top, &args).await,
         Command::Df(args) => run_connected(&top, &args.settings, df::run, &args).await,
         Command::Slow(args) => slow::run(&top, &args).await,
         Command::Stats(args) => stats::run(&top, &args).await,

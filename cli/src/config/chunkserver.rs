@@ -9,7 +9,7 @@ use gfs_chunkserver::ChunkserverConfig;
 use gfs_proto::size::PAYLOAD_BYTES_MAX;
 use gfs_proto::text::show_bytes;
 
-use super::{first_master_list, invitation, parse_listen_and_advertise, read_settings_file};
+use super::{first_master_list, invitation, parse_listen_and_advertise, read_server_settings};
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingValue, SettingsFile};
 use crate::exit::usage_error;
@@ -59,8 +59,12 @@ pub(crate) fn chunkserver_settings(
     top: &args::TopSettings,
     flags: args::Chunkserver,
 ) -> Result<(ChunkserverConfig, String)> {
-    let file =
-        ChunkserverFile::parse(read_settings_file(flags.config.as_deref(), top, ProgramKind::Chunkserver)?)?;
+    let file = ChunkserverFile::parse(read_server_settings(
+        flags.config.as_deref(),
+        top,
+        ProgramKind::Chunkserver,
+        flags.log,
+    )?)?;
     let given: Vec<PathBuf> = flags.data.into_iter().flat_map(|directories| directories.0).collect();
     let data = if given.is_empty() { file.data } else { given };
     if data.iter().all(|directory| directory.as_os_str().is_empty()) {

@@ -8,7 +8,7 @@ use gfs_gateway::{CertificateSource, Config as GatewayConfig};
 use gfs_proto::access::parse_https_names;
 use gfs_proto::path::FilePath;
 
-use super::{first_master_list, first_token_file, read_settings_file};
+use super::{first_master_list, first_token_file, read_server_settings};
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::exit::usage_error;
@@ -56,7 +56,12 @@ pub(crate) fn gateway_settings(
     top: &args::TopSettings,
     flags: args::Gateway,
 ) -> Result<(GatewayConfig, String, Option<String>)> {
-    let file = GatewayFile::parse(read_settings_file(flags.config.as_deref(), top, ProgramKind::Gateway)?)?;
+    let file = GatewayFile::parse(read_server_settings(
+        flags.config.as_deref(),
+        top,
+        ProgramKind::Gateway,
+        flags.log,
+    )?)?;
     let masters = first_master_list([&flags.masters, &top.masters, &file.masters])?
         .ok_or_else(|| usage_error("--masters HOST:PORT,.. is missing"))?;
     let listen =

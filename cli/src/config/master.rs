@@ -7,7 +7,7 @@ use anyhow::Result;
 use gfs_master::{MasterConfig, Start, identity};
 use gfs_proto::size::ChunkBytes;
 
-use super::{invitation, parse_listen_and_advertise, read_settings_file};
+use super::{invitation, parse_listen_and_advertise, read_server_settings};
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::exit::usage_error;
@@ -59,7 +59,12 @@ pub(crate) fn master_settings(
     top: &args::TopSettings,
     flags: args::Master,
 ) -> Result<(MasterConfig, String)> {
-    let file = MasterFile::parse(read_settings_file(flags.config.as_deref(), top, ProgramKind::Master)?)?;
+    let file = MasterFile::parse(read_server_settings(
+        flags.config.as_deref(),
+        top,
+        ProgramKind::Master,
+        flags.log,
+    )?)?;
     let given = [
         ("--closed", flags.new_cluster.closed),
         ("--chunk-size", flags.new_cluster.chunk_size.is_some()),

@@ -4,6 +4,7 @@
 //! May use: `args`, `exit`, `process`, `values`.
 
 mod chunkserver;
+mod for_bundles;
 mod gateway;
 mod invitation;
 mod master;
@@ -18,9 +19,11 @@ use anyhow::Result;
 
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
+use crate::process::logging::set_log_format;
 use crate::values::{address, local_path};
 
 pub(crate) use chunkserver::chunkserver_settings;
+pub(crate) use for_bundles::{describe_chunkserver, describe_master};
 pub(crate) use gateway::gateway_settings;
 pub(crate) use master::{master_settings, parse_chunk_size};
 pub(crate) use user_commands::CommandSettings;
@@ -35,6 +38,24 @@ fn read_settings_file(
     let path = own.or(top.config.as_deref());
     let is_shared = path.map(Path::as_os_str) == std::env::var_os("GFS_CONFIG").as_deref();
     SettingsFile::read(path, program, is_shared)
+}
+
+/// Like [`read_settings_file`], for a server. Sets the format of the log at once, because the other settings may log.
+fn read_server_settings(
+    own: Option<&Path>,
+    top: &args::TopSettings,
+    program: ProgramKind,
+    log: Option<args::LogFormat>,
+) -> Result<SettingsFile> {
+    let mut file = read_settings_file(own, top, program)?;
+    if let Some(format) = log.or(take_log_format(&mut file)?) {
+        set_log_format(format);
+    }
+    Ok(file)
+}
+
+fn take_log_format(file: &mut SettingsFile) -> Result<Option<args::LogFormat>> {
+    file.take_one("log", args::parse_log_format)
 }
 
 /// The first of these paths of a token file that is not empty. It is made absolute, because `gfs mount` changes
@@ -54,11 +75,12 @@ fn first_master_list(lists: [&Vec<String>; 3]) -> Result<Option<Vec<String>>> {
 #[cfg(test)]
 pub(crate) fn parse_any(text: &str) -> [bool; 4] {
     let file = |program| SettingsFile::parse(text, String::new(), program, false);
+    let of_server = |program| file(program).and_then(|mut file| take_log_format(&mut file).map(|_| file));
     [
         file(ProgramKind::Commands).and_then(user_commands::ClientFile::parse).is_ok(),
-        file(ProgramKind::Master).and_then(master::MasterFile::parse).is_ok(),
-        file(ProgramKind::Chunkserver).and_then(chunkserver::ChunkserverFile::parse).is_ok(),
-        file(ProgramKind::Gateway).and_then(gateway::GatewayFile::parse).is_ok(),
+        of_server(ProgramKind::Master).and_then(master::MasterFile::parse).is_ok(),
+        of_server(ProgramKind::Chunkserver).and_then(chunkserver::ChunkserverFile::parse).is_ok(),
+        of_server(ProgramKind::Gateway).and_then(gateway::GatewayFile::parse).is_ok(),
     ]
 }
 

@@ -71,6 +71,7 @@ fn each_flag_of_a_program_can_be_set_in_its_file() {
         "chunk-size" | "buffer" | "memory" => "'64MiB'",
         "json" | "closed" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" => "true",
         "read-from" => "'leader'",
+        "log" => "'json'",
         _ => "3",
     };
     for (at, program) in ProgramKind::ALL.into_iter().enumerate() {

@@ -4,6 +4,7 @@
 //! May use: `args`, `exit`, `output`.
 
 pub(crate) mod exit_with_parent;
+pub(crate) mod logging;
 pub(crate) mod open_file_limit;
 mod process_metrics;
 pub(crate) mod secret_input;

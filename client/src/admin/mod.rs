@@ -8,6 +8,7 @@ pub(crate) mod chunk_checks;
 pub(crate) mod chunkservers;
 pub(crate) mod cluster_status;
 pub(crate) mod compare_replicas;
+pub(crate) mod diagnosis;
 pub(crate) mod masters_and_backup;
 pub(crate) mod orphans;
 pub(crate) mod overview;

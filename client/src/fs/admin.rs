@@ -8,8 +8,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, Se
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::pb::{
-    CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, LeaderReply, MasterMember, ServerStatus,
-    StateComparison, SurveyCursor, SurveyReply,
+    CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, Explanation, LeaderReply, MasterMember, ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
 };
 
 use super::{File, Invitation, Result, Token, TrailId, run_change, run_read};
@@ -17,6 +16,7 @@ use crate::admin::access::{AccessChange, AccessStatus, User};
 use crate::admin::chunkservers::{ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
 use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
+use crate::admin::diagnosis::ServerProcess;
 use crate::admin::masters_and_backup::Backup;
 use crate::admin::orphans::Orphan;
 use crate::admin::overview::Span;
@@ -120,6 +120,16 @@ impl Admin {
         /// Checks a page of the chunks below a directory, and returns those that are not healthy or are in too few racks.
         /// `after` is where the previous page ended.
         survey(directory: EntryId, after: Option<SurveyCursor>) -> SurveyReply, fails "`NotFound`, `Unsupported`.";
+        /// Where a page of a file's chunks is, from index `first` on, and what repair does about each. Everybody who may read
+        /// the file may call this.
+        explain(file: EntryId, first: u32) -> Explanation, fails "`NotFound`, `Unsupported`.";
+        /// The processes of all masters, shadows and chunkservers, running or not. This and the calls that take a process
+        /// need one master that answers, but no leader.
+        processes() -> Vec<ServerProcess>, fails "`Unsupported`.";
+        /// The release of a server and its log filter.
+        log_filter(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
+        /// The same with settings, metrics and the last log lines.
+        describe_process(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
         /// A chunk, with the state that each of its servers reports.
         inspect_chunk(handle: ChunkHandle) -> CheckedChunk, fails "`NotFound` or `Unavailable` if there is no such chunk.";
         /// The chunks of a file whose replicas are in fewer racks than they could be. The leader moves them.
@@ -179,6 +189,10 @@ impl Admin {
         /// `version`. `given_up` are servers that are down and will not come back. Returns the new version.
         accept_replica(handle: ChunkHandle, version: ChunkVersion, server: ServerId, given_up: &[ServerId]) -> ChunkVersion,
             fails "`InvalidInput` if no decision is needed.";
+        /// Adds `filter`, such as `debug` or `gfs_master::leader=debug`, to the log filter of a server, for at most a day. It
+        /// replaces an earlier addition; an empty one ends it.
+        change_log_filter(process: &ServerProcess, filter: &str, duration: Duration) -> ProcessReport,
+            fails "`InvalidInput`; `Unavailable` if the server is silent or too old.";
         /// Makes the chunkservers delete all orphans. Servers that are down delete theirs later.
         release_orphans() -> (), fails "`Unavailable`.";
         /// Gives a shadow a vote, and returns the new group.

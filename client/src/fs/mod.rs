@@ -76,6 +76,7 @@ pub use version::Version;
 pub use crate::admin::access::{
     AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
 };
+pub use crate::admin::diagnosis::ServerProcess;
 pub use crate::admin::overview::Span;
 pub use crate::admin::trails::TrailNotes;
 pub use crate::file::directory_usage::Usage;
@@ -95,6 +96,7 @@ pub use gfs_proto::overview::{
     MasterOverview, TrafficCurve, TrafficPoint,
 };
 pub use gfs_proto::pb::{CheckStatus, StateComparison};
+pub use gfs_proto::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.

@@ -146,7 +146,7 @@ impl Sweep<'_> {
         upload: &Attributes,
     ) -> Result<(), Error> {
         if self.is_old(directory, upload).await? {
-            tracing::info!(bucket = ?bucket.name, name = ?upload.name, "removing abandoned upload");
+            tracing::info!(bucket = %bucket.id, upload = %upload.id, "removing abandoned upload");
             if remove_best_effort(self.fs, directory, &upload.name).await {
                 self.metrics.abandoned_uploads.increment(1);
             }

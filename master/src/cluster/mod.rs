@@ -4,6 +4,7 @@
 //! May use: `plan`, `state`.
 
 mod chunk_faults;
+mod candidates;
 mod drain;
 mod duplicate_servers;
 mod fence;
@@ -23,11 +24,11 @@ use gfs_proto::id::{ChunkHandle, ChunkVersion, Epoch, ServerId, Term};
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, UnixMs};
 
 use crate::plan::garbage::Membership;
-use crate::plan::placement::Candidate;
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 use reachability::Reachability;
 
+pub(crate) use candidates::Obstacle;
 pub(crate) use drain::{Drain, DrainProgress};
 pub(crate) use duplicate_servers::Admission;
 pub(crate) use fence::{FENCE, Reign, fence_end};
@@ -375,22 +376,6 @@ impl Cluster {
     pub(crate) fn may_have_replica(&self, id: ServerId, handle: ChunkHandle) -> bool {
         let server = self.servers.get(&id);
         server.is_some_and(|server| server.replicas.contains(handle) || !server.has_full_report())
-    }
-
-    /// Live servers that may get a replica and have room for it, other than those in `avoid`.
-    pub(crate) fn placement_candidates(
-        &self,
-        chunk_bytes: u32,
-        avoid: &BTreeSet<ServerId>,
-        now: Moment,
-    ) -> Vec<Candidate> {
-        self.servers
-            .iter()
-            .filter(|(id, server)| server.is_usable(now) && !avoid.contains(id))
-            .filter(|(id, server)| !self.is_draining(**id) && server.reach.unreachable_reason().is_none())
-            .map(|(id, server)| Candidate { slow: self.is_slow(*id), ..server.to_candidate(*id) })
-            .filter(|candidate| candidate.has_room(chunk_bytes))
-            .collect()
     }
 
     /// Counts a newly placed replica on each of these servers, so that the next ones go elsewhere (GFS §4.2).

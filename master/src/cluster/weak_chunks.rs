@@ -51,7 +51,7 @@ impl Weakness {
 
     /// The chunk's place in the order of repairs; `None` if repair can't or needn't add a replica. Replicas on silent
     /// servers in maintenance are not replaced.
-    fn repair_rank(&self) -> Option<RepairRank> {
+    pub(crate) fn repair_rank(&self) -> Option<RepairRank> {
         let is_short = self.live + self.in_maintenance < self.goal;
         RepairRank::new(self.live, self.goal, self.deleted).filter(|_| is_short)
     }
@@ -128,19 +128,29 @@ impl Cluster {
         })
     }
 
+    /// How long a chunk of each rank has to lack replicas before it is repaired.
+    pub(crate) fn repair_delay(
+        &self,
+        lost_after: Duration,
+        now: Moment,
+    ) -> impl Fn(RepairRank) -> Duration + Copy + use<> {
+        let lost_after =
+            if self.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
+        // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.
+        let has_just_left = |server: &Server| server.has_left && now.since(server.last_heard) < SILENCE;
+        let weak_for_min = if self.servers.values().any(has_just_left) { SILENCE } else { Duration::ZERO };
+        move |rank| rank.delay(lost_after).max(weak_for_min)
+    }
+
     /// The chunks to repair now, the most urgent first.
     pub(crate) fn chunks_due_for_repair(
         &self,
         lost_after: Duration,
         now: Moment,
     ) -> impl Iterator<Item = (RepairRank, ChunkHandle)> {
-        let lost_after =
-            if self.expects_no_server_back(lost_after, now) { Duration::ZERO } else { lost_after };
-        // A server that has just ended may be back in a moment. It gets as much time as one that falls silent.
-        let has_just_left = |server: &Server| server.has_left && now.since(server.last_heard) < SILENCE;
-        let weak_for_min = if self.servers.values().any(has_just_left) { SILENCE } else { Duration::ZERO };
+        let delay = self.repair_delay(lost_after, now);
         self.counted.queue.iter().flat_map(move |(rank, chunks)| {
-            let is_due = move |weak_for| weak_for >= weak_for_min && rank.is_due(weak_for, lost_after);
+            let is_due = move |weak_for| weak_for >= delay(*rank);
             let due = chunks.iter().take_while(move |(since, _)| is_due(now.since(**since)));
             due.flat_map(|(_, chunks)| chunks.handles()).map(move |handle| (*rank, handle))
         })

@@ -89,7 +89,7 @@ pub(crate) struct Duties {
     clock: Arc<dyn Clock>,
     parts: Arc<LeaderParts>,
     pub(super) sweeper: Sweeper,
-    pub(super) repairer: Arc<Repairer>,
+    pub(crate) repairer: Arc<Repairer>,
     abandoned: AbandonedFiles,
     inbox: Mutex<HeartbeatRequests>,
     positions: Mutex<SearchPositions>,

@@ -49,10 +49,10 @@ impl RepairRank {
             .then(|| Self { stage: RepairStage { deleted, live }, missing: Reverse(goal - live) })
     }
 
-    /// Whether to repair a chunk that has lacked replicas for `weak_for`. With one replica left: at once. Otherwise
-    /// only after `lost_after` (the time until a silent server counts as lost), because the server may come back.
-    pub(crate) fn is_due(&self, weak_for: Duration, lost_after: Duration) -> bool {
-        self.stage.live == 1 || weak_for >= lost_after
+    /// How long a chunk lacks replicas before it is repaired. With one replica left, repair begins at once. Otherwise it
+    /// waits for `lost_after` (the time until a silent server counts as lost), because the server may come back.
+    pub(crate) fn delay(&self, lost_after: Duration) -> Duration {
+        if self.stage.live == 1 { Duration::ZERO } else { lost_after }
     }
 }
 
@@ -65,6 +65,8 @@ pub(crate) struct RepairBackoffs(BTreeMap<ChunkHandle, Backoff>);
 struct Backoff {
     failures: u32,
     not_before: Moment,
+    /// The error of the last attempt; empty if none was made.
+    error: String,
 }
 
 impl RepairBackoffs {
@@ -75,8 +77,21 @@ impl RepairBackoffs {
             self.0.clear();
         }
         let rest = REST_MIN.saturating_mul(1_u32.checked_shl(earlier).unwrap_or(u32::MAX)).min(REST_MAX);
-        let backoff = Backoff { failures: earlier.saturating_add(1), not_before: now.plus(rest) };
+        let backoff =
+            Backoff { failures: earlier.saturating_add(1), not_before: now.plus(rest), error: String::new() };
         self.0.insert(handle, backoff);
+    }
+
+    /// Notes why the failure that was just recorded has happened.
+    pub(crate) fn note_error(&mut self, handle: ChunkHandle, error: String) {
+        if let Some(backoff) = self.0.get_mut(&handle) {
+            backoff.error = error;
+        }
+    }
+
+    /// The error of the last attempt to repair a chunk, if that has failed.
+    pub(crate) fn last_error(&self, handle: ChunkHandle) -> Option<&str> {
+        self.0.get(&handle).map(|backoff| backoff.error.as_str()).filter(|error| !error.is_empty())
     }
 
     /// Keeps only the chunks that are still weak.
@@ -117,12 +132,8 @@ mod tests {
 
     #[test]
     fn last_replica_is_copied_without_delay() {
-        let is_due = |live, seconds| {
-            RepairRank::new(live, 3, false)
-                .unwrap()
-                .is_due(Duration::from_secs(seconds), Duration::from_secs(10))
-        };
-        assert!(is_due(1, 0) && !is_due(2, 9) && is_due(2, 10));
+        let delay = |live| RepairRank::new(live, 3, false).unwrap().delay(Duration::from_secs(10)).as_secs();
+        assert_eq!([1, 2].map(delay), [0, 10]);
     }
 
     #[test]

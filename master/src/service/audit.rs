@@ -69,6 +69,9 @@ fn audited(method: Method) -> Audited {
         MasterStat
         | MasterList
         | MasterListTrash
+        | DiagnosisExplain
+        | DiagnosisListProcesses
+        | DiagnosisRelay
         | MasterLocate
         | MasterFindLease
         | MasterCheckChunks
@@ -109,6 +112,7 @@ fn audited(method: Method) -> Audited {
         | AccessIdentify
         | AccessReport
         | AccessFindProof
+        | ProcessAsk
         | RaftAppend
         | RaftVote
         | RaftPreVote

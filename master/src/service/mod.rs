@@ -26,6 +26,7 @@ use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::pb::access_server::AccessServer;
 use gfs_proto::pb::checks_server::ChecksServer;
 use gfs_proto::pb::claims_server::ClaimsServer;
+use gfs_proto::pb::diagnosis_server::DiagnosisServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
 use gfs_proto::pb::files_server::FilesServer;
 use gfs_proto::pb::insight_server::InsightServer;
@@ -35,6 +36,7 @@ use gfs_proto::pb::peer_server::PeerServer;
 use gfs_proto::pb::registry_server::RegistryServer;
 use gfs_proto::pb::servers_server::ServersServer;
 use gfs_proto::pb::trails_server::TrailsServer;
+use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::trail::{self, Notebook, Place};
@@ -150,6 +152,7 @@ impl Service {
             .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let drafts = DraftsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let diagnosis = DiagnosisServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let claims = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -163,6 +166,8 @@ impl Service {
         let services = Routes::new(InterceptedService::new(master, check))
             .add_service(InterceptedService::new(files, check))
             .add_service(InterceptedService::new(drafts, check))
+            .add_service(InterceptedService::new(diagnosis, check))
+            .add_service(ProcessService::for_server(Arc::new(self.clone())))
             .add_service(InterceptedService::new(claims, check))
             .add_service(InterceptedService::new(checks, check))
             .add_service(InterceptedService::new(servers, check))

@@ -76,6 +76,7 @@ impl Method {
             | Self::FilesHold
             | Self::FilesRelease
             | Self::FilesUsage
+            | Self::DiagnosisExplain
             | Self::DraftsBegin
             | Self::DraftsPublish
             | Self::DraftsPublishInto
@@ -96,6 +97,8 @@ impl Method {
             | Self::ChecksSetDeletions
             | Self::ChecksSetBackupPeriod
             | Self::ChecksNoteBackup
+            | Self::DiagnosisListProcesses
+            | Self::DiagnosisRelay
             | Self::MastersPromote
             | Self::MastersRemove
             | Self::MastersTransferLeader
@@ -124,6 +127,7 @@ impl Method {
             | Self::RaftIsLeaderGone
             | Self::RaftInstallSnapshot
             | Self::ChecksExamine
+            | Self::ProcessAsk
             | Self::PeerJoin
             | Self::PeerReadIndex
             | Self::PeerIntroduce

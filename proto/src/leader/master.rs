@@ -13,6 +13,7 @@ use crate::id::ClusterId;
 use crate::pb::access_client::AccessClient;
 use crate::pb::checks_client::ChecksClient;
 use crate::pb::claims_client::ClaimsClient;
+use crate::pb::diagnosis_client::DiagnosisClient;
 use crate::pb::drafts_client::DraftsClient;
 use crate::pb::files_client::FilesClient;
 use crate::pb::insight_client::InsightClient;
@@ -91,6 +92,10 @@ impl Master {
     }
     pub fn drafts(self) -> Drafts {
         DraftsClient::with_interceptor(self.channel, self.expected_cluster)
+    }
+    pub fn diagnosis(self) -> DiagnosisClient<InterceptedService<Channel, ExpectedCluster>> {
+        DiagnosisClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
     pub fn claims(self) -> Claims {
         ClaimsClient::with_interceptor(self.channel, self.expected_cluster)

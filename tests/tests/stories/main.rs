@@ -13,6 +13,7 @@ mod balance;
 mod command_line;
 mod conditions;
 mod copies;
+mod diagnosis;
 mod disks;
 mod doors;
 mod drains;

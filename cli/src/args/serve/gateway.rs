@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::args::{LogFormat, parse_log_format};
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
 
 const GATEWAY_HELP: &str = "\
@@ -49,6 +50,9 @@ pub(crate) struct Gateway {
     /// Remove uploads that have not changed for this long [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
     pub(crate) abandoned: Option<Duration>,
+    /// Format of the log: text or json [default: text]
+    #[arg(long, value_name = "FORMAT", value_parser = parse_log_format)]
+    pub(crate) log: Option<LogFormat>,
     /// Addresses of masters [env: GFS_MASTERS]
     #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
     pub(crate) masters: Vec<String>,

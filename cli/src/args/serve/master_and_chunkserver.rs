@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::args::MasterCommand;
 use crate::args::cluster::masters::NewCluster;
+use crate::args::{LogFormat, MasterCommand, parse_log_format};
 use crate::values::data_directories::{Directories, directories_parser};
 use crate::values::units::parse_bytes;
 
@@ -55,6 +55,9 @@ pub(crate) struct Master {
     /// Also write lookups to the audit log, which a prepared or closed cluster keeps in DIR/audit
     #[arg(long)]
     pub(crate) audit_reads: bool,
+    /// Format of the log: text or json [default: text]
+    #[arg(long, value_name = "FORMAT", value_parser = parse_log_format)]
+    pub(crate) log: Option<LogFormat>,
     /// TOML file with the same settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -112,6 +115,9 @@ pub(crate) struct Chunkserver {
     /// Accept empty --data directories beside those with data: they are new disks of this server
     #[arg(long)]
     pub(crate) add_disks: bool,
+    /// Format of the log: text or json [default: text]
+    #[arg(long, value_name = "FORMAT", value_parser = parse_log_format)]
+    pub(crate) log: Option<LogFormat>,
     /// TOML file with the same settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

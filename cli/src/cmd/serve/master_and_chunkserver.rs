@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::exit::usage_error;
 use crate::listeners::listen_as_server;
 use crate::output::{print_json, print_line};
+use crate::process::logging::answer_operators;
 use crate::process::stop_signal::StopSignal;
 use crate::process::telemetry::publish_metrics;
 use crate::values::local_path;
@@ -27,6 +28,7 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
     gfs_proto::front_page::set_renderer(gfs_page::answer_for_master);
+    answer_operators(config::describe_master(&config, &listen));
     gfs_master::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
     Ok(())
@@ -42,6 +44,7 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
     let environment = Environment::real();
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
+    answer_operators(config::describe_chunkserver(&config, &listen));
     gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
     tracing::info!("stopped");
     Ok(())

@@ -112,7 +112,7 @@ impl Snapshots {
         };
         *self.stuck.lock() = None;
         if applied == (Applied::Built { rows: 0, more: false, still_writable: None }) {
-            tracing::info!(source = %build.source_path, target = %build.target, rows = build.rows, "snapshot built");
+            tracing::info!(source = %build.source, copy = %build.root, rows = build.rows, "snapshot built");
         }
         Ok(true)
     }
@@ -125,7 +125,7 @@ impl Snapshots {
             stuck.get_or_insert((build.root, now)).1
         };
         if now.since(since) >= STUCK_MAX {
-            let source = &build.source_path;
+            let source = build.source;
             if handle == ChunkHandle::default() {
                 tracing::info!(%source, "snapshot abandoned: the masters' disks are nearly full");
             } else {

@@ -76,7 +76,7 @@ impl AbandonedFiles {
                 condition: Condition { id: entry.id, change: entry.more.change },
             };
             match context.log.propose(remove).await? {
-                Ok(_) => tracing::info!(%directory, name, "removed an abandoned unfinished file"),
+                Ok(_) => tracing::info!(%directory, "removed an abandoned unfinished file"),
                 Err(refusal) => tracing::debug!(%directory, name, ?refusal, "kept an unfinished file"),
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! May use: `files`, `grants`, `leases`, `shared`.
 
+pub(crate) mod explain;
 pub(crate) mod fsck_accept;
 pub(crate) mod lost_chunks;
 pub(crate) mod priorities;

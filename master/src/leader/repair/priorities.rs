@@ -1,7 +1,7 @@
 //! Decides what repair does next: first chunks that can't be read, then those with the fewest replicas, then
 //! surplus replicas, then moves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gfs_proto::Result;
@@ -69,14 +69,51 @@ impl From<RepairPurpose> for RepairRequest {
     }
 }
 
-impl RepairPlanner<'_> {
+impl<'a> RepairPlanner<'a> {
+    pub(super) fn new(
+        cluster: &'a Cluster,
+        view: &'a dyn View,
+        now: Moment,
+        wall: UnixMs,
+        candidates: Vec<Candidate>,
+        traffic: &'a mut CopyTraffic,
+    ) -> Result<Self> {
+        let (bytes_per_second, min_replicas) = (read::repair_rate(view)?, read::min_replicas(view)?);
+        Ok(Self {
+            cluster,
+            view,
+            now,
+            wall,
+            candidates,
+            traffic,
+            bytes_per_second,
+            min_replicas,
+            jobs: Vec::new(),
+        })
+    }
+
     /// Plans a repair of a chunk, unless the servers that it needs are busy with other copies.
     pub(crate) fn plan_repair(&mut self, handle: ChunkHandle, wanted: RepairRequest) -> PlanOutcome {
+        match self.choose_job(handle, wanted) {
+            Ok(job) => {
+                self.add_job(handle, job);
+                PlanOutcome::Planned
+            }
+            Err(outcome) => outcome,
+        }
+    }
+
+    /// The repair that could begin now, or why none can. Reserves nothing.
+    pub(super) fn choose_job(
+        &mut self,
+        handle: ChunkHandle,
+        wanted: RepairRequest,
+    ) -> Result<RepairJob, PlanOutcome> {
         let RepairRequest { purpose, leaves, joins } = wanted;
         if self.traffic.free_slots() == 0 || self.jobs.iter().any(|(planned, _)| *planned == handle) {
-            return PlanOutcome::Later;
+            return Err(PlanOutcome::Later);
         }
-        let Some(chunk) = self.chunk_unless_deleted(handle) else { return PlanOutcome::Later };
+        let chunk = self.chunk_unless_deleted(handle).ok_or(PlanOutcome::Later)?;
         for candidate in &mut self.candidates {
             let is_meant = joins.is_none_or(|joins| joins == candidate.server);
             candidate.busy =
@@ -91,7 +128,7 @@ impl RepairPlanner<'_> {
         };
         let Ok(mut choice) = choose(&options) else {
             let is_any_busy = self.candidates.iter().any(|candidate| candidate.busy);
-            return if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible };
+            return Err(if is_any_busy { PlanOutcome::Later } else { PlanOutcome::Impossible });
         };
         let can_send = |choice: &ChosenMembers| {
             choice.joiners().is_empty()
@@ -105,7 +142,7 @@ impl RepairPlanner<'_> {
             choice = choose(&options).unwrap_or(choice);
         }
         if !can_send(&choice) {
-            return PlanOutcome::Later;
+            return Err(PlanOutcome::Later);
         }
         let copy = PlannedCopy {
             from: choice.primary,
@@ -113,8 +150,7 @@ impl RepairPlanner<'_> {
             bytes: self.cluster.chunk_length(&chunk).into(),
         };
         let GrantOptions { leaves, avoid_as_primary, .. } = options;
-        self.add_job(handle, RepairJob { purpose, copy, leaves, avoid_as_primary, began: self.now });
-        PlanOutcome::Planned
+        Ok(RepairJob { purpose, copy, leaves, avoid_as_primary, began: self.now })
     }
 
     /// The soft state may not know yet that a chunk was deleted. The step must go on nevertheless: the repairs that it
@@ -213,8 +249,17 @@ fn next_misplaced_chunks(
     misplaced.map(|(handle, _)| *handle).take(repair::LOOKED_AT_MAX).collect()
 }
 
+/// The urgency of the most urgent repair under way. Less urgent ones wait for it.
+pub(super) fn most_urgent_running(
+    under_way: &BTreeMap<ChunkHandle, RepairJob>,
+    now: Moment,
+) -> Option<RepairStage> {
+    let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
+    running.filter_map(|job| job.purpose.stage()).min()
+}
+
 /// Whether live servers that are not members may hold the whole content of a chunk.
-fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHandle, now: Moment) -> bool {
+pub(super) fn is_restorable(cluster: &Cluster, view: &dyn View, handle: ChunkHandle, now: Moment) -> bool {
     read::chunk(view, handle).is_ok_and(|chunk| {
         let points = read::older_points(view, handle).unwrap_or_default();
         (!points.is_empty()
@@ -317,17 +362,7 @@ impl Repairer {
         };
         let weak = next_weak_chunks_marking_trash(cluster, view, lost_after, now, passed, repair_failures);
         let cluster = &*cluster;
-        let mut planner = RepairPlanner {
-            cluster,
-            view,
-            now,
-            wall,
-            candidates,
-            traffic,
-            bytes_per_second: read::repair_rate(view)?,
-            min_replicas: read::min_replicas(view)?,
-            jobs: Vec::new(),
-        };
+        let mut planner = RepairPlanner::new(cluster, view, now, wall, candidates, traffic)?;
         // Chunks without a current replica come first: servers that are no longer members may still have the
         // whole content.
         for handle in next_unreadable_chunks(cluster, searched) {
@@ -343,8 +378,7 @@ impl Repairer {
                 planner.add_job(handle, job);
             }
         }
-        let running = under_way.values().filter(|job| now.since(job.began) < STAGE_PATIENCE);
-        planner.plan_missing_replicas(weak, running.filter_map(|job| job.purpose.stage()).min(), backoffs);
+        planner.plan_missing_replicas(weak, most_urgent_running(under_way, now), backoffs);
         // All further jobs take a replica away from a server.
         if are_deletions_stopped(view) {
             return Ok(planner.jobs);

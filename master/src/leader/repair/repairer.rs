@@ -140,7 +140,8 @@ impl Repairs {
         self.backoffs = RepairBackoffs::default();
     }
 
-    fn finish_repair(&mut self, handle: ChunkHandle, failed: bool, now: Moment) {
+    fn finish_repair(&mut self, handle: ChunkHandle, failure: Option<Error>, now: Moment) {
+        let failed = failure.is_some();
         if let Some(job) = self.under_way.remove(&handle) {
             self.traffic.finish_copy(&job.copy, now);
             if !failed {
@@ -150,8 +151,9 @@ impl Repairs {
                 self.balance.count_moved_bytes(job.copy.bytes);
             }
         }
-        if failed {
+        if let Some(error) = failure {
             self.backoffs.record_failure(handle, now);
+            self.backoffs.note_error(handle, error.to_string());
         }
     }
 }
@@ -197,8 +199,8 @@ impl Repairer {
                     tracing::debug!(%handle, %error, "chunk not repaired yet");
                 }
                 // A repair that was stopped by the end of the reign does not count as failed.
-                let failed = outcome.is_err() && !reign.over.is_cancelled();
-                repairer.repairs.lock().finish_repair(handle, failed, repairer.context.clock.moment());
+                let failure = outcome.err().filter(|_| !reign.over.is_cancelled());
+                repairer.repairs.lock().finish_repair(handle, failure, repairer.context.clock.moment());
             });
         }
         Ok(())

@@ -221,7 +221,7 @@ pub(crate) fn is_healthy_and_undamaged(health: Health, replicas: &[KnownReplica]
         && !replicas.iter().any(|known| known.member && known.state == ReplicaState::Corrupt)
 }
 
-fn state_to_message(state: ReplicaState) -> pb::ReplicaState {
+pub(crate) fn state_to_message(state: ReplicaState) -> pb::ReplicaState {
     match state {
         ReplicaState::Whole => pb::ReplicaState::Whole,
         ReplicaState::Partial => pb::ReplicaState::Partial,

@@ -5,6 +5,8 @@
 pub(crate) mod access;
 pub(crate) mod checks;
 pub(crate) mod close_and_renew;
+pub(crate) mod diagnosis;
+pub(crate) mod explain;
 pub(crate) mod fsck;
 pub(crate) mod fsck_scan;
 pub(crate) mod masters;

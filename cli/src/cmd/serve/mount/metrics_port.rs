@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::options::MountRequest;
-use crate::cmd::serve::gateway::bind_listener;
+use crate::listeners::bind_listener;
 
 const PAUSE: Duration = Duration::from_secs(1);
 

@@ -1,0 +1,298 @@
+//! Adds up the explanations of any number of chunks: one paragraph for each kind of trouble, and one line for each server.
+
+use std::collections::BTreeMap;
+
+use gfs_client::ReplicaState;
+use gfs_client::fs::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation};
+use gfs_proto::text::{count_of, escape_controls, show_count};
+use serde_json::{Value, json};
+
+/// How many chunks of a kind are named, and how many servers are listed without `--all`.
+const EXAMPLES_MAX: usize = 3;
+const SERVERS_LISTED: usize = 20;
+/// The problems that the leader names, the worst first, with their words. With the first three, a chunk can't be read.
+const PROBLEMS: [(&str, &str); 7] = [
+    ("lost", "lost: no whole replica is left"),
+    ("waiting", "can't be read: every replica may have lost data"),
+    ("away", "can't be read: the chunkservers with whole replicas are silent"),
+    ("below_goal", "too few replicas"),
+    ("draining", "a replica is on a chunkserver that is being drained"),
+    ("misplaced", "in fewer racks than possible"),
+    ("surplus", "more replicas than wanted"),
+];
+const UNREADABLE_PROBLEMS: usize = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Summary {
+    pub(super) files: u64,
+    pub(super) chunks: u64,
+    /// Files and directories that the user may not read.
+    pub(super) refused: u64,
+    pub(super) is_cut_short: bool,
+    troubles: BTreeMap<TroubleKind, Trouble>,
+    servers: BTreeMap<u64, Holder>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct TroubleKind {
+    /// Position in [`PROBLEMS`]; its length for a problem of a later release.
+    rank: usize,
+    whole_replicas: usize,
+    repair: String,
+}
+
+#[derive(Debug)]
+struct Trouble {
+    chunks: u64,
+    examples: Vec<String>,
+    first: ExplainedChunk,
+}
+
+#[derive(Debug, Default)]
+struct Holder {
+    server: ExplainedServer,
+    /// Numbers of replicas by the name of their state.
+    replicas: BTreeMap<&'static str, u64>,
+}
+
+impl Summary {
+    /// `prefix` stands before the indexes of the chunks.
+    pub(super) fn add_page(&mut self, page: &Explanation, prefix: &str) {
+        for server in &page.servers {
+            self.servers.entry(server.id).or_default().server = server.clone();
+        }
+        for chunk in &page.chunks {
+            self.chunks += 1;
+            for replica in &chunk.replicas {
+                *self
+                    .servers
+                    .entry(replica.server)
+                    .or_default()
+                    .replicas
+                    .entry(state_name(replica))
+                    .or_default() += 1;
+            }
+            if chunk.problem.is_empty() {
+                continue;
+            }
+            let rank = PROBLEMS.iter().position(|(name, _)| *name == chunk.problem).unwrap_or(PROBLEMS.len());
+            let whole_replicas =
+                chunk.replicas.iter().filter(|replica| replica.state() == ReplicaState::Whole).count();
+            let trouble =
+                self.troubles.entry(TroubleKind { rank, whole_replicas, repair: chunk.repair.clone() });
+            let trouble =
+                trouble.or_insert_with(|| Trouble { chunks: 0, examples: Vec::new(), first: chunk.clone() });
+            trouble.chunks += 1;
+            if trouble.examples.len() < EXAMPLES_MAX {
+                trouble.examples.push(format!("{prefix}#{}", chunk.index));
+            }
+        }
+    }
+
+    /// The number of chunks whose problem is among the `worst` of [`PROBLEMS`].
+    fn count_worst(&self, worst: usize) -> u64 {
+        self.troubles.iter().filter(|(kind, _)| kind.rank < worst).map(|(_, trouble)| trouble.chunks).sum()
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let servers = self.servers.iter().map(|(id, Holder { server, replicas })| {
+            let obstacle = Some(&server.obstacle).filter(|obstacle| !obstacle.is_empty());
+            json!({"server": id, "address": server.address, "rack": server.rack, "obstacle": obstacle, "replicas": replicas})
+        });
+        json!({
+            "files": self.files,
+            "chunks": self.chunks,
+            "troubled": self.count_worst(usize::MAX),
+            "unreadable": self.count_worst(UNREADABLE_PROBLEMS),
+            "refused": self.refused,
+            "more": self.is_cut_short,
+            "servers": servers.collect::<Vec<_>>(),
+        })
+    }
+
+    pub(super) fn to_text(&self, lists_all: bool) -> String {
+        let mut lines = self.describe_servers(if lists_all { usize::MAX } else { SERVERS_LISTED });
+        for (kind, trouble) in &self.troubles {
+            lines.extend(self.describe_trouble(kind, trouble));
+        }
+        lines.push(String::new());
+        lines.push(match (self.count_worst(UNREADABLE_PROBLEMS), self.count_worst(usize::MAX)) {
+            _ if self.chunks == 0 => "There is no data on chunkservers.".to_owned(),
+            (0, 0) => "All is well: every chunk has all its replicas.".to_owned(),
+            (0, troubled) => {
+                format!("All data can be read. Repair has {} to do.", count_of(troubled, "chunk"))
+            }
+            (unreadable, _) => {
+                format!("{} of {} can't be read.", show_count(unreadable), count_of(self.chunks, "chunk"))
+            }
+        });
+        if self.refused > 0 {
+            lines.push(format!(
+                "Left out, because you may not read them: {} of the files and directories.",
+                show_count(self.refused)
+            ));
+        }
+        if self.is_cut_short {
+            lines.push(
+                "There are more files: name a smaller directory, or let an administrator run `gfs fsck`."
+                    .to_owned(),
+            );
+        }
+        lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
+    }
+
+    /// The servers with replicas; those with an obstacle come first.
+    fn describe_servers(&self, limit: usize) -> Vec<String> {
+        let mut holders: Vec<&Holder> =
+            self.servers.values().filter(|holder| !holder.replicas.is_empty()).collect();
+        holders.sort_by_key(|holder| holder.server.obstacle.is_empty());
+        let mut lines =
+            if holders.is_empty() { Vec::new() } else { vec![String::new(), "Replicas:".to_owned()] };
+        lines.extend(holders.iter().take(limit).map(|Holder { server, replicas }| {
+            let counts: Vec<String> =
+                replicas.iter().map(|(state, count)| format!("{} {state}", show_count(*count))).collect();
+            let rack =
+                if server.rack.is_empty() { String::new() } else { format!(" in rack {}", server.rack) };
+            let obstacle = if server.obstacle.is_empty() {
+                String::new()
+            } else {
+                format!("; the server {}", server.obstacle)
+            };
+            let address = if server.address.is_empty() {
+                "(removed)".to_owned()
+            } else {
+                format!("at {}", server.address)
+            };
+            format!("  s{} {address}{rack}: {}{obstacle}", server.id, counts.join(", "))
+        }));
+        if holders.len() > limit {
+            lines.push(format!("  and {} more servers, which --all lists", holders.len() - limit));
+        }
+        lines
+    }
+
+    fn describe_trouble(
+        &self,
+        kind: &TroubleKind,
+        Trouble { chunks, examples, first }: &Trouble,
+    ) -> Vec<String> {
+        let problem = PROBLEMS.get(kind.rank).map_or(first.problem.as_str(), |(_, words)| words);
+        let more = if *chunks > examples.len() as u64 { ", .." } else { "" };
+        let mut lines = vec![
+            String::new(),
+            format!("{} ({}{more}): {problem}", count_of(*chunks, "chunk"), examples.join(", ")),
+            format!(
+                "  {} has {} of {} replicas: {}",
+                examples[0],
+                kind.whole_replicas,
+                first.goal,
+                describe_replicas(first)
+            ),
+            format!("  {}", first.repair_text),
+        ];
+        if ["no_server", "busy"].contains(&kind.repair.as_str()) {
+            lines.extend(self.describe_obstacles(first));
+        }
+        lines
+    }
+
+    /// Why each server gets no replica of a chunk. Servers with the same reason share a line.
+    fn describe_obstacles(&self, chunk: &ExplainedChunk) -> Vec<String> {
+        let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (id, holder) in &self.servers {
+            let has_one = chunk
+                .replicas
+                .iter()
+                .any(|replica| replica.server == *id && replica.state() == ReplicaState::Whole);
+            let reason = match holder.server.obstacle.as_str() {
+                "" if has_one => "has a replica already",
+                "" if chunk.problem == "misplaced" => "would add no rack, or is slow",
+                "" => "can take one",
+                obstacle => obstacle,
+            };
+            by_reason.entry(reason).or_default().push(format!("s{id}"));
+        }
+        by_reason
+            .into_iter()
+            .map(|(reason, servers)| format!("    {}: {reason}", servers.join(", ")))
+            .collect()
+    }
+}
+
+/// The same names as in `gfs fsck`.
+fn state_name(replica: &ExplainedReplica) -> &'static str {
+    match replica.state() {
+        ReplicaState::Whole => "whole",
+        ReplicaState::Partial => "partial",
+        ReplicaState::Stale => "stale",
+        ReplicaState::Corrupt => "corrupt",
+        ReplicaState::Missing => "missing",
+        ReplicaState::Away => "away",
+        ReplicaState::Unreported | ReplicaState::Unspecified => "not known yet",
+    }
+}
+
+/// As in `s1, s2, s3 (away)`.
+pub(super) fn describe_replicas(chunk: &ExplainedChunk) -> String {
+    let describe = |replica: &ExplainedReplica| match state_name(replica) {
+        "whole" => format!("s{}", replica.server),
+        state => format!("s{} ({state})", replica.server),
+    };
+    let replicas: Vec<String> = chunk.replicas.iter().map(describe).collect();
+    if replicas.is_empty() { "not written yet".to_owned() } else { replicas.join(", ") }
+}
+
+pub(super) fn chunk_to_json(path: &str, chunk: &ExplainedChunk) -> Value {
+    let replicas =
+        chunk.replicas.iter().map(|replica| json!({"server": replica.server, "state": state_name(replica)}));
+    let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    json!({
+        "path": path,
+        "index": chunk.index,
+        "handle": chunk.handle,
+        "goal": chunk.goal,
+        "replicas": replicas.collect::<Vec<_>>(),
+        "problem": unless_empty(&chunk.problem),
+        "repair": unless_empty(&chunk.repair),
+        "repair_text": unless_empty(&chunk.repair_text),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hundred_thousand_chunks_on_300_servers_fit_on_a_screen() {
+        let mut page = Explanation::default();
+        for id in 1..=300 {
+            let mut server = ExplainedServer::default();
+            (server.id, server.address) = (id, format!("host{id}:7100"));
+            server.obstacle = if id == 250 { "is not running" } else { "" }.to_owned();
+            page.servers.push(server);
+        }
+        for index in 0..100_000 {
+            let mut chunk = ExplainedChunk::default();
+            (chunk.index, chunk.goal) = (index, 3);
+            for server in (0..3).map(|step| u64::from(index + step) % 300 + 1) {
+                let mut replica = ExplainedReplica::default();
+                replica.server = server;
+                replica.set_state(if server == 250 { ReplicaState::Away } else { ReplicaState::Whole });
+                chunk.replicas.push(replica);
+                if server == 250 {
+                    (chunk.problem, chunk.repair) = ("below_goal".into(), "delayed".into());
+                }
+            }
+            page.chunks.push(chunk);
+        }
+        let mut summary = Summary::default();
+        summary.add_page(&page, "");
+        let text = summary.to_text(false);
+        assert!(text.lines().count() < 35, "{text}");
+        assert!(
+            text.contains("Replicas:\n  s250 at host250:7100: 999 away; the server is not running"),
+            "{text}"
+        );
+        assert!(text.contains("999 chunks (#247, #248, #249, ..): too few replicas"), "{text}");
+    }
+}

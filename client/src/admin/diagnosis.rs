@@ -1,0 +1,123 @@
+//! Explains the chunks of a file, and asks the processes of servers through any master.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use gfs_proto::id::{EntryId, shorten_server_id};
+use gfs_proto::leader::Master;
+use gfs_proto::process::RELAY_PATIENCE;
+use gfs_proto::{Error, Result, Retry, net, pb};
+
+use crate::state::core::{Core, unimplemented_to_not_upgraded};
+
+/// How many masters are tried as the relay of one question.
+const RELAYS_MAX: usize = 3;
+
+/// The process of a master, shadow or chunkserver.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ServerProcess {
+    /// `m` or `s`, and the whole id.
+    pub id: String,
+    /// Where it listens.
+    pub address: String,
+    /// The masters that pass questions on to it, the best first.
+    relays: Vec<String>,
+}
+
+impl ServerProcess {
+    /// The name that people see, such as `m-4379` or `s4`.
+    pub fn name(&self) -> String {
+        shorten_server_id(&self.id)
+    }
+    /// Whether it is a master or a shadow.
+    pub fn is_master(&self) -> bool {
+        self.id.starts_with('m')
+    }
+}
+
+impl Core {
+    #[gfs_proto::boxed]
+    pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
+        let request = pb::ExplainRequest { file: file.raw(), first };
+        self.ask_upgraded_leader(|master: Master| async move { master.diagnosis().explain(request).await })
+            .await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn processes(&self) -> Result<Vec<ServerProcess>> {
+        let ask = |master: Master| async move {
+            let mut diagnosis = master.diagnosis();
+            let listed =
+                diagnosis.list_processes(pb::ListProcessesRequest {}).map(unimplemented_to_not_upgraded);
+            Ok(listed.await?.into_inner())
+        };
+        let mut lists = Vec::new();
+        let mut failure = Error::unavailable("no master answers");
+        for (address, answer) in self.masters.ask_each(ask).await {
+            match answer {
+                Ok(list) => lists.push((address, list)),
+                // A refusal says more than the silence of another master.
+                Err(error) if error.retry() == Retry::Never => failure = error,
+                Err(_) => {}
+            }
+        }
+        // Without a leader, the longest list is the best guess.
+        lists.sort_by_key(|(_, list)| std::cmp::Reverse((list.is_leader, list.processes.len())));
+        let (_, best) = lists.first().ok_or(failure)?;
+        let with_relays = |pb::ListedProcess { id, address }: pb::ListedProcess| {
+            let mut relays: Vec<String> = lists.iter().map(|(relay, _)| relay.clone()).collect();
+            // A master that is cut off from the others still speaks for itself.
+            relays.sort_by_key(|relay| *relay != address);
+            relays.truncate(RELAYS_MAX);
+            ServerProcess { id, address, relays }
+        };
+        Ok(best.processes.iter().cloned().map(with_relays).collect())
+    }
+
+    pub(crate) async fn log_filter(&self, process: &ServerProcess) -> Result<pb::ProcessReport> {
+        self.ask_process(process, pb::ProcessQuestion::default()).await
+    }
+
+    pub(crate) async fn describe_process(&self, process: &ServerProcess) -> Result<pb::ProcessReport> {
+        self.ask_process(process, pb::ProcessQuestion { details: true, ..Default::default() }).await
+    }
+
+    pub(crate) async fn change_log_filter(
+        &self,
+        process: &ServerProcess,
+        filter: &str,
+        duration: Duration,
+    ) -> Result<pb::ProcessReport> {
+        let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        let log = Some(pb::LogChange { filter: filter.to_owned(), duration_ms });
+        self.ask_process(process, pb::ProcessQuestion { log, ..Default::default() }).await
+    }
+
+    #[gfs_proto::boxed]
+    async fn ask_process(
+        &self,
+        process: &ServerProcess,
+        question: pb::ProcessQuestion,
+    ) -> Result<pb::ProcessReport> {
+        let question =
+            pb::ProcessQuestion { cluster: self.cluster.to_string(), id: process.id.clone(), ..question };
+        let mut failure = Error::unavailable("no master answers");
+        for relay in &process.relays {
+            // The usual connection would give up before the relay does.
+            let patience = 2 * RELAY_PATIENCE;
+            let mut diagnosis =
+                Master::new(net::channel(self.environment.net.clone(), relay, patience)?).diagnosis();
+            match tokio::time::timeout(patience, diagnosis.relay(question.clone())).await {
+                Ok(Ok(reply)) => {
+                    let pb::RelayReply { report, failure } = reply.into_inner();
+                    return report
+                        .ok_or_else(|| Error::unavailable(failure.trim_start_matches("unavailable: ")));
+                }
+                Ok(Err(status)) => failure = status.into(),
+                Err(_) => {}
+            }
+        }
+        Err(failure)
+    }
+}

@@ -1,0 +1,79 @@
+//! Which chunkservers can get a new replica, and why the others can't.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gfs_proto::id::ServerId;
+use gfs_proto::time::Moment;
+
+use super::{Cluster, Server};
+use crate::plan::placement::Candidate;
+
+/// Why a chunkserver gets no new replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    /// It has not registered since this master started.
+    Unknown,
+    Stopped,
+    Silent(Duration),
+    /// It has failed an order since its last heartbeat.
+    Suspect,
+    Draining,
+    Unreachable,
+    Full {
+        free_bytes: u64,
+        needed_bytes: u64,
+    },
+}
+
+impl Cluster {
+    /// Live servers that may get a replica and have room for it, other than those in `avoid`.
+    pub(crate) fn placement_candidates(
+        &self,
+        chunk_bytes: u32,
+        avoid: &BTreeSet<ServerId>,
+        now: Moment,
+    ) -> Vec<Candidate> {
+        let servers = self.servers.iter().filter(|(id, _)| !avoid.contains(id));
+        servers
+            .filter_map(|(id, server)| self.candidate_or_obstacle(*id, server, chunk_bytes, now).ok())
+            .collect()
+    }
+
+    /// Why a server is not among the [`Self::placement_candidates`]; `None` if it is.
+    pub(crate) fn placement_obstacle(&self, id: ServerId, chunk_bytes: u32, now: Moment) -> Option<Obstacle> {
+        let Some(server) = self.servers.get(&id) else { return Some(Obstacle::Unknown) };
+        self.candidate_or_obstacle(id, server, chunk_bytes, now).err()
+    }
+
+    fn candidate_or_obstacle(
+        &self,
+        id: ServerId,
+        server: &Server,
+        chunk_bytes: u32,
+        now: Moment,
+    ) -> Result<Candidate, Obstacle> {
+        if !server.is_alive(now) {
+            return Err(if server.has_left {
+                Obstacle::Stopped
+            } else {
+                Obstacle::Silent(now.since(server.last_heard))
+            });
+        }
+        if self.is_draining(id) {
+            return Err(Obstacle::Draining);
+        }
+        if server.reach.unreachable_reason().is_some() {
+            return Err(Obstacle::Unreachable);
+        }
+        if !server.is_usable(now) {
+            return Err(Obstacle::Suspect);
+        }
+        let candidate = Candidate { slow: self.is_slow(id), ..server.to_candidate(id) };
+        if !candidate.has_room(chunk_bytes) {
+            let needed_bytes = Candidate::required_free_bytes(chunk_bytes);
+            return Err(Obstacle::Full { free_bytes: candidate.free_bytes, needed_bytes });
+        }
+        Ok(candidate)
+    }
+}

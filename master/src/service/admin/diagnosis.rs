@@ -1,0 +1,94 @@
+//! The service `Diagnosis`. Any master relays questions to other servers, from its own state, so that they are answered
+//! while the cluster has no leader.
+
+use std::sync::Arc;
+
+use gfs_proto::access::Role;
+use gfs_proto::id::ClusterId;
+use gfs_proto::pb::process_client::ProcessClient;
+use gfs_proto::process::{Described, RELAY_PATIENCE, answer_question, parse_log_change};
+use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::{Error, Result, net, pb};
+use tonic::{Code, Request, Response};
+
+use crate::service::audit::note_change;
+use crate::service::{Answer, Service};
+use crate::state::lookup::read;
+
+#[tonic::async_trait]
+impl pb::diagnosis_server::Diagnosis for Service {
+    async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::Explanation> {
+        Ok(Response::new(self.explain_page(request.into_inner()).await?))
+    }
+
+    async fn list_processes(&self, _: Request<pb::ListProcessesRequest>) -> Answer<pb::ListProcessesReply> {
+        let processes = self.known_processes()?.into_iter().map(|(_, process)| process).collect();
+        let is_leader = self.leader.require_leadership().is_ok();
+        Ok(Response::new(pb::ListProcessesReply { processes, is_leader }))
+    }
+
+    async fn relay(&self, request: Request<pb::ProcessQuestion>) -> Answer<pb::RelayReply> {
+        let question = request.into_inner();
+        let _permit = self.acquire_call_permit()?;
+        self.check_cluster(&question.cluster)?;
+        let known = self.known_processes()?.into_iter().find(|(_, process)| process.id == question.id);
+        let (role, process) = known.ok_or_else(|| Error::NotFound { what: "the server".to_owned() })?;
+        if let Some(change) = &question.log {
+            match parse_log_change(change)? {
+                (Some(filter), time) => {
+                    note_change(format_args!("log {} on {} for {time:?}", filter.as_str(), process.id))
+                }
+                (None, _) => note_change(format_args!("reset the log of {}", process.id)),
+            }
+        }
+        let answer = if process.id == self.node.id().to_string() {
+            answer_question(Arc::new(self.clone()), question).await.map_err(|error| error.to_string())
+        } else {
+            self.ask_process(role, &process.address, question).await
+        };
+        Ok(Response::new(match answer {
+            Ok(report) => pb::RelayReply { report: Some(report), failure: String::new() },
+            Err(failure) => pb::RelayReply { report: None, failure },
+        }))
+    }
+}
+
+impl Service {
+    fn known_processes(&self) -> Result<Vec<(Role, pb::ListedProcess)>> {
+        let masters = self.node.membership().into_iter();
+        let masters = masters.map(|member| {
+            (Role::Master, pb::ListedProcess { id: member.id.to_string(), address: member.address })
+        });
+        let rows = read::servers(&self.node.view())?.into_iter().filter(|row| !row.is_forgotten());
+        let chunkservers = rows.map(|row| {
+            (Role::Chunkserver, pb::ListedProcess { id: row.server.to_string(), address: row.address })
+        });
+        Ok(masters.chain(chunkservers).collect())
+    }
+
+    /// Fails with the reason why there is no report.
+    async fn ask_process(
+        &self,
+        role: Role,
+        address: &str,
+        question: pb::ProcessQuestion,
+    ) -> Result<pb::ProcessReport, String> {
+        let channel = net::channel_to(role, self.environment.net.clone(), address, 2 * RELAY_PATIENCE);
+        let mut client = ProcessClient::new(channel.map_err(|error| error.to_string())?)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        match tokio::time::timeout(RELAY_PATIENCE, client.ask(question)).await {
+            Ok(Ok(report)) => Ok(report.into_inner()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err("it runs an older release: upgrade it".to_owned())
+            }
+            Ok(Err(status)) => Err(Error::from(status).to_string()),
+            Err(_) => Err(format!("it did not answer within {RELAY_PATIENCE:?}")),
+        }
+    }
+}
+
+impl Described for Service {
+    fn cluster_and_id(&self) -> Result<(ClusterId, String)> {
+        Ok((self.node.cluster(), self.node.id().to_string()))
+    }
+}

@@ -1,0 +1,207 @@
+//! `gfs explain`, `gfs log` and `gfs debug bundle`.
+
+use std::process::Output;
+use std::time::Duration;
+
+use anyhow::ensure;
+use gfs_client::fs::Gfs;
+use gfs_tests::{Cluster, Role, Shape, eventually};
+use serde_json::Value;
+
+use crate::{complaint, json_lines, printed};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn run(cluster: &Cluster, line: &str) -> Output {
+    cluster.run_gfs(&line.split(' ').collect::<Vec<_>>()).unwrap()
+}
+
+/// Makes a user. Returns the token, and the flag with which commands use it.
+fn add_user(cluster: &Cluster, name: &str) -> (String, String) {
+    let added = json_lines(&run(cluster, &format!("user add {name} --uid 1500 --gid 1500 --json")));
+    let (token, file) = (added[0]["token"].as_str().unwrap(), cluster.directory().join("user-token"));
+    std::fs::write(&file, token).unwrap();
+    (token.to_owned(), format!("--token-file {}", file.display()))
+}
+
+/// The name by which commands know the chunkserver, such as `s2`.
+async fn id_of(cluster: &Cluster, name: &str) -> String {
+    let servers = cluster.status().await.unwrap().servers;
+    let address = cluster.address_of(name).unwrap();
+    format!("s{}", servers.iter().find(|server| server.address == address).unwrap().id)
+}
+
+async fn until_printed(cluster: &Cluster, line: &str, part: &str) -> String {
+    let has_part = async || {
+        let text = printed(&run(cluster, line));
+        ensure!(text.contains(part), "{text}");
+        Ok(text)
+    };
+    eventually(part, PATIENCE, has_part).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explain_tells_a_plain_user_why_repair_waits() {
+    let mut cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    fs.write("/d/film", vec![7; 5 << 19]).parents().await.unwrap();
+    fs.write("/d/private", "x").await.unwrap();
+    printed(&run(&cluster, "chmod 600 /d/private"));
+    printed(&run(&cluster, "cluster set --lost-after 1h"));
+    let (_, as_ann) = add_user(&cluster, "ann");
+    let explain = format!("explain /d/film {as_ann}");
+    until_printed(&cluster, &explain, "All is well").await;
+    assert_eq!(run(&cluster, &format!("explain /d/private {as_ann}")).status.code(), Some(7));
+    assert_eq!(run(&cluster, &format!("log {as_ann}")).status.code(), Some(7));
+    assert_eq!(run(&cluster, &format!("debug bundle - {as_ann}")).status.code(), Some(7));
+
+    let third = id_of(&cluster, "chunkserver-3").await;
+    cluster.pause("chunkserver-3").unwrap();
+    let text = until_printed(&cluster, &explain, "3 chunks (#0, #1, #2): too few replicas\n").await;
+    assert!(text.contains(&format!("{third} (away)")), "{text}");
+    let text = until_printed(&cluster, &explain, "no chunkserver can take a replica").await;
+    assert!(
+        text.contains(&format!("    {third}: has been silent for"))
+            && text.contains(": has a replica already"),
+        "{text}"
+    );
+    let text = printed(&run(&cluster, &format!("explain /d {as_ann}")));
+    assert!(
+        text.contains("/d/film #0") && text.contains("may not read them: 1") && !text.contains("private"),
+        "{text}"
+    );
+
+    let fourth = cluster.prepare_server(Role::Chunkserver).unwrap();
+    cluster.restart(&fourth).unwrap();
+    until_printed(&cluster, &explain, "Repair begins in 59 min").await;
+    printed(&run(&cluster, &format!("server maintenance {third} 1h")));
+    until_printed(&cluster, &explain, "waits for a chunkserver in maintenance").await;
+    printed(&run(&cluster, &format!("server maintenance {third} --end")));
+    printed(&run(&cluster, "cluster set --lost-after 5s"));
+    until_printed(&cluster, &explain, "All is well").await;
+
+    cluster.names(Role::Chunkserver).iter().for_each(|name| cluster.kill(name).unwrap());
+    until_printed(&cluster, &explain, "3 of 3 chunks can't be read").await;
+    let lines = json_lines(&run(&cluster, &format!("{explain} --json")));
+    assert_eq!((&lines[0]["problem"], &lines[3]["unreadable"]), (&"away".into(), &3.into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_filter_changes_at_run_time_and_returns() {
+    let mut cluster =
+        Cluster::prepare(Shape { chunkservers: 1, log: Some("info,openraft=error"), ..Shape::default() })
+            .unwrap();
+    cluster.set_flag("chunkserver-1", "--log", Some("json")).unwrap();
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    // A chunkserver logs a connection with other first bytes than ours, at the level `debug`.
+    let address = cluster.address_of("chunkserver-1").unwrap();
+    let greet_wrongly = || {
+        let mut stream = std::net::TcpStream::connect(&address).unwrap();
+        std::io::Write::write_all(&mut stream, b"HELO").unwrap();
+        std::io::Read::read_to_end(&mut stream, &mut Vec::new()).ok();
+        cluster.logged("neither gRPC nor data frames").len()
+    };
+    assert_eq!(greet_wrongly(), 0);
+    let text = printed(&run(&cluster, "log s1 gfs_chunkserver=debug"));
+    assert!(text.contains("and for 10 min: gfs_chunkserver=debug"), "{text}");
+    assert_eq!(greet_wrongly(), 1);
+    printed(&run(&cluster, "log chunkservers --reset"));
+    assert_eq!(greet_wrongly(), 1);
+    printed(&run(&cluster, "log all debug --for 1s"));
+    let has_returned = async || {
+        ensure!(cluster.logged("log filter is the usual one again").len() == 2);
+        Ok(())
+    };
+    eventually("the filters have returned", PATIENCE, has_returned).await.unwrap();
+    assert_eq!(greet_wrongly(), 1);
+    assert!(json_lines(&run(&cluster, "log --json")).iter().all(|line| line["added"].is_null()));
+
+    for (line, code) in
+        [("log s1 s3s=debug", 2), ("log s1 debug --for 2d", 2), ("log s9", 3), ("log debug", 3)]
+    {
+        assert_eq!(run(&cluster, line).status.code(), Some(code), "{line}");
+    }
+    let log = std::fs::read_to_string(cluster.directory().join("logs/chunkserver-1.log")).unwrap();
+    let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+    assert!(lines.iter().any(|line| line["message"] == "listening" && line["fields"]["address"] == *address));
+    cluster.kill("chunkserver-1").unwrap();
+    let output = run(&cluster, "log");
+    assert!(
+        output.status.code() == Some(5) && String::from_utf8_lossy(&output.stdout).contains("no answer"),
+        "{output:?}"
+    );
+}
+
+/// Stores secrets, file data and names that all contain `planted`. Returns the secrets that the cluster has made.
+pub(crate) async fn plant_secrets(cluster: &Cluster, fs: &Gfs) -> Vec<String> {
+    let (token, as_user) = add_user(cluster, "planted-user");
+    let key = json_lines(&run(cluster, "key create --json")).remove(0);
+    fs.write("/planted-directory/small", "planted-data").parents().await.unwrap();
+    fs.write("/planted-directory/large", "planted-data".repeat(200_000)).await.unwrap();
+    fs.set_extended("/planted-directory/small", "user.note", "planted-value").await.unwrap();
+    fs.attributes_with_extended("/planted-directory/small", &["user.note"]).await.unwrap();
+    fs.read("/planted-directory/large").await.unwrap();
+    printed(&run(cluster, "snapshot /planted-directory /planted-copy"));
+    assert_eq!(run(cluster, &format!("rm /planted-directory/small {as_user}")).status.code(), Some(7));
+    assert_eq!(run(cluster, "cat /planted-missing").status.code(), Some(3));
+    let files = [
+        cluster.token_file().unwrap(),
+        cluster.invitation_file(Role::Chunkserver),
+        cluster.invitation_file(Role::Master),
+    ];
+    let saved = files.map(|file| std::fs::read_to_string(file).unwrap());
+    let lines =
+        saved.iter().flat_map(|text| text.lines()).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(str::to_owned).chain([token, key["secret"].as_str().unwrap().to_owned()]).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bundle_has_no_secrets_and_needs_no_leader() {
+    let shape = Shape { masters: 3, closed: true, log: Some("info,openraft=error"), ..Shape::default() };
+    let mut cluster = Cluster::start(shape).await.unwrap();
+    printed(&run(&cluster, "log all trace"));
+    let secrets = plant_secrets(&cluster, &cluster.connect().await.unwrap()).await;
+    printed(&run(&cluster, "log all --reset"));
+    assert!(!cluster.logged("planted-user").is_empty(), "the servers' own logs name the user");
+    assert!(secrets.iter().all(|secret| cluster.logged(secret).is_empty()));
+    let file = cluster.directory().join("bundle.txt");
+    let write_bundle = |cluster: &Cluster| {
+        let said =
+            json_lines(&run(cluster, &format!("debug bundle {} --force --json", file.display()))).remove(0);
+        let text = std::fs::read_to_string(&file).unwrap();
+        assert_eq!(text.lines().find(|line| line.contains("planted")), None);
+        assert!(secrets.iter().all(|secret| !text.contains(secret)));
+        (said, text)
+    };
+    let (said, text) = write_bundle(&cluster);
+    assert_eq!((&said["servers"], &said["silent"]), (&6.into(), &Value::Array(Vec::new())));
+    for part in [
+        "access changed",
+        "buffer_bytes = 134217728",
+        "gfs_disk_free_bytes",
+        "ready: yes",
+        "min_replicas: Some",
+    ] {
+        assert!(text.contains(part), "{part}");
+    }
+    let again = run(&cluster, &format!("debug bundle {}", file.display()));
+    assert_eq!(again.status.code(), Some(4), "{}", complaint(&again));
+
+    cluster.kill("master-1").unwrap();
+    cluster.pause("master-2").unwrap();
+    cluster.pause("chunkserver-2").unwrap();
+    let (said, text) = write_bundle(&cluster);
+    let silent = text.split("# Silent servers").nth(1).unwrap();
+    assert!(
+        ["master-1", "master-2", "chunkserver-2"]
+            .iter()
+            .all(|name| silent.contains(&cluster.address_of(name).unwrap())),
+        "{silent}"
+    );
+    assert!(said["servers"] == 3 && text.contains("No leader of the masters answers"), "{said}");
+
+    cluster.kill_all().unwrap();
+    let output = run(&cluster, "debug bundle - --timeout 1s");
+    assert!(printed(&output).contains("# Silent servers\n\nall: "), "{output:?}");
+}
