@@ -37,6 +37,9 @@ const _: () = assert!(PROGRAMS_PATIENCE.as_millis() > QUESTION_PERIOD_MAX.as_mil
 /// A program that has just connected again is known only after its next question, which comes within this time.
 const RECONNECTED_PATIENCE: Duration = Duration::from_secs(7);
 const NOT_FETCHED: &str = "it has not fetched its certificate yet: see its log";
+const SILENT_MASTER: &str = "it does not answer: start it, or remove it";
+const OUTDATED_MASTER: &str =
+    "it has missed a renewal: save `gfs invite master` in the file of its flag --invited FILE";
 
 impl Service {
     /// Calls each other master and shadow at the same time.
@@ -170,10 +173,8 @@ impl Service {
         masters.sort_by_key(|(member, _)| member.id);
         for (member, report) in masters {
             let report = report.map_err(|error| match matches!(error, Error::NotLoggedIn { .. }) {
-                true => {
-                    "it has missed a renewal: save `gfs invite master` in the file of its flag --invited FILE"
-                }
-                false => "it does not answer: start it, or remove it",
+                true => OUTDATED_MASTER,
+                false => SILENT_MASTER,
             });
             status.add_server(member.id.to_string(), member.address, report, 0);
         }
@@ -248,6 +249,16 @@ impl Service {
         if let Some(server) = late.filter(|_| age < SERVERS_PATIENCE) {
             return Err(Error::unavailable(format!(
                 "{} has yet to fetch its certificate: try again",
+                name(server)
+            )));
+        }
+        // When the temporary authority is dropped, the masters end their connections and make new ones.
+        let is_changing_over = age < SERVERS_PATIENCE && settings.coming_authority().is_none();
+        let absent =
+            status.servers.iter().find(|server| [SILENT_MASTER, OUTDATED_MASTER].contains(&&*server.problem));
+        if let Some(server) = absent.filter(|_| is_changing_over) {
+            return Err(Error::unavailable(format!(
+                "{} has yet to answer with the new authority: try again",
                 name(server)
             )));
         }
