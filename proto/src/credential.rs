@@ -8,7 +8,7 @@ use ring::digest;
 
 use crate::id::Uuid;
 
-/// The kind of a server. Shadows are masters.
+/// The kind of a server. A shadow has the role `Master`, with the same certificate and rights.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     Master,

@@ -1,4 +1,4 @@
-//! The state of a mounted tree that all operations share, and the form in which they hand entries to the kernel.
+//! The state that all operations of a mount share. Also converts entries to what the kernel gets.
 
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use super::MasterId;
 /// Ids below this are short enough to be shown whole.
 const LONG_FROM: u64 = 1_000_000;
 /// A short name has this many of the id's last digits.
-const DIGITS: usize = 4;
-const ENDINGS: u64 = 10_000;
+const DIGITS: u32 = 4;
+const ENDINGS: u64 = 10_u64.pow(DIGITS);
 
 /// How a person reads or types a master. The dash keeps a short name from being taken for a whole id.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,8 @@ impl MasterName {
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.to_ascii_lowercase();
         if let Some(digits) = text.strip_prefix("m-") {
-            let is_ending = digits.len() == DIGITS && digits.bytes().all(|byte| byte.is_ascii_digit());
+            let is_ending =
+                digits.len() == DIGITS as usize && digits.bytes().all(|byte| byte.is_ascii_digit());
             return digits.parse().ok().filter(|_| is_ending).map(Self::Short);
         }
         text.strip_prefix('m').unwrap_or(&text).parse().ok().map(MasterId).map(Self::Id)
@@ -45,7 +46,7 @@ impl fmt::Display for MasterName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Id(id) => f.pad(&id.to_string()),
-            Self::Short(ending) => f.pad(&format!("m-{ending:0DIGITS$}")),
+            Self::Short(ending) => f.pad(&format!("m-{ending:0width$}", width = DIGITS as usize)),
         }
     }
 }

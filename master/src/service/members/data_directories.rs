@@ -64,7 +64,7 @@ impl ReportedDirectories {
     }
 
     /// Whether a directory is reported that the server did not have at its last start.
-    pub(crate) fn has_new(&self, known: Option<&ServerDirectories>) -> bool {
+    pub(crate) fn has_directory_added_since_last_start(&self, known: Option<&ServerDirectories>) -> bool {
         self.directories.iter().any(|(one, _)| !known.is_some_and(|known| was_in_last_start(one.uuid, known)))
     }
 
@@ -196,12 +196,18 @@ mod tests {
         let mut old = registration(true, &[7]).merge_with_known(None);
         old.directories.push(DataDirectory { uuid: uuid(2), ..old.directories[0].clone() });
         let moved = registration(true, &[7, 8]);
-        assert!(moved.has_new(None) && !moved.has_new(Some(&old)));
+        assert!(
+            moved.has_directory_added_since_last_start(None)
+                && !moved.has_directory_added_since_last_start(Some(&old))
+        );
         assert_eq!(moved.find_used_by(&old), Some("/data"));
         let handed_over = moved.take_over_from(&old).unwrap();
         assert_eq!((moved.find_used_by(&handed_over), moved.take_over_from(&handed_over)), (None, None));
         assert_eq!(moved.find_outdated(&handed_over), []);
-        assert!(moved.has_new(Some(&handed_over)), "the directory may come back");
+        assert!(
+            moved.has_directory_added_since_last_start(Some(&handed_over)),
+            "the directory may come back"
+        );
         assert_eq!(
             registration(true, &[7, 9]).find_outdated(&handed_over).len(),
             1,

@@ -232,7 +232,7 @@ impl Service {
             return Ok(Vec::new());
         }
         let mut outdated = known.as_ref().map(|known| reported.find_outdated(known)).unwrap_or_default();
-        if outdated.is_empty() && reported.has_new(known.as_ref()) {
+        if outdated.is_empty() && reported.has_directory_added_since_last_start(known.as_ref()) {
             outdated = self.find_outdated_or_take_over(server, &reported).await?;
         }
         if !outdated.is_empty() {
