@@ -33,6 +33,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/masters.proto",
         "proto/chunkserver.proto",
         "proto/diagnosis.proto",
+        "proto/call_log.proto",
         "proto/raft.proto",
         "proto/policy.proto",
         "proto/access.proto",
@@ -49,6 +50,34 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         services.flat_map(|service| service.method.iter().map(|method| (service.name(), method.name())));
     let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("methods.rs");
     std::fs::write(path, method_enum(&methods.collect::<Vec<_>>()))?;
+    let messages = descriptors.file.iter().flat_map(|file| &file.message_type).map(|message| {
+        let fields = message.field.iter().filter_map(|field| {
+            let shape = shape_of(field.r#type().as_str_name(), field.type_name())?;
+            let is_list = field.label().as_str_name() == "LABEL_REPEATED";
+            Some(format!(
+                "Field {{ number: {}, name: {:?}, shape: {shape}, is_list: {is_list} }},",
+                field.number(),
+                field.name()
+            ))
+        });
+        format!("{:?} => &[{}],\n", message.name(), fields.collect::<String>())
+    });
+    let values = descriptors.file.iter().flat_map(|file| &file.enum_type).flat_map(|list| {
+        list.value
+            .iter()
+            .map(|value| format!("({:?}, {}) => Some({:?}),\n", list.name(), value.number(), value.name()))
+    });
+    let calls = descriptors.file.iter().flat_map(|file| &file.service).flat_map(|service| {
+        service.method.iter().map(|method| {
+            let types = [method.input_type(), method.output_type()].map(short_name);
+            format!("\"{}/{}\" => Some({types:?}),\n", service.name(), method.name())
+        })
+    });
+    let path = std::path::Path::new(&std::env::var("OUT_DIR")?).join("schema.rs");
+    std::fs::write(
+        path,
+        schema(&messages.collect::<String>(), &values.collect::<String>(), &calls.collect::<String>()),
+    )?;
     let mut builder = tonic_prost_build::configure().bytes(".").skip_debug([".gfs.v1.Pass"]);
     for message in SHOWN_TO_PROGRAMS {
         builder = builder.message_attribute(format!(".gfs.v1.{message}"), "#[non_exhaustive]");
@@ -77,5 +106,34 @@ fn method_enum(methods: &[(&str, &str)]) -> String {
             pub fn name(self) -> &'static str {{ match self {{ {names} }} }}
             pub fn from_path(path: &str) -> Option<Self> {{ match path {{ {paths} _ => None }} }}
         }}"
+    )
+}
+
+fn short_name(type_name: &str) -> &str {
+    type_name.trim_start_matches(".gfs.v1.")
+}
+
+/// The `Shape` of a field in `src/call_log/messages.rs`; `None` if the call log leaves the field out.
+fn shape_of(kind: &str, type_name: &str) -> Option<String> {
+    let shape = match kind {
+        "TYPE_MESSAGE" => return Some(format!("Shape::Message({:?})", short_name(type_name))),
+        "TYPE_ENUM" => return Some(format!("Shape::Enum({:?})", short_name(type_name))),
+        "TYPE_UINT32" | "TYPE_UINT64" => "Unsigned",
+        "TYPE_SINT32" | "TYPE_SINT64" => "Signed",
+        "TYPE_FIXED64" => "Trail",
+        "TYPE_BOOL" => "Switch",
+        "TYPE_STRING" => "Text",
+        "TYPE_BYTES" => "Bytes",
+        _ => return None,
+    };
+    Some(format!("Shape::{shape}"))
+}
+
+/// The source of the functions that describe all messages, from the arms of their matches.
+fn schema(messages: &str, values: &str, calls: &str) -> String {
+    format!(
+        "pub(super) fn fields_of(message: &str) -> &'static [Field] {{ match message {{ {messages} _ => &[] }} }}
+        pub(super) fn name_of_value(list: &str, value: u64) -> Option<&'static str> {{ match (list, value) {{ {values} _ => None }} }}
+        pub(super) fn messages_of(call: &str) -> Option<[&'static str; 2]> {{ match call {{ {calls} _ => None }} }}"
     )
 }

@@ -17,6 +17,7 @@ mod metadata;
 mod mount;
 mod network_delay;
 mod other_release;
+mod replay;
 mod rivals;
 mod s3;
 mod sdk;
@@ -33,7 +34,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use clap::{Parser, ValueEnum};
+use clap::{Parser, Subcommand, ValueEnum};
 use gfs_client::{Client, Options};
 use gfs_tests::{Cluster, Role, Shape};
 
@@ -49,8 +50,10 @@ const TRASH: Duration = Duration::from_secs(1);
 
 /// Benchmarks a running cluster, or starts one with three masters and three chunkservers.
 #[derive(Parser, Debug)]
-#[command(version, about)]
+#[command(version, about, args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<OtherCommand>,
     /// Workloads to measure; by default all.
     #[arg(value_enum)]
     workloads: Vec<Workload>,
@@ -89,6 +92,12 @@ struct Arguments {
     /// data.
     #[arg(long, default_value = ".")]
     directory: PathBuf,
+}
+
+#[derive(Subcommand, Debug)]
+enum OtherCommand {
+    /// Repeats the calls of call logs on a new, empty cluster, which it starts itself.
+    Replay(replay::Arguments),
 }
 
 impl Arguments {
@@ -199,6 +208,9 @@ fn processes(cluster: &Cluster) -> Vec<u32> {
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    if let Some(OtherCommand::Replay(arguments)) = &arguments.command {
+        return replay::run(arguments).await;
+    }
     if let Some(delay_ms) = arguments.delay_ms {
         network_delay::delay_loopback(Duration::from_millis(delay_ms))?;
     }

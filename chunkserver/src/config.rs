@@ -24,6 +24,8 @@ pub struct ChunkserverConfig {
     pub buffer_bytes: u64,
     /// Whether an empty data directory is accepted as a new disk, although other directories have data.
     pub add_disks: bool,
+    /// Size of the call log, which the program begins (`gfs_proto::call_log::start`); `None` for no log.
+    pub call_log_bytes: Option<u64>,
     /// Release and git commit of the program, which operators see in the status of the cluster.
     pub release: String,
     /// Where the server finds its invitation: the secret with which it gets its certificate from the masters.
@@ -41,6 +43,7 @@ impl ChunkserverConfig {
             rack: String::new(),
             buffer_bytes: BUFFER_BYTES_DEFAULT,
             add_disks: false,
+            call_log_bytes: None,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             invitation: InvitationSource::None,
             watcher: Vec::new(),

@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use crate::access::pass::{Challenge, PassChecker, PassIssuer, Passes, Right, Terms};
 use crate::access::server_pass_key;
+use crate::call_log::{self, CallRecord, Item, Records};
 use crate::error::Error;
 use crate::frame::{self, Frame, HEAD_BYTES, Head, Kind, META_BYTES_MAX};
 use crate::id::{ChunkHandle, ChunkVersion, ClusterId, ServerId, Uuid};
@@ -33,11 +34,15 @@ const FRAME_BYTES_HELD: usize = PAYLOAD_BYTES_MAX as usize + 5 * STREAM_BYTES_MA
 /// Memory for the parts of a text: about 150 bytes for each of its lines.
 const SECRETS_BYTES_HELD: usize = 16 << 20;
 
+/// Memory for reading the call log: the buffer, and a message as JSON.
+const CALL_LOG_BYTES_HELD: usize = 16 << 20;
+
 /// All targets of this crate.
 pub const TARGETS: &[Target] = &[
     Target::new("frame", frame).holding(FRAME_BYTES_HELD),
     Target::new("link", link).holding(FRAME_BYTES_HELD),
     Target::new("passes", passes),
+    Target::new("call_log", call_log).holding(CALL_LOG_BYTES_HELD),
     Target::new("path", path),
     Target::new("error", error),
     Target::new("secrets", secrets).holding(SECRETS_BYTES_HELD),
@@ -71,6 +76,34 @@ pub fn frame(data: &[u8]) {
         }
         at += frame.head.payload_length() as usize;
     }
+}
+
+/// Fuzz target for the call log: a record is found behind any bytes, and any message can be stripped and shown.
+pub fn call_log(data: &[u8]) {
+    let call = crate::method::Method::ALL[Dice::new(data).index(crate::method::Method::ALL.len())].name();
+    let message = Bytes::copy_from_slice(data.get(1..data.len().min(4096)).unwrap_or_default());
+    let last = CallRecord {
+        call: call.into(),
+        request: call_log::strip_request(call, &message).map(Bytes::from),
+        reply: Some(message),
+        ..CallRecord::default()
+    };
+    assert_eq!(
+        last.request.is_some(),
+        !call_log::messages_as_json(&last)[0].is_null(),
+        "a stripped message can't be shown"
+    );
+    // The input may have a record in it, so the next one must not contain the input.
+    let last = CallRecord { reply: None, ..last };
+    let file = [data, &call_log::encode(&last)].concat();
+    let mut records = Records::new(&file[..]);
+    let items = std::iter::from_fn(|| records.next_item().ok().flatten());
+    let found = items.inspect(|item| {
+        if let Item::Record(record) = item {
+            call_log::messages_as_json(record);
+        }
+    });
+    assert_eq!(found.last(), Some(Item::Record(Box::new(last))));
 }
 
 /// Fuzz target for connections between servers: every call ends, whatever the peer sends.

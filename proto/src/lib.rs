@@ -3,6 +3,7 @@
 
 pub mod access;
 mod buffer;
+pub mod call_log;
 mod credential;
 pub mod error;
 pub mod fault;
@@ -26,6 +27,7 @@ pub mod pattern;
 pub mod process;
 pub mod random;
 pub mod retry;
+pub mod rotating_files;
 pub mod size;
 pub mod task;
 pub mod text;

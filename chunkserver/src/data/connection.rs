@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gfs_proto::access::Mode;
 use gfs_proto::access::pass::Challenge;
+use gfs_proto::call_log::{self, LoggedFrames};
 use gfs_proto::frame::{self, Frame, Head, Kind, Payload};
 use gfs_proto::id::{ChunkHandle, DataId};
 use gfs_proto::link::{GREETING_TIMEOUT, IDLE_CLOSE, Links};
@@ -105,6 +106,7 @@ struct PeerState {
     signs: Arc<RequestTracker>,
     answers: mpsc::Sender<Answer>,
     answer_bytes: Arc<Semaphore>,
+    logged: Option<LoggedFrames>,
 }
 
 impl<H: Handler> DataPlane<H> {
@@ -168,7 +170,8 @@ impl<H: Handler> DataPlane<H> {
         // A separate task: signs of life must go out while the reading task waits for a disk.
         let sending = tokio::spawn(send::send_answers(self.handler.clone(), writer, ready, signs.clone()));
         let sending = AbortOnDropHandle::new(sending);
-        let shared = Arc::new(PeerState { is_member, signs, answers, answer_bytes });
+        let logged = call_log::running().map(|log| LoggedFrames::new(log, peer));
+        let shared = Arc::new(PeerState { is_member, signs, answers, answer_bytes, logged });
         let end = tokio::select! {
             end = self.receive_requests(reader, &shared, guard) => end,
             () = standing.wait_until_overdue(self.handler.gate()) => Err(io::ErrorKind::PermissionDenied.into()),
@@ -201,6 +204,9 @@ impl<H: Handler> DataPlane<H> {
                 .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
             let Some(mut frame) = frame else { return Ok(()) };
             peer.signs.receiving.store(true, Ordering::Relaxed);
+            if let Some(logged) = &peer.logged {
+                logged.note_request(&frame);
+            }
             // Guard pass_after_memory: a refused frame gets no memory for its payload or its answer.
             if let Err(refusal) = guard.check(&frame)? {
                 let length = frame.head.payload_length();
@@ -521,12 +527,17 @@ impl PeerState {
     async fn end_request_and_answer(&self, request: u64, answer: Answer) {
         if let Some(slot) = self.signs.end_request(request) {
             self.queue_answer(answer.with_permits([slot])).await;
+        } else if let Some(logged) = &self.logged {
+            logged.note_answer(&Frame::failed(request, &Error::unavailable("the disk hung")));
         }
     }
 
     /// Queues an answer for the writer; dropped if the connection has closed.
     async fn queue_answer(&self, mut answer: Answer) {
         trail::with_timing(|timing| answer.end_timing(timing));
+        if let Some(logged) = &self.logged {
+            logged.note_answer(answer.frame());
+        }
         self.answers.send(answer).await.ok();
     }
 }

@@ -82,6 +82,9 @@ impl Answer {
         }
         timing.end().into_iter().for_each(|served| self.frame.add_served(served));
     }
+    pub(super) fn frame(&self) -> &Frame {
+        &self.frame
+    }
     pub(super) fn with_permits(mut self, permits: impl IntoIterator<Item = OwnedSemaphorePermit>) -> Self {
         self.permits.extend(permits);
         self

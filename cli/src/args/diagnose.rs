@@ -1,12 +1,14 @@
 //! The arguments of the commands in `cmd/diagnose/`.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use gfs_proto::process::{LOG_CHANGE_MAX, LogFilter};
+use gfs_proto::trail::TrailId;
 
 use crate::args::ClientSettings;
+use crate::values::date::parse_date;
 use crate::values::units::parse_duration;
 
 const EXPLAIN_HELP: &str = "\
@@ -65,6 +67,57 @@ fn parse_log_duration(text: &str) -> Result<Duration, String> {
         return Err("write more than 0s and at most 24h; RUST_LOG sets a filter that lasts".to_owned());
     }
     Ok(duration)
+}
+
+const CALLS_HELP: &str = "\
+Reads the files that servers with --call-log have written, and needs no cluster. Times are those of the servers' \
+clocks, in UTC. Gaps and damage are reported at the end.
+
+Examples:
+  gfs calls /srv/m1 /disk1/gfs --since 5min
+  gfs calls copies/* --trail 5f0c9a31d27be846
+  gfs calls copies/* --chunk c17 --json";
+
+#[derive(Args, Debug)]
+#[command(after_help = CALLS_HELP)]
+pub(crate) struct Calls {
+    /// Data directories, their directories `calls`, or single files of those
+    #[arg(required = true, value_name = "DIR")]
+    pub(crate) paths: Vec<PathBuf>,
+    /// Only the calls of this operation
+    #[arg(long)]
+    pub(crate) trail: Option<TrailId>,
+    /// Only calls that name this chunk, such as c17
+    #[arg(long, value_name = "HANDLE", value_parser = parse_handle)]
+    pub(crate) chunk: Option<u64>,
+    /// Only calls that began at this date or later; or within this time, such as 5min
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    pub(crate) since: Option<SystemTime>,
+    /// Only calls that began before this date, or longer ago than this time
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    pub(crate) until: Option<SystemTime>,
+    /// Also the calls of which only size and result are logged, such as heartbeats
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+fn parse_handle(text: &str) -> Result<u64, String> {
+    text.strip_prefix('c')
+        .unwrap_or(text)
+        .parse()
+        .map_err(|_| "write a handle as `gfs chunks` shows it, such as c17".to_owned())
+}
+
+fn parse_moment(text: &str) -> Result<SystemTime, String> {
+    let now = SystemTime::now();
+    let moment = match parse_duration(text) {
+        Ok(age) => now.checked_sub(age),
+        Err(_) => parse_date(text)?.to_time(now),
+    };
+    moment.ok_or_else(|| "write a date such as '2026-11-22 11:07:13', or a time such as 5min".to_owned())
 }
 
 #[derive(Subcommand, Debug)]

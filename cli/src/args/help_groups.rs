@@ -23,7 +23,7 @@ pub(super) const GROUPS: [Group; 6] = [
     },
     Group {
         heading: "Diagnosis",
-        commands: &["slow", "explain", "stats", "log", "debug"],
+        commands: &["slow", "explain", "stats", "log", "calls", "debug"],
     },
     Group {
         heading: "Access",

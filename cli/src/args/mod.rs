@@ -41,8 +41,10 @@ pub(crate) use cluster::masters::{
     MasterCommand, MasterCreate, MasterList, MasterPromote, MasterRecover, MasterRemove, MasterTransferLeader,
 };
 pub(crate) use cluster::status_and_set::{Cluster, ClusterCompare, ClusterSet, ClusterStatus};
-pub(crate) use common_flags::{ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format, parse_read_from};
-pub(crate) use diagnose::{Bundle, DebugCommand, Explain, Log};
+pub(crate) use common_flags::{
+    ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format, parse_read_from,
+};
+pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use namespace::{Ln, Mkdir, Mv, Rm, Snapshot};
@@ -50,8 +52,8 @@ pub(crate) use serve::dev::Dev;
 pub(crate) use serve::gateway::Gateway;
 pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, WatchChunkserver};
 pub(crate) use serve::mount::Mount;
-pub(crate) use trails::{Slow, Stats};
 pub(crate) use serve::page::Page;
+pub(crate) use trails::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
 pub(crate) use watch::{Notify, Top};
@@ -194,6 +196,8 @@ pub(crate) enum Command {
     Explain(Explain),
     /// Show what servers log, or make them log more for some time
     Log(Log),
+    /// Print the call logs of servers, merged by time
+    Calls(Calls),
     /// Collect what a bug report needs
     #[command(subcommand)]
     Debug(DebugCommand),

@@ -23,7 +23,7 @@ use self::access::{closing, login, s3_keys, user_and_invite};
 use self::attributes::{chmod, chown, set, touch, truncate};
 use self::backup::{backup_and_restore, key_files};
 use self::cluster::{chunks, chunkservers, compare, df, fsck, masters, settings, status};
-use self::diagnose::{bundle, explain, log};
+use self::diagnose::{bundle, calls, explain, log};
 use self::listing::{du, find, ls, stat};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
 use self::serve::{dev, gateway, master_and_chunkserver, mount};
@@ -83,6 +83,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Explain(args) => run_connected(&top, &args.settings, explain::run, &args).await,
+        Command::Calls(args) => calls::run(&top, &args),
         Command::Log(args) => run_connected(&top, &args.settings, log::run, &args).await,
         Command::Debug(args::DebugCommand::Bundle(args)) => bundle::run(&top, &args).await,
         Command::Df(args) => run_connected(&top, &args.settings, df::run, &args).await,

@@ -15,7 +15,7 @@ use crate::config::toml_file::{ProgramKind, SettingValue, SettingsFile};
 use crate::exit::usage_error;
 use crate::values::data_directories::Directories;
 use crate::values::local_path;
-use crate::values::units::{parse_bytes, parse_switch};
+use crate::values::units::{parse_bytes, parse_call_log_size, parse_switch};
 
 pub(super) struct ChunkserverFile {
     data: Vec<PathBuf>,
@@ -26,6 +26,7 @@ pub(super) struct ChunkserverFile {
     rack: Option<String>,
     buffer: Option<u64>,
     add_disks: bool,
+    call_log: Option<u64>,
 }
 
 impl ChunkserverFile {
@@ -38,6 +39,7 @@ impl ChunkserverFile {
             invited: file.take_path("invited")?,
             rack: file.take_text("rack")?,
             buffer: file.take_one("buffer", parse_bytes)?,
+            call_log: file.take_one("call-log", parse_call_log_size)?,
             add_disks: file.take_one("add-disks", parse_switch)?.unwrap_or_default(),
         };
         file.refuse_unused()?;
@@ -87,6 +89,7 @@ pub(crate) fn chunkserver_settings(
     config.invitation = invitation;
     config.release = args::version().to_owned();
     config.advertise = advertise;
+    config.call_log_bytes = flags.call_log.or(file.call_log).filter(|bytes| *bytes > 0);
     config.add_disks = flags.add_disks || file.add_disks;
     if let Some(rack) = flags.rack.or(file.rack) {
         rack.trim().clone_into(&mut config.rack);

@@ -23,6 +23,7 @@ pub(crate) fn describe_master(config: &MasterConfig, listen: &str) -> Vec<String
         release: _,
         access,
         audit_reads,
+        call_log_bytes,
     } = config;
     let AccessConfig { closed, invitation, invite_file } = access;
     let invited = describe_source(invitation);
@@ -39,7 +40,8 @@ pub(crate) fn describe_master(config: &MasterConfig, listen: &str) -> Vec<String
         closed,
         invited,
         invite_file,
-        audit_reads
+        audit_reads,
+        call_log_bytes
     ]
 }
 
@@ -51,12 +53,13 @@ pub(crate) fn describe_chunkserver(config: &ChunkserverConfig, listen: &str) -> 
         rack,
         buffer_bytes,
         add_disks,
+        call_log_bytes,
         release: _,
         invitation,
         watcher: _,
     } = config;
     let invited = describe_source(invitation);
-    lines![data, listen, advertise, masters, rack, buffer_bytes, add_disks, invited]
+    lines![data, listen, advertise, masters, rack, buffer_bytes, add_disks, call_log_bytes, invited]
 }
 
 /// Even the name of the file is left out: somebody may have written the invitation itself there.

@@ -12,7 +12,8 @@ use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::exit::usage_error;
 use crate::values::units::{
-    parse_bytes, parse_number, parse_switch, parse_unambiguous_duration, suggest_binary_size,
+    parse_bytes, parse_call_log_size, parse_number, parse_switch, parse_unambiguous_duration,
+    suggest_binary_size,
 };
 use crate::values::{address, local_path};
 
@@ -27,6 +28,7 @@ pub(super) struct MasterFile {
     invite_file: Option<PathBuf>,
     shadow: bool,
     audit_reads: bool,
+    call_log: Option<u64>,
     chunk_size: Option<u64>,
     replication: Option<u32>,
     trash: Option<Duration>,
@@ -44,6 +46,7 @@ impl MasterFile {
             invited: file.take_path("invited")?,
             invite_file: file.take_path("invite-file")?,
             shadow: file.take_one("shadow", parse_switch)?.unwrap_or_default(),
+            call_log: file.take_one("call-log", parse_call_log_size)?,
             audit_reads: file.take_one("audit-reads", parse_switch)?.unwrap_or_default(),
             chunk_size: file.take_one("chunk-size", parse_bytes)?,
             replication: file.take_one("replication", parse_number)?,
@@ -115,6 +118,7 @@ pub(crate) fn master_settings(
     config.access.invite_file =
         flags.invite_file.or(file.invite_file).map(|path| local_path::resolve(&path)).transpose()?;
     config.shadow = flags.shadow || file.shadow;
+    config.call_log_bytes = flags.call_log.or(file.call_log).filter(|bytes| *bytes > 0);
     config.audit_reads = flags.audit_reads || file.audit_reads;
     if let Some(bytes) = flags.new_cluster.chunk_size.or(file.chunk_size) {
         config.chunk_bytes = parse_chunk_size(bytes)?;

@@ -68,7 +68,7 @@ fn each_flag_of_a_program_can_be_set_in_its_file() {
     let value = |key: &str| match key {
         "masters" | "join" | "listen" | "advertise" => "'a:1'",
         "timeout" | "trash" | "abandoned" => "'7d'",
-        "chunk-size" | "buffer" | "memory" => "'64MiB'",
+        "chunk-size" | "buffer" | "call-log" | "memory" => "'64MiB'",
         "json" | "closed" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" => "true",
         "read-from" => "'leader'",
         "log" => "'json'",

@@ -18,6 +18,14 @@ pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
     value.ok_or_else(|| format!("{text:?} is not a size: write 64MiB, 10GB or 4096"))
 }
 
+/// Reads the size of a call log; 0 means none.
+pub(crate) fn parse_call_log_size(text: &str) -> Result<u64, String> {
+    let is_valid = |bytes: &u64| *bytes == 0 || *bytes >= gfs_proto::call_log::SIZE_MIN;
+    Some(parse_bytes(text)?)
+        .filter(is_valid)
+        .ok_or_else(|| "write at least 10MiB, or 0 for no log".to_owned())
+}
+
 /// The unit is not case-sensitive.
 fn bytes_per_unit(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();

@@ -8,7 +8,8 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId, MasterId, Se
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
 use gfs_proto::pb::{
-    CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, Explanation, LeaderReply, MasterMember, ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
+    CheckChunksReply, CheckStatus, CheckedChunk, ClusterStatusReply, Explanation, LeaderReply, MasterMember,
+    ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
 };
 
 use super::{File, Invitation, Result, Token, TrailId, run_change, run_read};

@@ -1,16 +1,16 @@
 //! The files of the audit log: `0000000001.jsonl` and so on, written by a thread of their own.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use gfs_proto::rotating_files::RotatingFiles;
 use tokio::sync::{mpsc, oneshot};
 
 use super::count_lost_lines;
 
-const FILES_MAX: usize = 10;
 const FILE_BYTES_MAX: u64 = 100 << 20;
 /// Maximum number of lines that wait to be written. A busy master produces that many in about a second.
 const QUEUE_LINES_MAX: usize = 16 * 1024;
@@ -26,18 +26,13 @@ pub(super) enum Message {
     Flush(oneshot::Sender<()>),
 }
 
-/// Writes the audit files. Keeps no state between writes, so operators can move or delete the files at any time.
+/// Writes the audit files.
 #[derive(Clone, Debug)]
-pub(super) struct AuditFiles {
-    directory: PathBuf,
-    file_bytes_max: u64,
-    /// The space that the master keeps free for its own stores.
-    headroom_bytes: u64,
-}
+pub(super) struct AuditFiles(RotatingFiles);
 
 impl AuditFiles {
     pub(super) fn new(directory: PathBuf, headroom_bytes: u64) -> Self {
-        Self { directory, file_bytes_max: FILE_BYTES_MAX, headroom_bytes }
+        Self(RotatingFiles { directory, extension: "jsonl", file_bytes_max: FILE_BYTES_MAX, headroom_bytes })
     }
 
     /// The thread ends when the sender is dropped. If it can't start, the queue is closed, and all lines are lost.
@@ -67,7 +62,7 @@ impl AuditFiles {
             if let Err(error) = &written {
                 count_lost_lines(lines.lines().count() as u64);
                 if !is_failing {
-                    tracing::error!(%error, directory = ?self.directory, "can't write the audit log: lines are lost");
+                    tracing::error!(%error, directory = ?self.0.directory, "can't write the audit log: lines are lost");
                 }
             }
             is_failing = written.is_err();
@@ -80,56 +75,9 @@ impl AuditFiles {
 
     /// Writes all of these lines or none.
     fn append(&self, lines: &str) -> io::Result<()> {
-        match fs::DirBuilder::new().mode(0o700).create(&self.directory) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        self.check_room()?;
-        let mut file = self.open_newest_with_room(lines.len() as u64)?;
+        let mut file = self.0.open_with_room(lines.len() as u64)?;
         let length = cut_torn_line(&file)?;
         file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(length)))
-    }
-
-    /// Fails if the disk has less than twice `headroom_bytes` free. So the audit log never fills the disk so far that
-    /// the master refuses changes.
-    fn check_room(&self) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(&self.directory)?;
-        let headroom = self.headroom_bytes.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < 2 * headroom {
-            return Err(io::Error::other("the disk is nearly full"));
-        }
-        Ok(())
-    }
-
-    fn open_newest_with_room(&self, bytes: u64) -> io::Result<File> {
-        let numbers = self.file_numbers()?;
-        let mut newest = numbers.last().copied().unwrap_or(1);
-        let length = fs::metadata(self.path_of(newest)).map_or(0, |file| file.len());
-        if length > 0 && length + bytes > self.file_bytes_max {
-            newest = newest.saturating_add(1);
-            for old in numbers.iter().rev().skip(FILES_MAX - 1) {
-                fs::remove_file(self.path_of(*old))?;
-            }
-        }
-        File::options().read(true).append(true).create(true).mode(0o600).open(self.path_of(newest))
-    }
-
-    fn path_of(&self, number: u64) -> PathBuf {
-        self.directory.join(format!("{number:010}.jsonl"))
-    }
-
-    /// The numbers of the audit files, in ascending order. Files with other names are ignored.
-    fn file_numbers(&self) -> io::Result<Vec<u64>> {
-        let number_of = |path: &Path| {
-            let number = path.file_stem()?.to_str()?.parse().ok()?;
-            (self.path_of(number) == path).then_some(number)
-        };
-        let mut numbers = Vec::new();
-        for entry in fs::read_dir(&self.directory)? {
-            numbers.extend(number_of(&entry?.path()));
-        }
-        numbers.sort_unstable();
-        Ok(numbers)
     }
 }
 
@@ -153,6 +101,7 @@ fn cut_torn_line(file: &File) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
@@ -160,14 +109,15 @@ mod tests {
     #[test]
     fn ten_private_files_hold_the_newest_lines() {
         let dir = tempfile::tempdir().unwrap();
-        let files = AuditFiles { file_bytes_max: 6, ..AuditFiles::new(dir.path().join("audit"), 0) };
+        let files =
+            AuditFiles(RotatingFiles { file_bytes_max: 6, ..AuditFiles::new(dir.path().join("audit"), 0).0 });
         files.append("00\n").unwrap();
-        fs::write(files.directory.join("1.jsonl"), "the operator's").unwrap();
+        fs::write(files.0.directory.join("1.jsonl"), "the operator's").unwrap();
         (1..25).for_each(|number| files.append(&format!("{number:02}\n")).unwrap());
-        assert_eq!(files.file_numbers().unwrap(), (4..=13).collect::<Vec<_>>());
-        assert_eq!(fs::read_to_string(files.path_of(4)).unwrap(), "06\n07\n");
-        assert_eq!(fs::metadata(files.path_of(13)).unwrap().mode() & 0o777, 0o600);
-        assert!(files.directory.join("1.jsonl").exists());
+        assert_eq!(files.0.file_numbers().unwrap(), (4..=13).collect::<Vec<_>>());
+        assert_eq!(fs::read_to_string(files.0.path_of(4)).unwrap(), "06\n07\n");
+        assert_eq!(fs::metadata(files.0.path_of(13)).unwrap().mode() & 0o777, 0o600);
+        assert!(files.0.directory.join("1.jsonl").exists());
     }
 
     #[test]
@@ -176,9 +126,9 @@ mod tests {
         let files = AuditFiles::new(dir.path().join("audit"), 0);
         files.append("{}\n{\"to").unwrap();
         files.append("[]\n").unwrap();
-        assert_eq!(fs::read_to_string(files.path_of(1)).unwrap(), "{}\n[]\n");
-        fs::remove_dir_all(&files.directory).unwrap();
+        assert_eq!(fs::read_to_string(files.0.path_of(1)).unwrap(), "{}\n[]\n");
+        fs::remove_dir_all(&files.0.directory).unwrap();
         files.append("1\n").unwrap();
-        assert_eq!(fs::read_to_string(files.path_of(1)).unwrap(), "1\n");
+        assert_eq!(fs::read_to_string(files.0.path_of(1)).unwrap(), "1\n");
     }
 }

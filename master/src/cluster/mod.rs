@@ -3,8 +3,8 @@
 //!
 //! May use: `plan`, `state`.
 
-mod chunk_faults;
 mod candidates;
+mod chunk_faults;
 mod drain;
 mod duplicate_servers;
 mod fence;

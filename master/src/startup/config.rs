@@ -49,6 +49,8 @@ pub struct MasterConfig {
     pub access: AccessConfig,
     /// Whether the audit log also records lookups.
     pub audit_reads: bool,
+    /// Size of the call log, which the program begins (`gfs_proto::call_log::start`); `None` for no log.
+    pub call_log_bytes: Option<u64>,
 }
 
 impl MasterConfig {
@@ -65,6 +67,7 @@ impl MasterConfig {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             access: AccessConfig::default(),
             audit_reads: false,
+            call_log_bytes: None,
         }
     }
 

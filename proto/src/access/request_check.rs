@@ -15,6 +15,7 @@ use tower::Service;
 
 use super::table::Method;
 use super::{Caller, Credential, Gate, Mode, Token};
+use crate::call_log::{self, CallLog};
 use crate::id::EntryId;
 use crate::monitor::MonitoredRoutes;
 use crate::net::Origin;
@@ -162,6 +163,31 @@ impl Service<Request<Body>> for CheckedRoutes {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        match call_log::running() {
+            None => self.answer(request),
+            Some(log) => self.answer_and_log(log, request),
+        }
+    }
+}
+
+type Answer = <CheckedRoutes as Service<Request<Body>>>::Future;
+
+impl CheckedRoutes {
+    #[cold]
+    fn answer_and_log(&self, log: &'static CallLog, request: Request<Body>) -> Answer {
+        let Some(method) = Method::from_path(request.uri().path()) else { return self.answer(request) };
+        let Origin { address, credential, .. } =
+            request.extensions().get::<Origin>().cloned().unwrap_or_default();
+        let (routes, server) = (self.clone(), self.0.server.clone());
+        let user = async move {
+            let Ok(Caller::User(user)) = server.authenticate(&credential).await else { return String::new() };
+            user.name.clone()
+        };
+        let answer = move |request| routes.answer(request).map(|Ok(response)| response);
+        Box::pin(call_log::answer_and_log(log, method, address, user, request, answer).map(Ok))
+    }
+
+    fn answer(&self, request: Request<Body>) -> Answer {
         let (front, notebook) = (self.0.clone(), self.0.server.notebook());
         match (Method::from_path(request.uri().path()), front.server.gate().mode()) {
             (None, _) => Box::pin(async move { Ok(front.check_and_answer_page(request).await) }),

@@ -102,6 +102,10 @@ impl Future for TrailedAnswer {
     }
 }
 
+pub(crate) fn trail_of_request(headers: &HeaderMap) -> Option<TrailId> {
+    TrailId::from_digits(headers.get(TRAIL)?.as_bytes())
+}
+
 /// Runs the handler of a call under the trail of its request, and leaves a note. Calls without a trail, such as heartbeats and
 /// those of Raft, get none.
 #[expect(clippy::wildcard_enum_match_arm, reason = "all other calls are noted if they have a trail")]
@@ -111,7 +115,7 @@ pub fn answer_with_note<F: Future<Output = Response<Body>>, H: FnOnce(Request<Bo
     request: Request<Body>,
     handler: H,
 ) -> impl Future<Output = Response<Body>> + use<F, H> {
-    let trail = request.headers().get(TRAIL).and_then(|digits| TrailId::from_digits(digits.as_bytes()));
+    let trail = trail_of_request(request.headers());
     let is_noted = match method {
         Method::FilesLookAll | Method::DraftsPublishAll => true,
         // These wait on purpose, or would only be notes about notes.

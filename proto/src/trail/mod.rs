@@ -26,6 +26,7 @@ use tokio::task::futures::TaskLocalFuture;
 
 pub use crate::pb::{Place, TimeSpent, TrailNote};
 pub use failure::Failure;
+pub(crate) use grpc::trail_of_request;
 pub use grpc::{TrailedChannel, answer_with_note};
 pub use id::{Traceparent, TrailId};
 pub use notebook::{NOTES_TOLD_MAX, Notebook, TRAILS_ASKED_MAX, keep_worst};

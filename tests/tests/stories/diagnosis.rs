@@ -1,4 +1,4 @@
-//! `gfs explain`, `gfs log` and `gfs debug bundle`.
+//! `gfs explain`, `gfs log`, `gfs debug bundle` and the call log.
 
 use std::process::Output;
 use std::time::Duration;
@@ -134,7 +134,7 @@ async fn log_filter_changes_at_run_time_and_returns() {
 }
 
 /// Stores secrets, file data and names that all contain `planted`. Returns the secrets that the cluster has made.
-pub(crate) async fn plant_secrets(cluster: &Cluster, fs: &Gfs) -> Vec<String> {
+async fn plant_secrets(cluster: &Cluster, fs: &Gfs) -> Vec<String> {
     let (token, as_user) = add_user(cluster, "planted-user");
     let key = json_lines(&run(cluster, "key create --json")).remove(0);
     fs.write("/planted-directory/small", "planted-data").parents().await.unwrap();
@@ -204,4 +204,54 @@ async fn bundle_has_no_secrets_and_needs_no_leader() {
     cluster.kill_all().unwrap();
     let output = run(&cluster, "debug bundle - --timeout 1s");
     assert!(printed(&output).contains("# Silent servers\n\nall: "), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_log_follows_a_write_and_has_no_secrets() {
+    let mut cluster = Cluster::prepare(Shape { closed: true, ..Shape::default() }).unwrap();
+    let names = [cluster.names(Role::Master), cluster.names(Role::Chunkserver)].concat();
+    names.iter().for_each(|name| cluster.set_flag(name, "--call-log", Some("64MiB")).unwrap());
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let secrets = plant_secrets(&cluster, &fs).await;
+    let handle = json_lines(&run(&cluster, "chunks /planted-directory/large --json"))[0]["handle"].clone();
+    printed(&run(&cluster, "mkdir /last"));
+    let directories: Vec<_> = names.iter().map(|name| cluster.data_of(name).join("calls")).collect();
+    let calls = format!(
+        "calls {}",
+        directories.iter().map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" ")
+    );
+    until_printed(&cluster, &calls, "/last").await;
+
+    let files = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
+    let bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
+    let stored = String::from_utf8_lossy(&bytes);
+    assert!(stored.contains("/planted-directory/small") && stored.contains("Access/PutUser"));
+    for secret in secrets.iter().map(String::as_str).chain(["planted-data", "planted-value", "gfs authority"])
+    {
+        assert!(!stored.contains(secret), "{secret}");
+    }
+    let all = json_lines(&run(&cluster, &format!("{calls} --json")));
+    assert!(all.iter().any(|call| call["user"] == "planted-user" && call["error"] == "Denied"));
+    assert!(all.iter().all(|call| !call.to_string().contains("passes")));
+
+    // One trail leads from the client's calls to the master over the primary to the other members.
+    let of_chunk = json_lines(&run(&cluster, &format!("{calls} --chunk c{handle} --json")));
+    let trail = of_chunk.iter().find(|call| call["call"] == "Write").unwrap()["trail"].as_str().unwrap();
+    let of_trail = json_lines(&run(&cluster, &format!("{calls} --trail {trail} --json")));
+    for call in ["Master/AddChunk", "Chunkserver/StoreVersion", "Push", "Write", "Apply"] {
+        assert!(of_trail.iter().any(|found| found["call"] == call), "{call}: {of_trail:#?}");
+    }
+    assert!(of_trail.len() < all.len() && printed(&run(&cluster, &format!("{calls} --until 1h"))).is_empty());
+
+    // Nothing depends on the files.
+    for name in ["chunkserver-1", "master-1"] {
+        cluster.restart_cleanly(name).await.unwrap();
+        std::fs::rename(cluster.data_of(name).join("calls"), cluster.directory().join(format!("{name}.old")))
+            .unwrap();
+    }
+    fs.write("/after", "the log was removed").await.unwrap();
+    until_printed(&cluster, &format!("calls {}", cluster.directory().join("master-1").display()), "/after")
+        .await;
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::args::cluster::masters::NewCluster;
 use crate::args::{LogFormat, MasterCommand, parse_log_format};
 use crate::values::data_directories::{Directories, directories_parser};
-use crate::values::units::parse_bytes;
+use crate::values::units::{parse_bytes, parse_call_log_size};
 
 const MASTER_HELP: &str = "\
 A closed group of three and a shadow:
@@ -55,6 +55,9 @@ pub(crate) struct Master {
     /// Also write lookups to the audit log, which a prepared or closed cluster keeps in DIR/audit
     #[arg(long)]
     pub(crate) audit_reads: bool,
+    /// Log every call to files of this total size in DIR/calls, such as 1GiB; they have all names [default: 0, no log]
+    #[arg(long, value_name = "SIZE", value_parser = parse_call_log_size)]
+    pub(crate) call_log: Option<u64>,
     /// Format of the log: text or json [default: text]
     #[arg(long, value_name = "FORMAT", value_parser = parse_log_format)]
     pub(crate) log: Option<LogFormat>,
@@ -115,6 +118,9 @@ pub(crate) struct Chunkserver {
     /// Accept empty --data directories beside those with data: they are new disks of this server
     #[arg(long)]
     pub(crate) add_disks: bool,
+    /// Log every call to files of this total size in calls/ of the first directory, such as 1GiB; they have all names [default: 0, no log]
+    #[arg(long, value_name = "SIZE", value_parser = parse_call_log_size)]
+    pub(crate) call_log: Option<u64>,
     /// Format of the log: text or json [default: text]
     #[arg(long, value_name = "FORMAT", value_parser = parse_log_format)]
     pub(crate) log: Option<LogFormat>,

@@ -124,8 +124,12 @@ async fn write_bundle(settings: CommandSettings, out: &mut impl Write) -> Result
 /// Writes what the leader knows.
 async fn write_cluster(admin: &Admin, out: &mut impl Write) -> Result<()> {
     let day = Duration::from_secs(24 * 3600);
-    let (overview, changes, details) =
-        tokio::join!(admin.overview(), admin.finding_changes(day), admin.cluster_details());
+    let (overview, changes, details, slow) = tokio::join!(
+        admin.overview(),
+        admin.finding_changes(day),
+        admin.cluster_details(),
+        admin.slow_calls(day / 24)
+    );
     let findings = overview.as_ref().map_err(Clone::clone).map(|overview| {
         let lines =
             overview.findings.iter().map(|finding| format!("{}: {}", finding.color().word(), finding.text));
@@ -140,6 +144,11 @@ async fn write_cluster(admin: &Admin, out: &mut impl Write) -> Result<()> {
         lines.collect()
     });
     write_part("Findings of the last day", changes, out)?;
+    let slow = slow.map(|slow| {
+        let silent = slow.silent.iter().map(|server| format!("no notes of {server}\n"));
+        silent.chain(slow.notes.iter().map(|note| format!("{:016x} {note:?}\n", note.trail))).collect()
+    });
+    write_part("Slowest and failed calls of the last hour", slow, out)?;
     write_part("Overview", overview.map(|overview| format!("{overview:#?}")), out)?;
     write_part("Settings and disks of the cluster", details.map(|details| format!("{details:#?}")), out)
 }

@@ -3,6 +3,7 @@
 //! May use: nothing beside it.
 
 pub(crate) mod bundle;
+pub(crate) mod calls;
 pub(crate) mod explain;
 pub(crate) mod log;
 

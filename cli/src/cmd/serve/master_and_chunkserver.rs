@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use gfs_proto::Environment;
+use gfs_proto::call_log;
 use gfs_proto::text::shell_quote;
 use rustix::fs::Access;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +30,8 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
     publish_metrics()?;
     gfs_proto::front_page::set_renderer(gfs_page::answer_for_master);
     answer_operators(config::describe_master(&config, &listen));
-    gfs_master::run(config, environment, listener, stop_on_signal()?).await?;
+    start_call_log(config.call_log_bytes, &config.data, config.advertise.as_ref().unwrap_or(&listen))?;
+    flush_call_log_after(gfs_master::run(config, environment, listener, stop_on_signal()?)).await?;
     tracing::info!("stopped");
     Ok(())
 }
@@ -45,9 +47,26 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
     answer_operators(config::describe_chunkserver(&config, &listen));
-    gfs_chunkserver::run(config, environment, listener, stop_on_signal()?).await?;
+    start_call_log(config.call_log_bytes, &config.data[0], config.advertise.as_ref().unwrap_or(&listen))?;
+    flush_call_log_after(gfs_chunkserver::run(config, environment, listener, stop_on_signal()?)).await?;
     tracing::info!("stopped");
     Ok(())
+}
+
+fn start_call_log(bytes: Option<u64>, data: &Path, address: &str) -> Result<()> {
+    if let Some(bytes) = bytes {
+        call_log::start(data, bytes, address)?;
+        tracing::info!(directory = %data.join(call_log::DIRECTORY).display(), bytes, "logging all calls");
+    }
+    Ok(())
+}
+
+async fn flush_call_log_after<T>(server: impl Future<Output = T>) -> T {
+    let ended = server.await;
+    if let Some(log) = call_log::running() {
+        log.flush().await;
+    }
+    ended
 }
 
 pub(crate) fn detach_disk(top: &args::TopSettings, flags: &args::DetachDisk) -> Result<()> {

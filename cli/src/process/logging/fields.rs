@@ -23,9 +23,15 @@ pub(super) enum FieldValue {
 }
 
 impl Fields {
+    /// Adds the trail of the operation for which this task works.
     pub(super) fn of(event: impl RecordFields) -> Self {
         let mut fields = Self::default();
         event.record(&mut fields);
+        if let Some(trail) =
+            gfs_proto::trail::current().filter(|_| fields.values.iter().all(|(name, _)| *name != "trail"))
+        {
+            fields.values.push(("trail", FieldValue::Formatted(trail.to_string())));
+        }
         fields
     }
 

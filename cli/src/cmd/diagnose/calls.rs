@@ -1,0 +1,102 @@
+//! `gfs calls`
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::Result;
+use gfs_proto::call_log::{CallRecord, MergedRecords, messages_as_json};
+use gfs_proto::text::escape_controls;
+use gfs_proto::trail::TrailId;
+use serde_json::{Value, json};
+
+use crate::args::{Calls, TopSettings};
+use crate::exit::print_to_stderr;
+use crate::output::print_value;
+use crate::values::date::show_date_from_ms;
+
+pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
+    let mut records = MergedRecords::open(&args.paths)?;
+    while let Some(record) = records.next_record()? {
+        let began = UNIX_EPOCH + Duration::from_micros(record.began_us);
+        if args.since.is_some_and(|since| began < since) || args.until.is_some_and(|until| began >= until) {
+            continue;
+        }
+        let messages = messages_as_json(&record);
+        if is_wanted(args, &record, &messages) {
+            print_value(args.json || top.json, &to_json(&record, &messages), || to_text(&record, &messages))?;
+        }
+    }
+    if let Some(gaps) = records.gaps().describe() {
+        print_to_stderr(&format!("gfs: {gaps}"));
+    }
+    Ok(())
+}
+
+fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
+    let names = |name, value: Value| messages.iter().any(|message| has_field(message, name, &value));
+    // The parts of a group have trails of their own.
+    let has_trail = |trail: TrailId| record.trail == trail.raw() || names("trail", trail.to_string().into());
+    let has_chunk = |handle: u64| {
+        (record.handle == handle && handle > 0)
+            || names("handle", handle.into())
+            || names("copy", handle.into())
+    };
+    let is_outline = record.request.is_none() && record.reply.is_none() && record.error_text.is_empty();
+    (args.all || !is_outline || args.trail.is_some())
+        && args.trail.is_none_or(has_trail)
+        && args.chunk.is_none_or(has_chunk)
+}
+
+/// Whether a message, or one in it, has a field with this name and value.
+fn has_field(message: &Value, name: &str, value: &Value) -> bool {
+    match message {
+        Value::Object(fields) => {
+            fields.get(name) == Some(value) || fields.values().any(|inner| has_field(inner, name, value))
+        }
+        Value::Array(items) => items.iter().any(|inner| has_field(inner, name, value)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
+}
+
+fn to_json(record: &CallRecord, [request, reply]: &[Value; 2]) -> Value {
+    let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let head = (record.handle > 0)
+        .then(|| json!({"handle": record.handle, "version": record.version, "offset": record.offset}));
+    json!({
+        "began_us": record.began_us,
+        "took_us": record.took_us,
+        "server": record.server,
+        "peer": record.peer,
+        "user": unless_empty(&record.user),
+        "trail": TrailId::from_raw(record.trail),
+        "call": record.call,
+        "head": head,
+        "request": request,
+        "reply": reply,
+        "request_bytes": record.request_bytes,
+        "reply_bytes": record.reply_bytes,
+        "error": unless_empty(&record.error),
+        "error_text": unless_empty(&record.error_text),
+    })
+}
+
+fn to_text(record: &CallRecord, [request, reply]: &[Value; 2]) -> String {
+    let CallRecord { server, call, handle, version, offset, request_bytes, .. } = record;
+    let time = format!("{}.{:06}", show_date_from_ms(record.began_us / 1000), record.began_us % 1_000_000);
+    let trail = TrailId::from_raw(record.trail).map_or_else(|| "-".to_owned(), |trail| trail.to_string());
+    let caller = if record.user.is_empty() { &record.peer } else { &record.user };
+    let head =
+        if *handle > 0 { format!(" c{handle} v{version} {offset}+{request_bytes}") } else { String::new() };
+    let show = |message: &Value, bytes: u64| {
+        if message.is_null() { format!("({bytes} bytes)") } else { message.to_string() }
+    };
+    let result = match (record.error.as_str(), record.error_text.as_str()) {
+        ("", _) => show(reply, record.reply_bytes),
+        (error, "") => error.to_owned(),
+        (error, text) => format!("{error}: {text}"),
+    };
+    let took_ms = Duration::from_micros(record.took_us).as_secs_f64() * 1000.0;
+    escape_controls(&format!(
+        "{time} {server} {trail} {caller} {took_ms:.3}ms {call}{head} {} -> {result}",
+        show(request, *request_bytes)
+    ))
+}
