@@ -137,7 +137,9 @@ pub(super) async fn limit_log_size(
 /// Drops the states that were kept for comparisons when the leader has had time to ask about them.
 pub(super) async fn drop_compared_states(state: Weak<StateStore>, stop: CancellationToken) {
     let tick = || {
-        state.upgrade().inspect(|state| state.comparisons.drop_old_states());
+        if let Some(state) = state.upgrade() {
+            state.comparisons.drop_old_states();
+        }
         std::future::ready(Ok::<_, gfs_proto::Error>(()))
     };
     every("compared", KEPT_STATES_PERIOD, stop, tick).await;

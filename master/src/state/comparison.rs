@@ -34,7 +34,7 @@ pub(crate) struct ExaminedPage {
 
 fn add_row(crc: u32, table: Table, key: &[u8], value: Option<&[u8]>) -> u32 {
     let value_length = value.map_or(0, |value| value.len() as u64 + 1);
-    let head = value_length << 24 | (key.len() as u64) << 8 | table as u64;
+    let head = (value_length << 24) | ((key.len() as u64) << 8) | table as u64;
     crc32c_append(crc32c_append(crc32c_append(crc, &head.to_le_bytes()), key), value.unwrap_or_default())
 }
 
@@ -49,7 +49,8 @@ pub(crate) fn examine_page(view: &dyn View, table: Table, from: &[u8]) -> Examin
     let rules = Rules::new(view);
     let mut page = ExaminedPage { more: true, ..ExaminedPage::default() };
     while page.more && page.rows.len() < PAGE_ROWS {
-        let next = page.rows.last().map_or_else(|| from.to_vec(), |(last, _)| [last, &[0][..]].concat());
+        let next =
+            page.rows.last().map_or_else(|| from.to_vec(), |(last, _)| [last.as_slice(), &[0]].concat());
         let batch = view.scan(table, &next, &AFTER_ALL_KEYS, BATCH_ROWS);
         page.more = batch.len() == BATCH_ROWS;
         for (key, value) in batch {

@@ -78,7 +78,7 @@ pub(super) fn faults_of_page(table: Table, answers: &Answers) -> Vec<Fault> {
     for (master, answer) in answers {
         pages.push((*master, answer.row_checksums.iter().map(|row| (&*row.key, row.crc)).collect()));
         for row in answer.broken_rows.iter().filter(|row| is_common(&row.key)) {
-            broken.entry((&row.key, &row.rule)).or_default().push(*master);
+            broken.entry((&*row.key, row.rule.as_str())).or_default().push(*master);
         }
     }
     let keys: BTreeSet<&[u8]> = pages.iter().flat_map(|(_, rows)| rows.keys().copied()).collect();

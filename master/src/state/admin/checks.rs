@@ -1,5 +1,7 @@
 //! The alarm that stops all deletions, the progress of the masters' comparisons, and the date of the last backup.
 
+use gfs_proto::time::UnixMs;
+
 use crate::state::change::Change;
 use crate::state::lookup::read;
 use crate::state::schema::checks::{Acquittal, Alarm, BackupPeriod, Backups, FAULTS_MAX, Fault, Round};
@@ -39,7 +41,7 @@ pub(crate) fn refuse_if_stopped(change: &Change<'_>, command: &Command) -> Resul
 /// The faults that would raise the alarm or add to it.
 pub(crate) fn new_faults(view: &dyn View, faults: &[Fault]) -> Result<Vec<Fault>, Rejected> {
     let acquittal = acquittal(view)?;
-    let mut alarm = alarm(view)?.unwrap_or(Alarm { since: Default::default(), faults: Vec::new() });
+    let mut alarm = alarm(view)?.unwrap_or(Alarm { since: UnixMs::default(), faults: Vec::new() });
     let known = alarm.faults.len();
     for fault in faults {
         if !acquittal.covers(fault) && alarm.lacks(fault) {
