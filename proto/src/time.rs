@@ -73,7 +73,7 @@ pub fn machine_ns() -> u64 {
 
 /// Microseconds since 1970 by this machine's clock, for the call log, which only real processes write.
 pub(crate) fn machine_date_us() -> u64 {
-    u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
+    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Tells the time. To sleep, use tokio, whose time the simulation controls.

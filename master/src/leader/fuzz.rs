@@ -174,6 +174,9 @@ impl Orders for Anybody {
             self.answer(request.handle, usual).await
         })
     }
+    fn calls(&self, _: ServerAddress, _: pb::CallsRequest) -> BoxFuture<'_, Result<Option<pb::CallsReply>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     fn probe(&self, _: ServerAddress, _: pb::ProbeRequest) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move { self.answer(0, pb::ProbeReply { epoch: 1 }).await.map(drop) })
     }

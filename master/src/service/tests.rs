@@ -77,6 +77,9 @@ impl Chunkserver for Yes {
     ) -> Result<Response<pb::InspectReplicaReply>, Status> {
         Ok(Response::new(pb::InspectReplicaReply::default()))
     }
+    async fn calls(&self, _: Request<pb::CallsRequest>) -> Result<Response<pb::CallsReply>, Status> {
+        Ok(Response::new(pb::CallsReply::default()))
+    }
     async fn probe(&self, _: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {
         Ok(Response::new(pb::ProbeReply { epoch: 1 }))
     }

@@ -46,7 +46,6 @@ impl pb::trails_server::Trails for Service {
 
 impl Service {
     /// The gateways and mounts that have reported to this master lately, by kind and name.
-    #[allow(dead_code, reason = "for the findings about doors")]
     pub(crate) fn reporting_doors(&self) -> Vec<ReportingDoor> {
         self.told.lock().doors()
     }

@@ -299,7 +299,7 @@ impl Orders for Servers {
             })
         })
     }
-    fn calls(&self, _: ServerAddress, _: pb::CallsRequest) -> Reply<'_, Option<pb::CallsReply>> {
+    fn calls(&self, _: ServerAddress, _: pb::CallsRequest) -> BoxFuture<'_, Result<Option<pb::CallsReply>>> {
         Box::pin(std::future::ready(Ok(None)))
     }
     fn probe(&self, target: ServerAddress, _request: pb::ProbeRequest) -> BoxFuture<'_, Result<()>> {
