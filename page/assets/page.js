@@ -231,9 +231,9 @@ async function uploadAll(directory, files) {
     if (await uploadFile(directory, entry, progress)) stored++;
     sentBytes += entry.file.size;
   }
+  await refresh();
   box.remove();
   toast(element("div", "toast", element("p", "", `Uploaded ${stored} of ${files.length} file${files.length === 1 ? "" : "s"}.`)));
-  refresh();
 }
 
 function upload(directory, files) {

@@ -117,6 +117,7 @@ async function files(person, cluster) {
   assert.match(cluster.run(["cat", "/reports/notes.txt"]), /^first/);
   await person.submit();
   await person.sees("Uploaded 1 of 1 file.");
+  await tab.locator(`a[download][href$="id=${cluster.json("stat", "/reports/notes.txt")[0].id}"]`).waitFor();
   assert.match(await person.download("notes.txt"), /^second/);
   assert.equal(await person.download("empty"), "");
 
@@ -327,7 +328,7 @@ async function findings(person, cluster) {
   await person.open("Overview");
   await person.sees("Some files can't be read.");
   await person.inspect("overview-red");
-  await tab.locator("[data-light=chunks_unreadable]").getByRole("link", { name: "Show the files" }).click();
+  await tab.locator("[data-light=chunks_unreadable]").getByRole("link", { name: "Show the files" }).first().click();
   await tab.locator("tr", { hasText: "/reports/picture.png" }).getByText("unreadable").waitFor();
   await person.inspect("affected");
 }

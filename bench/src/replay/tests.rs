@@ -1,6 +1,7 @@
 //! A replay of the logs of a real cluster.
 
-use gfs_tests::Role;
+use gfs_proto::call_log::{CallRecord, MergedRecords, encode};
+use gfs_tests::{Role, eventually};
 
 use super::*;
 
@@ -14,10 +15,10 @@ async fn replay_builds_the_same_tree() {
         fs.write(path, vec![1; length]).parents().await.unwrap();
     }
     let names = [cluster.names(Role::Master), cluster.names(Role::Chunkserver)].concat();
-    for name in &names {
-        cluster.set_flag(name, "--call-log", Some("64MiB")).unwrap();
-        cluster.restart_cleanly(name).await.unwrap();
-    }
+    names.iter().for_each(|name| cluster.set_flag(name, "--call-log", Some("64MiB")).unwrap());
+    cluster.kill_all().unwrap();
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
     let local = cluster.directory().join("local");
     std::fs::create_dir_all(local.join("sub")).unwrap();
     for (number, length) in [0, 1, 4000, 70_000, 3_300_000].into_iter().chain([50; 30]).enumerate() {
@@ -52,22 +53,39 @@ async fn replay_builds_the_same_tree() {
     fs.set_extended("/log", "user.note", "a value").await.unwrap();
     let log = fs.open("/log").await.unwrap();
     futures::future::try_join_all((0..12).map(|_| log.append_padded(vec![4; 200_000]))).await.unwrap();
-    let mut paths = Vec::new();
-    for name in &names {
-        // The last calls are written when the server stops. The listing must not be among them.
-        cluster.set_flag(name, "--call-log", Some("0")).unwrap();
-        cluster.restart_cleanly(name).await.unwrap();
-        paths.push(cluster.data_of(name));
-    }
     let tree = list_tree(&fs).await.unwrap();
-    drop(cluster.kill_all());
+    // The replay must not learn the tree from this listing, so only the calls before it are copied.
+    let sources: Vec<PathBuf> = names.iter().map(|name| cluster.data_of(name)).collect();
+    let copy_records = async || {
+        let (mut records, mut kept) = (MergedRecords::open(&sources)?, Vec::new());
+        while let Some(record) = records.next_record()? {
+            if record.call == "Files/Find"
+                && kept
+                    .iter()
+                    .filter(|kept: &&CallRecord| kept.call == "Append" && kept.error.is_empty())
+                    .count()
+                    >= 12
+            {
+                return Ok(kept.iter().flat_map(encode).collect::<Vec<u8>>());
+            }
+            kept.push(record);
+        }
+        anyhow::bail!("the last calls are not written yet")
+    };
+    let records = eventually("the logs are whole", Duration::from_secs(60), copy_records).await.unwrap();
+    let paths = vec![cluster.directory().join("copied")];
+    std::fs::write(&paths[0], records).unwrap();
+    cluster.kill_all().unwrap();
 
     let report =
         replay(&Arguments { paths, speed: 0, chunkservers: 3, tree: true, json: false }).await.unwrap();
     assert!(report.differences.is_empty(), "{}", report.to_text());
     assert_eq!(report.tree.as_ref(), Some(&tree));
     assert!(
-        tree.len() > 45 && ["Read", "Write", "Append"].iter().all(|call| report.calls.contains_key(*call)),
+        tree.len() > 45
+            && ["Read", "Write", "Append", "Drafts/PublishAll"]
+                .iter()
+                .all(|call| report.calls.contains_key(*call)),
         "{}",
         report.to_text()
     );

@@ -26,6 +26,7 @@ fn purpose_of(task: &str) -> &'static str {
         "reach" => "checks the addresses of chunkservers",
         "repair" => "replaces and moves replicas",
         "sweep" => "deletes garbage on chunkservers",
+        "self-check" => "compares the states of the masters",
         "build" => "continues large snapshots",
         "expiry" => "ends old sessions and empties old trash",
         "writes" => "records what clients have written",

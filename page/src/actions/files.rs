@@ -97,7 +97,9 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
 
 pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (path, _) = shown_entry(context, fields).await?;
-    let typed = fields.find("to").unwrap_or(last_name(path));
+    // An input can't show control characters: it would drop them, or let them reverse the name.
+    let present = Some(last_name(path)).filter(|name| escape_controls(name) == *name);
+    let typed = fields.find("to").or(present).unwrap_or_default();
     let mut target =
         if typed.starts_with('/') { typed.to_owned() } else { join_path(directory_of(path), typed) };
     if target.len() > 1 && target.ends_with('/') && !typed.is_empty() {

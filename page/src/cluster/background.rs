@@ -9,6 +9,8 @@ use crate::look::values::{moment, name, rough, sentence};
 
 /// `gfs cluster status --since 1d` lists all changes.
 const CHANGES_MAX: usize = 8;
+/// Tasks that are shown at once. The others unfold.
+const TASKS_SHOWN_MAX: usize = 8;
 
 pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>) -> Markup {
     let now = overview.measured_at_ms;
@@ -20,12 +22,7 @@ pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>
             section {
                 header.section { h2 { "Background work" } }
                 div.card {
-                    @if overview.tasks.is_empty() { p.padded.muted { "This leader reports no tasks." } } @else {
-                        table {
-                            thead { tr { th.grow { "Task" } th.number { "Last success" } th.number.wide { "Failures" } } }
-                            tbody { @for task in &overview.tasks { (task_row(task, overview)) } }
-                        }
-                    }
+                    @if overview.tasks.is_empty() { p.padded.muted { "This leader reports no tasks." } } @else { (tasks(overview)) }
                 }
             }
             div.stack {
@@ -45,21 +42,43 @@ pub(super) fn show(overview: &ClusterOverview, changes: Option<&[FindingChange]>
     }
 }
 
-fn task_row(task: &BackgroundTask, overview: &ClusterOverview) -> Markup {
+fn tasks(overview: &ClusterOverview) -> Markup {
+    let mut tasks: Vec<&BackgroundTask> = overview.tasks.iter().collect();
+    tasks.sort_by_key(|task| std::cmp::Reverse((color_of(task, overview), task.failures)));
+    let (first, more) = tasks.split_at(tasks.len().min(TASKS_SHOWN_MAX));
+    html! {
+        (task_table(first, overview))
+        @if !more.is_empty() { details { summary { (more.len()) " more" } (task_table(more, overview)) } }
+    }
+}
+
+fn task_table(tasks: &[&BackgroundTask], overview: &ClusterOverview) -> Markup {
+    html! {
+        table {
+            thead { tr { th.grow { "Task" } th.number { "Last success" } th.number.wide { "Failures" } } }
+            tbody { @for task in tasks { (task_row(task, overview)) } }
+        }
+    }
+}
+
+fn color_of(task: &BackgroundTask, overview: &ClusterOverview) -> Color {
     let finding = overview
         .findings
         .iter()
         .find(|finding| finding.is(Light::TaskFailing) && finding.subject == task.name);
-    let color = match finding {
+    match finding {
         Some(finding) => finding.color(),
         None if task.failures_in_a_row > 0 => Color::Yellow,
         None if task.since_success_ms.is_none() => Color::Grey,
         None => Color::Green,
-    };
+    }
+}
+
+fn task_row(task: &BackgroundTask, overview: &ClusterOverview) -> Markup {
     html! {
         tr {
             td.grow { div.lead title=(task.name) {
-                (parts::sign(color))
+                (parts::sign(color_of(task, overview)))
                 div {
                     (sentence(if task.purpose.is_empty() { &task.name } else { &task.purpose }))
                     @if task.failures_in_a_row > 0 { small { (count_of(task.failures_in_a_row, "failure")) " in a row: " (name(&task.last_error)) } }

@@ -36,6 +36,8 @@ fn row(finding: &Finding, now_ms: u64, viewer: &Viewer) -> Markup {
     let color = finding.color();
     let names = match viewer.is_admin() {
         true if finding.is(Light::Quota) => Some(("quotas", "Show the directories")),
+        // The search leaves out the trash.
+        true if finding.subject == "trash" => None,
         true if ABOUT_CHUNKS.iter().any(|light| finding.is(*light)) => Some(("affected", "Show the files")),
         _ => None,
     };

@@ -3,7 +3,7 @@
 //! A connection presents a [`Credential`] once, during or right after its TLS handshake. At each call the server
 //! resolves the credential to a [`Caller`] again, and asks the [`table`] whether this caller may make the call.
 //!
-//! <!-- May use: `trail`, `credential`, `error`, `files`, `frame`, `id`, `leader`, `method`, `monitor`, `net`, `path`, `time`. -->
+//! <!-- May use: `trail`, `call_log`, `credential`, `error`, `files`, `frame`, `id`, `leader`, `method`, `monitor`, `net`, `path`, `time`. -->
 
 pub mod certificate;
 mod enrollment;

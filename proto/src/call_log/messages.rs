@@ -96,6 +96,13 @@ fn for_each_field<'a>(
                     visit(field, Raw::Varint(decode_varint(&mut packed).ok()?))?;
                 }
             }
+            (Shape::Trail, Raw::Delimited(packed)) => {
+                packed
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .try_for_each(|bytes| visit(field, Raw::Fixed(u64::from_le_bytes(*bytes))))?;
+            }
             _ => visit(field, raw)?,
         }
     }

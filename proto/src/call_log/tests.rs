@@ -42,7 +42,7 @@ fn record_keeps_its_golden_bytes() {
         offset: 18,
     };
     let bytes = encode(&full);
-    expect![[""]].assert_eq(&gfs_fuzz::hex(&bytes));
+    expect!["ff474643010000003e000000f9de83fe631f3c340a03613a3110021803200428053106000000000000003a01754203623a384a05577269746552010a5a010b600c680d7201457a0165800110880111900112"].assert_eq(&gfs_fuzz::hex(&bytes));
     assert_eq!(Records::new(&bytes[..]).next_item().unwrap(), Some(Item::Record(Box::new(full))));
 }
 
@@ -78,6 +78,14 @@ fn passes_and_all_bytes_are_stripped() {
         (serde_json::Value::Null, serde_json::json!({"file": file, "rev": 3, "chunks": [{"handle": 5}]}))
     );
     assert_eq!(strip("FileReply", &bytes[..bytes.len() - 1]), None);
+}
+
+#[test]
+fn lists_of_numbers_are_kept() {
+    let files = vec![pb::PublishRequest { servers: vec![1, 300], ..Default::default() }];
+    let group = pb::PublishAllRequest { request: None, files, trails: vec![5, u64::MAX] };
+    let stripped = strip("PublishAllRequest", &group.encode_to_vec()).unwrap();
+    assert_eq!(pb::PublishAllRequest::decode(&stripped[..]), Ok(group));
 }
 
 #[test]

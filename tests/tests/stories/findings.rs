@@ -4,13 +4,13 @@ mod machines;
 pub(crate) mod seen;
 mod watchers;
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use gfs_tests::{Cluster, Role, Shape, eventually};
 
+use crate::gateway_keys::{Gateway, Key};
 use crate::printed;
-use seen::{PATIENCE, http_get, see, see_green};
+use seen::{PATIENCE, see, see_green};
 
 fn operate(cluster: &Cluster, line: &str) -> String {
     printed(&cluster.run_gfs(&line.split(' ').collect::<Vec<_>>()).unwrap())
@@ -170,17 +170,14 @@ async fn old_backup_and_errors_of_a_gateway_are_found() {
     see_green(&cluster).await;
 
     store(&cluster, "/bucket/key", 100, 3).await;
-    let s3 = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let mut gateway = cluster.gfs(&["gateway", "--s3", &s3]).unwrap().stderr(Stdio::null()).spawn().unwrap();
-    eventually("the gateway answers", PATIENCE, async || http_get(&s3, "/").await).await.unwrap();
+    let Some(gateway) = Gateway::start(&cluster).await else { return };
+    let key = Key::new(&cluster, &[]);
     // The gateway tries for half a minute.
     cluster.pause("master-1").unwrap();
-    let failed = http_get(&s3, "/bucket/key").await;
+    let answer = gateway.ask(&key, "GET /bucket/key", &[]);
     cluster.resume("master-1").unwrap();
-    assert!(failed.as_ref().is_ok_and(|answer| answer.starts_with("HTTP/1.1 50")), "{failed:?}");
+    assert!(answer.starts_with("HTTP/1.1 50"), "{answer}");
     see(&cluster, "gateway_errors", &[]).await;
-    rustix::process::kill_process(rustix::process::Pid::from_child(&gateway), rustix::process::Signal::TERM)
-        .unwrap();
-    gateway.wait().unwrap();
+    gateway.stop();
     see_green(&cluster).await;
 }

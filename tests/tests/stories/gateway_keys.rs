@@ -54,6 +54,13 @@ impl Gateway {
         Some(gateway)
     }
 
+    /// Ends the gateway as an operator does.
+    pub(crate) fn stop(mut self) {
+        let id = rustix::process::Pid::from_child(&self.process);
+        rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
+        self.process.wait().unwrap();
+    }
+
     /// The answer, with its headers, to a request such as `GET /bucket/object`. `flags` are those of curl.
     pub(crate) fn ask(&self, key: &Key, request: &str, flags: &[&str]) -> String {
         let (method, path) = request.split_once(' ').unwrap();

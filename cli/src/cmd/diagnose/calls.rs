@@ -34,7 +34,7 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
 fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
     let names = |name, value: Value| messages.iter().any(|message| has_field(message, name, &value));
     // The parts of a group have trails of their own.
-    let has_trail = |trail: TrailId| record.trail == trail.raw() || names("trail", trail.to_string().into());
+    let has_trail = |trail: TrailId| record.trail == trail.raw() || names("trails", trail.to_string().into());
     let has_chunk = |handle: u64| {
         (record.handle == handle && handle > 0)
             || names("handle", handle.into())
@@ -48,9 +48,12 @@ fn is_wanted(args: &Calls, record: &CallRecord, messages: &[Value; 2]) -> bool {
 
 /// Whether a message, or one in it, has a field with this name and value.
 fn has_field(message: &Value, name: &str, value: &Value) -> bool {
+    let is_or_has =
+        |field: &Value| field == value || field.as_array().is_some_and(|items| items.contains(value));
     match message {
         Value::Object(fields) => {
-            fields.get(name) == Some(value) || fields.values().any(|inner| has_field(inner, name, value))
+            fields.get(name).is_some_and(is_or_has)
+                || fields.values().any(|inner| has_field(inner, name, value))
         }
         Value::Array(items) => items.iter().any(|inner| has_field(inner, name, value)),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,

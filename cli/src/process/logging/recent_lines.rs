@@ -20,7 +20,7 @@ const KEPT_WHOLE: [&str; 4] = ["disk", "directory", "directories", "leader"];
 /// The other fields whose text is kept. A new field is left out until it is listed here, unless it is a number.
 #[rustfmt::skip]
 const KNOWN: &[&str] = &[
-    "address", "applied", "before", "checkpoint", "client", "cluster", "copy", "duration", "epoch", "error", "file",
+    "address", "applied", "before", "checkpoint", "client", "cluster", "color", "copy", "duration", "epoch", "error", "file",
     "filter", "flags", "from", "given_up", "handle", "id", "index", "last", "light", "lost", "master", "mode",
     "others", "own", "pause", "peer", "primary", "registered", "server", "silence", "source", "status", "subject",
     "target", "task", "term", "to", "trail", "verdict", "version",

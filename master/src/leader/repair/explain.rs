@@ -15,6 +15,7 @@ use crate::plan::copy_limits::{Direction, PlannedCopy};
 use crate::plan::health::Health;
 use crate::plan::repair::{RepairBackoffs, is_move_due};
 use crate::state::Chunk;
+use crate::state::admin::checks::are_deletions_stopped;
 use crate::state::lookup::read;
 
 /// Heartbeats wait while this many chunks are explained.
@@ -42,6 +43,8 @@ pub(crate) enum RepairStep {
     NoSource,
     /// The missing replicas are on servers in maintenance.
     Maintenance,
+    /// The repair would take a replica away from a server, and deletions are stopped.
+    DeletionsStopped,
     /// A silent server has this long to come back.
     Delayed(Duration),
     /// A move waits a little, and longer while a client may be writing.
@@ -158,6 +161,9 @@ impl Inquiry<'_> {
             return RepairStep::Counting;
         }
         let is_leased = chunk.lease.as_ref().is_some_and(|lease| lease.expires_at > wall);
+        if !matches!(problem, Problem::Unhealthy(_)) && are_deletions_stopped(view) {
+            return RepairStep::DeletionsStopped;
+        }
         match problem {
             Problem::Unhealthy(Health::BelowGoal) => self.step_of_weak_chunk(handle),
             Problem::Unhealthy(_) if !is_restorable(cluster, view, handle, now) => RepairStep::NoSource,

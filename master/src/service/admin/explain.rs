@@ -119,6 +119,10 @@ fn describe_step(problem: Problem, step: &RepairStep) -> (&'static str, String) 
             "no_source",
             "Repair has nothing to copy from. `gfs fsck` shows an administrator whether an older replica is left; if not, store the file again.",
         ),
+        RepairStep::DeletionsStopped => (
+            "deletions_stopped",
+            "The change waits until deletions go on: `gfs cluster status` says why they are stopped.",
+        ),
         RepairStep::Maintenance => (
             "maintenance",
             "Repair waits for a chunkserver in maintenance: `gfs server list` shows for how long.",

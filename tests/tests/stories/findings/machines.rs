@@ -109,11 +109,16 @@ async fn slow_chunkserver_is_found() {
     cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
-    let log = cluster.connect().await.unwrap().log("/log").await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    // Several chunks, so that each server is the primary of some.
     let writer = tokio::spawn(async move {
-        for _ in 0..5000 {
-            log.append("record").await.ok();
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        let mut logs = Vec::new();
+        for number in 0..6 {
+            logs.push(fs.log(&format!("/log-{number}")).await.unwrap());
+        }
+        for _ in 0..2000 {
+            futures::future::join_all(logs.iter().map(|log| log.append("record"))).await;
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     });
     let flag = format!("{flags}/{}", cluster.process_id("chunkserver-1").unwrap());

@@ -15,7 +15,7 @@ use crate::printed;
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The whole answer, with its head.
-pub(super) async fn http_get(address: &str, path: &str) -> Result<String> {
+async fn http_get(address: &str, path: &str) -> Result<String> {
     let mut connection = TcpStream::connect(address).await?;
     connection
         .write_all(format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
@@ -49,8 +49,14 @@ impl Views {
             if cluster.token_file().is_none() {
                 pages.push(http_get(&address, "/").await?);
             }
-            for line in http_get(&address, "/metrics").await?.lines().filter(|line| line.starts_with("gfs_"))
-            {
+            let metrics = http_get(&address, "/metrics").await?;
+            // What a former leader has measured stays for a minute, and not for the hours that the alerts get here.
+            let lasts = if metrics.contains("\ngfs_master_leads 1") {
+                &["gfs_"][..]
+            } else {
+                &["gfs_finding", "gfs_master_"]
+            };
+            for line in metrics.lines().filter(|line| lasts.iter().any(|start| line.starts_with(start))) {
                 let (name_and_labels, value) = line.rsplit_once(' ').context("no value")?;
                 let (metric, labels) = name_and_labels.split_once('{').unwrap_or((name_and_labels, "}"));
                 if !metric.starts_with("gfs_request") {
