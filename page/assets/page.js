@@ -22,9 +22,12 @@ async function load(address) {
   return parse(await response.text());
 }
 
+// What tells a node from its siblings. A row must never become another one: its buttons may have the focus.
+const keyOf = (node) => node.id || (node.localName === "tr" && node.querySelector("[data-ask]")?.dataset.ask) || "";
+
 // Changes a node until it equals another one. What stays the same keeps its focus, scroll position and typed text.
 function morph(old, fresh) {
-  if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return old.replaceWith(fresh);
+  if (old.nodeName !== fresh.nodeName) return old.replaceWith(fresh);
   if (old.nodeType !== Node.ELEMENT_NODE) {
     if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
     return;
@@ -33,12 +36,12 @@ function morph(old, fresh) {
   for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   const children = [...fresh.childNodes];
-  const ids = new Set(children.map((child) => child.id));
-  for (const child of [...old.children]) if (child.id && !ids.has(child.id)) child.remove();
+  const keys = new Set(children.map(keyOf));
+  for (const child of [...old.children]) if (keyOf(child) && !keys.has(keyOf(child))) child.remove();
   children.forEach((child, index) => {
-    const present = old.childNodes[index];
-    if (!present || (child.id && child.id !== present.id)) old.insertBefore(child, present ?? null);
-    else morph(present, child);
+    const present = old.childNodes[index] ?? null;
+    if (present && keyOf(present) === keyOf(child)) morph(present, child);
+    else old.insertBefore(child, present);
   });
   while (old.childNodes.length > children.length) old.lastChild.remove();
 }

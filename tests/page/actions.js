@@ -187,6 +187,11 @@ async function oddNames(person, cluster) {
   cluster.run(["mkdir", "/many/d12-new"]);
   await person.sees("d12-new");
   assert.equal(await tab.evaluate(() => document.activeElement.value), "d12");
+  // The focus stays with its file when rows move.
+  await tab.getByRole("button", { name: "Delete d125" }).focus();
+  cluster.run(["rm", "/many/d12-new"]);
+  await tab.getByText("d12-new").waitFor({ state: "detached" });
+  assert.equal(await tab.evaluate(() => document.activeElement.ariaLabel), "Delete d125");
 }
 
 async function trash(person, cluster) {

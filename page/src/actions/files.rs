@@ -115,7 +115,8 @@ pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Pla
         true => Some("Type a new name.".to_owned()),
         false => checked_path(&target).err().map(|failure| failure.text),
     };
-    let body = input("New name", "to", typed, "A path moves it to another directory. Nothing is replaced.");
+    let hint = "A path moves it to another directory. Nothing is replaced.";
+    let body = html! { p { strong { (name(path)) } } (input("New name", "to", typed, hint)) };
     let command = CommandLine::new("mv").operand(path).operand(&target);
     Ok(Plan { body, lack, ..Plan::new("Rename", "Rename", command, format!("Renamed to {target}.")) }
         .keeping(fields, &["path", "id"]))

@@ -103,7 +103,8 @@ fn log_keeps_its_size_and_shows_what_it_has_lost() {
     assert!((SIZE_MIN / 2..=SIZE_MIN).contains(&bytes), "{bytes}");
 
     let other = directory.path().join("other");
-    std::fs::write(&other, [encode(&record(190)), b"torn".to_vec()].concat()).unwrap();
+    std::fs::write(&other, [encode(&CallRecord { run: 1, ..record(190) }), b"torn".to_vec()].concat())
+        .unwrap();
     let mut merged =
         MergedRecords::open(&[directory.path().into(), other, directory.path().join(DIRECTORY)]).unwrap();
     let times: Vec<u64> =

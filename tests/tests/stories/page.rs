@@ -82,7 +82,10 @@ async fn cut_upload_stores_nothing_and_cut_download_is_short() {
         page.begin_post(&format!("upload?{}", page.form("do=upload&path=/new").unwrap()), 9 << 20);
     socket.write_all(&vec![7; 4 << 20]).unwrap();
     let count_is = async |count: usize| {
-        let has_count = async || Ok(ensure!(names().await.len() == count));
+        let has_count = async || {
+            ensure!(names().await.len() == count);
+            Ok(())
+        };
         eventually("the hidden file has come or gone", PATIENCE, has_count).await.unwrap();
     };
     count_is(2).await;
@@ -235,7 +238,10 @@ async fn masters_of_an_open_cluster_show_it_without_names_or_buttons() {
     operate(&cluster, &["mkdir", "/private-name"]);
     let chunkserver = cluster.address_of(&cluster.names(Role::Chunkserver)[0]).unwrap();
     for master in cluster.masters() {
-        let shows_all = async || Ok(ensure!(get(&master, "/").body.contains("All files can be read.")));
+        let shows_all = async || {
+            ensure!(get(&master, "/").body.contains("All files can be read."));
+            Ok(())
+        };
         eventually("the master shows the overview", PATIENCE, shows_all).await.unwrap();
         let both = get(&master, "/").body + &get(&master, "/servers?server=1").body;
         assert!(both.contains(&chunkserver) && !both.contains("private-name") && !both.contains("data-ask"));
@@ -248,7 +254,9 @@ async fn masters_of_an_open_cluster_show_it_without_names_or_buttons() {
     let data = cluster.data_of(&cluster.names(Role::Master)[0]);
     let mut prepare = cluster.gfs(&["access", "prepare", "--yes", "--data", data.to_str().unwrap()]).unwrap();
     crate::printed(&prepare.env("GFS_TOKEN_FILE", cluster.directory().join("new-token")).output().unwrap());
-    let is_hidden =
-        async || Ok(ensure!(cluster.masters().iter().all(|master| get(master, "/").status == 403)));
+    let is_hidden = async || {
+        ensure!(cluster.masters().iter().all(|master| get(master, "/").status == 403));
+        Ok(())
+    };
     eventually("a prepared cluster is hidden", PATIENCE, is_hidden).await.unwrap();
 }

@@ -25,11 +25,13 @@ pub(crate) struct ReportingDoor {
     pub(crate) silent: Duration,
 }
 
+type DoorsOfToken = BTreeMap<(String, String), (Instant, pb::DoorReport)>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Told {
     notes: Worst<TrailNote>,
     /// By token and then by kind and name, so that no token can change the report of another.
-    doors: BTreeMap<u64, BTreeMap<(String, String), (Instant, pb::DoorReport)>>,
+    doors: BTreeMap<u64, DoorsOfToken>,
 }
 
 impl Told {

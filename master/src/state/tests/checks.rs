@@ -147,7 +147,19 @@ fn each_missing_row_of_the_tree_breaks_an_invariant() {
             found += &format!("{} -> {}\n", describe_row(table, &key), broken.unwrap());
         }
     }
-    expect![[r#""#]].assert_eq(&found);
+    expect![[r#"
+        table entry, e1 -> table entry, e2: the entry has no directory
+        table entry, e2 -> table entry, e3: the entry has no directory
+        table entry, e3 -> table name, a name in e2: the name leads to no entry
+        table entry, e4 -> table trash, e4: the deleted entry does not exist
+        table name, a name in e1 -> table entry, e2: the entry's name does not lead to it
+        table name, a name in e2 -> table entry, e3: the entry's name does not lead to it
+        table file_chunk, index 0 of e3 -> table file_chunk, index 1 of e3: the file lacks the chunk before this one
+        table file_chunk, index 1 of e3 -> table entry, e3: the file lacks its last chunk
+        table chunk, c1 -> table system, a row of kind 24: the listed grant is not pending
+        table chunk, c2 -> table system, a row of kind 24: the listed grant is not pending
+        table trash, e4 -> table entry, e4: the deleted entry is not in the trash
+    "#]].assert_eq(&found);
 }
 
 /// Masters of two releases compare these.
@@ -157,6 +169,6 @@ fn checksums_of_states_keep_their_golden_bytes() {
     let create = Command::Create { path: super::script::path("/new"), replication: 0 };
     let writes = world.apply(&Proposal::internal(UnixMs::from_raw(9), create)).writes;
     let pages = Table::ALL.map(|table| examine_page(&world.memory, table, &[]).crc);
-    expect![[r#""#]]
+    expect!["f0933cdf [08d5643b, dc4cf22d, f253839e, 22f930ce, e69a5430, 00000000, a00da39b]"]
         .assert_eq(&format!("{:08x} {pages:08x?}", add_writes(0, LogIndex::from_raw(300), &writes)));
 }

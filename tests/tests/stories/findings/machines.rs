@@ -114,7 +114,7 @@ async fn slow_chunkserver_is_found() {
     let writer = tokio::spawn(async move {
         let mut logs = Vec::new();
         for number in 0..6 {
-            logs.push(fs.log(&format!("/log-{number}")).await.unwrap());
+            logs.push(fs.log(format!("/log-{number}")).await.unwrap());
         }
         for _ in 0..2000 {
             futures::future::join_all(logs.iter().map(|log| log.append("record"))).await;

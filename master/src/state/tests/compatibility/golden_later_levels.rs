@@ -285,6 +285,12 @@ fn newer_commands_keep_their_golden_bytes() {
         ChangeAccess         01520403
         OpenUserSession      015501010101010101010101010101010101ac0201ac02ac020101
         PublishAll           0156021100042f612f6e010104ac020101010180031100042f612f6e010104ac02010101018003
+        Compare              015701
+        NoteRound            0158040200ff0101c0843d01
+        StopDeletions        015901016101ac02010162
+        ResumeDeletions      015a
+        NoteBackup           015b
+        SetBackupPeriod      015cac02
     "#]]
     .assert_eq(&encoded);
 }
@@ -334,6 +340,7 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Claimed              01270406
         Access               012801
         Denied               012a022f6104
+        DeletionsStopped     012b
         Names                0109
         Target               010a
         ExtendedName         010b
@@ -429,7 +436,13 @@ fn rows_of_level_10_keep_their_golden_bytes() {
         golden(&hex(&system::ROUND), &round()),
         golden(&hex(&system::BACKUPS), &Backups { last_at: Some(TIME), period }),
     ];
-    expect![[r#""#]].assert_eq(&encoded.concat());
+    expect![[r#"
+        0e                   01c0843d01016101ac02010162
+        0e01                 01ac02010162
+        0e02                 01040200ff0101c0843d
+        0f                   0101c0843d01ac02c0843d
+    "#]]
+    .assert_eq(&encoded.concat());
 }
 
 #[test]
@@ -457,5 +470,6 @@ fn rejections_new_in_level_2_become_client_errors() {
         e4 is claimed by k6; Later: e4, to which another client is adding files, is busy: try again later
         bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
         permission denied: /a: this needs the right r; Never: permission denied: /a: this needs the right r
+        deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on; Never: deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on
     "#]].assert_eq(&encoded);
 }
