@@ -133,10 +133,10 @@ async fn names_and_files_stay_text_and_secrets_stay_hidden() {
         shown += &page.act(&format!("do=delete&{about}"), "").unwrap();
         shown += &page.get("trash").body;
         assert!(shown.contains("&lt;script&gt;1&lt;/script&gt;"), "the preview is missing");
-        assert!(
-            !["<script>", "<img src=x", "\u{202e}", "\r"].iter().any(|raw| shown.contains(raw)),
-            "{name}"
-        );
+        assert!(!shown.contains("<script>") && !shown.contains("<img src=x"), "{name}");
+        // A hidden field must have the name as it is.
+        let visible = shown.split_inclusive('>').filter(|part| !part.starts_with("<input type=\"hidden\""));
+        assert!(!visible.collect::<String>().contains(['\u{202e}', '\r']), "{name}");
     }
 
     let made = page.act("do=create-key", "read=/").unwrap();
