@@ -27,6 +27,8 @@ struct Doors {
     s3: Option<(Gateway, Key)>,
     mount: Option<Mounted>,
     file: String,
+    /// For a fault that comes and goes: each operation waits until it has begun.
+    fault_begins: Option<std::sync::mpsc::Receiver<()>>,
 }
 
 impl Doors {
@@ -34,14 +36,20 @@ impl Doors {
         let file = cluster.directory().join("file").display().to_string();
         std::fs::write(&file, vec![7; 100_000]).unwrap();
         let s3 = Gateway::start(cluster).await.map(|gateway| (gateway, Key::new(cluster, &[])));
-        Self { s3, mount: Mounted::start(cluster, "mount", &[]).unwrap(), file }
+        Self { s3, mount: Mounted::start(cluster, "mount", &[]).unwrap(), file, fault_begins: None }
+    }
+
+    fn wait_for_fault(&self) {
+        self.fault_begins.iter().for_each(|begins| begins.recv_timeout(PATIENCE).unwrap());
     }
 
     /// Stores a file by `gfs put` and by S3. Both must end with a verdict that has these parts.
     async fn check_writes(&self, cluster: &Cluster, parts: [&str; 2]) {
+        self.wait_for_fault();
         operate(cluster, &["put", &self.file, "/work/put"]);
         check_verdict(cluster, |row| row["call"] == "gfs put", parts).await;
         if let Some((gateway, key)) = &self.s3 {
+            self.wait_for_fault();
             let answer = gateway.ask(key, "PUT /work/s3", &["--data-binary", &format!("@{}", self.file)]);
             let id = answer.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
             check_verdict(cluster, |row| row["trail"] == id && row["call"] == "PutObject", parts).await;
@@ -50,6 +58,7 @@ impl Doors {
 
     async fn check_listing(&self, cluster: &Cluster, parts: [&str; 2]) {
         let Some(mount) = &self.mount else { return };
+        self.wait_for_fault();
         assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
         check_verdict(cluster, |row| row["by"].as_str().unwrap().starts_with("mount "), parts).await;
     }
@@ -182,13 +191,15 @@ async fn slow_link_is_named_behind_each_door() {
 async fn busy_master_is_named_behind_each_door() {
     let cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
     fill(&cluster, 1).await;
-    let doors = Doors::open(&cluster).await;
-    // The master gets a processor for a tenth of the time, as on an overloaded machine. Calls wait in its sockets, where it
+    let (stopped, fault_begins) = std::sync::mpsc::sync_channel(0);
+    let doors = Doors { fault_begins: Some(fault_begins), ..Doors::open(&cluster).await };
+    // The master gets a processor for a small part of the time, as on an overloaded machine. Calls wait in its sockets, where it
     // can't time them.
     let master = Pid::from_raw(cluster.process_id("master-1").unwrap().cast_signed()).unwrap();
     let starving = tokio::spawn(async move {
         while kill_process(master, Signal::STOP).is_ok() {
-            sleep(Duration::from_millis(250)).await;
+            stopped.try_send(()).ok();
+            sleep(Duration::from_millis(350)).await;
             kill_process(master, Signal::CONT).ok();
             sleep(Duration::from_millis(25)).await;
         }
