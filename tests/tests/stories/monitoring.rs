@@ -65,6 +65,16 @@ async fn servers_answer_monitoring_systems() {
         .into_iter()
         .flat_map(|role| cluster.names(role))
         .collect();
+    // The leader's metrics of the cluster can be a second old.
+    eventually("the leader shows its chunkservers", PATIENCE, async || {
+        let (_, metrics) = page(&cluster, "master-1", "/metrics").await?;
+        ensure!(
+            metrics.contains("gfs_chunkserver_free_bytes{") && metrics.contains("\ngfs_replicas_counted 1")
+        );
+        Ok(())
+    })
+    .await
+    .unwrap();
     let mut shown = String::new();
     for server in &all {
         assert_eq!(page(&cluster, server, "/healthz").await.unwrap().1, "ok\n");
