@@ -63,7 +63,11 @@ async fn lost_servers_are_found() {
     .unwrap();
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     see(&cluster, "master_silent", &["GfsDown"]).await;
-    assert_eq!(see(&cluster, "chunkserver_silent", &[]).await["since_ms"], silent["since_ms"]);
+    see(&cluster, "chunkserver_silent", &[]).await;
+    let top: serde_json::Value = serde_json::from_str(&operate(&cluster, "top --json --count 1")).unwrap();
+    let first =
+        top["findings"].as_array().unwrap().iter().find(|found| found["subject"] == silent["subject"]);
+    assert_eq!(first.unwrap()["since_ms"], silent["since_ms"]);
 
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     see(&cluster, "no_leader", &["GfsNoLeader"]).await;
