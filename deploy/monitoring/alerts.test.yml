@@ -25,14 +25,14 @@ tests:
             exp_annotations: {summary: "no master leads: names can't be changed, and soon nothing can be read"}
   - interval: 15s
     input_series:
-      - {series: 'gfs_master_lag_entries{master="b:1",instance="a:1"}', values: '0 200000x2000'}
+      - {series: 'gfs_finding{light="master_behind",instance="a:1"}', values: '0 2x2000'}
     alert_rule_test:
       - {alertname: GfsMasterBehind, eval_time: 0s}
       - alertname: GfsMasterBehind
         eval_time: 11m
         exp_alerts:
-          - exp_labels: {severity: warning, master: "b:1"}
-            exp_annotations: {summary: "the master b:1 does not catch up with the leader"}
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "a master does not catch up with the leader: run gfs cluster status"}
   - interval: 15s
     input_series:
       - {series: 'gfs_master_free_bytes{instance="a:1"}', values: '2000000000 1000x2000'}
@@ -46,6 +46,8 @@ tests:
   - interval: 15s
     input_series:
       - {series: 'gfs_chunkserver_alive{server="s4",address="c:1",instance="a:1"}', values: '1 0x2000'}
+      # A former leader does not delay the alert.
+      - {series: 'gfs_chunkserver_alive{server="s4",address="c:1",instance="b:1"}', values: '1x4 stale'}
     alert_rule_test:
       - {alertname: GfsChunkserverLost, eval_time: 0s}
       - alertname: GfsChunkserverLost

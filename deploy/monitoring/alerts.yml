@@ -13,17 +13,18 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "no master leads: names can't be changed, and soon nothing can be read"}
       - alert: GfsMasterBehind
-        expr: max by (master) (gfs_master_lag_entries) > 100000
+        expr: max(gfs_finding{light="master_behind"}) > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "the master {{ $labels.master }} does not catch up with the leader"}
+        annotations: {summary: "a master does not catch up with the leader: run gfs cluster status"}
       - alert: GfsMasterDiskNearlyFull
         expr: gfs_master_free_bytes < 1e9
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "the disk of the master {{ $labels.instance }} is nearly full: new files will be refused"}
       - alert: GfsChunkserverLost
-        expr: max by (server, address) (gfs_chunkserver_alive) == 0
+        # A former leader shows its last values for a minute.
+        expr: min by (server, address) (gfs_chunkserver_alive) == 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "the chunkserver {{ $labels.server }} at {{ $labels.address }} is silent"}
@@ -74,7 +75,7 @@ groups:
       - alert: GfsFinding
         # The kinds of findings that have no alert of their own.
         expr: >-
-          max by (light) (gfs_finding{light=~"master_behind|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
+          max by (light) (gfs_finding{light=~"wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "the cluster has the finding {{ $labels.light }}: run gfs cluster status"}
