@@ -1,5 +1,6 @@
 // Makes the disk of a process slow: preload it, and name a directory in GFS_SLOW_DISKS. While that has a file whose name is the
-// id of the process, each sync and each read at an offset takes 300 ms longer.
+// id of the process, each sync and each read at an offset takes 300 ms longer. While it has that name with the ending
+// `.stalled`, they wait, for at most five minutes.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -13,6 +14,8 @@ static void wait_if_slow(void) {
     int before = errno;
     snprintf(flag, sizeof flag, "%s/%d", directory ? directory : "", getpid());
     if (directory && access(flag, F_OK) == 0) usleep(300000);
+    snprintf(flag, sizeof flag, "%s/%d.stalled", directory ? directory : "", getpid());
+    for (int turn = 0; turn < 3000 && directory && access(flag, F_OK) == 0; turn++) usleep(100000);
     errno = before;
 }
 

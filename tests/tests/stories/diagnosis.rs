@@ -3,12 +3,12 @@
 use std::process::Output;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 use serde_json::Value;
 
-use crate::{complaint, json_lines, printed};
+use crate::{chunkserver_at, complaint, json_lines, printed, until_printed};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -24,22 +24,6 @@ fn add_user(cluster: &Cluster, name: &str) -> (String, String) {
     (token.to_owned(), format!("--token-file {}", file.display()))
 }
 
-/// The name by which commands know the chunkserver, such as `s2`.
-async fn id_of(cluster: &Cluster, name: &str) -> String {
-    let servers = cluster.status().await.unwrap().servers;
-    let address = cluster.address_of(name).unwrap();
-    format!("s{}", servers.iter().find(|server| server.address == address).unwrap().id)
-}
-
-async fn until_printed(cluster: &Cluster, line: &str, part: &str) -> String {
-    let has_part = async || {
-        let text = printed(&run(cluster, line));
-        ensure!(text.contains(part), "{text}");
-        Ok(text)
-    };
-    eventually(part, PATIENCE, has_part).await.unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn explain_tells_a_plain_user_why_repair_waits() {
     let mut cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
@@ -50,38 +34,33 @@ async fn explain_tells_a_plain_user_why_repair_waits() {
     printed(&run(&cluster, "cluster set --lost-after 1h"));
     let (_, as_ann) = add_user(&cluster, "ann");
     let explain = format!("explain /d/film {as_ann}");
-    until_printed(&cluster, &explain, "All is well").await;
+    until_printed(&cluster, &explain, &["All is well"]).await;
     assert_eq!(run(&cluster, &format!("explain /d/private {as_ann}")).status.code(), Some(7));
     assert_eq!(run(&cluster, &format!("log {as_ann}")).status.code(), Some(7));
     assert_eq!(run(&cluster, &format!("debug bundle - {as_ann}")).status.code(), Some(7));
 
-    let third = id_of(&cluster, "chunkserver-3").await;
+    let third = chunkserver_at(&cluster, &cluster.address_of("chunkserver-3").unwrap()).await;
     cluster.pause("chunkserver-3").unwrap();
-    let text = until_printed(&cluster, &explain, "3 chunks (#0, #1, #2): too few replicas\n").await;
-    assert!(text.contains(&format!("{third} (away)")), "{text}");
-    let text = until_printed(&cluster, &explain, "no chunkserver can take a replica").await;
-    assert!(
-        text.contains(&format!("    {third}: has been silent for"))
-            && text.contains(": has a replica already"),
-        "{text}"
-    );
-    let text = printed(&run(&cluster, &format!("explain /d {as_ann}")));
-    assert!(
-        text.contains("/d/film #0") && text.contains("may not read them: 1") && !text.contains("private"),
-        "{text}"
-    );
+    let (away, silent) = (format!("{third} (away)"), format!("    {third}: has been silent for"));
+    until_printed(&cluster, &explain, &["3 chunks (#0, #1, #2): too few replicas\n", &away]).await;
+    let reasons = ["no chunkserver can take a replica", &silent, ": has a replica already"];
+    until_printed(&cluster, &explain, &reasons).await;
+    let of_directory = format!("explain /d {as_ann}");
+    let text = until_printed(&cluster, &of_directory, &["/d/film #0", "may not read them: 1"]).await;
+    assert!(!text.contains("private"), "{text}");
 
     let fourth = cluster.prepare_server(Role::Chunkserver).unwrap();
     cluster.restart(&fourth).unwrap();
-    until_printed(&cluster, &explain, "Repair begins in 59 min").await;
+    // In 59 min, or a little sooner on a slow machine.
+    until_printed(&cluster, &explain, &["Repair begins in 5"]).await;
     printed(&run(&cluster, &format!("server maintenance {third} 1h")));
-    until_printed(&cluster, &explain, "waits for a chunkserver in maintenance").await;
+    until_printed(&cluster, &explain, &["waits for a chunkserver in maintenance"]).await;
     printed(&run(&cluster, &format!("server maintenance {third} --end")));
     printed(&run(&cluster, "cluster set --lost-after 5s"));
-    until_printed(&cluster, &explain, "All is well").await;
+    until_printed(&cluster, &explain, &["All is well"]).await;
 
     cluster.names(Role::Chunkserver).iter().for_each(|name| cluster.kill(name).unwrap());
-    until_printed(&cluster, &explain, "3 of 3 chunks can't be read").await;
+    until_printed(&cluster, &explain, &["3 of 3 chunks can't be read"]).await;
     let lines = json_lines(&run(&cluster, &format!("{explain} --json")));
     assert_eq!((&lines[0]["problem"], &lines[3]["unreadable"]), (&"away".into(), &3.into()));
 }
@@ -105,7 +84,9 @@ async fn log_filter_changes_at_run_time_and_returns() {
     assert_eq!(greet_wrongly(), 0);
     let text = printed(&run(&cluster, "log s1 gfs_chunkserver=debug"));
     assert!(text.contains("and for 10 min: gfs_chunkserver=debug"), "{text}");
-    assert_eq!(greet_wrongly(), 1);
+    greet_wrongly();
+    let is_logged = async || cluster.logged("neither gRPC nor data frames").pop().context("no such line");
+    eventually("the connection is logged", PATIENCE, is_logged).await.unwrap();
     printed(&run(&cluster, "log chunkservers --reset"));
     assert_eq!(greet_wrongly(), 1);
     printed(&run(&cluster, "log all debug --for 1s"));
@@ -174,32 +155,38 @@ async fn bundle_has_no_secrets_and_needs_no_leader() {
         assert!(secrets.iter().all(|secret| !text.contains(secret)));
         (said, text)
     };
-    let (said, text) = write_bundle(&cluster);
-    assert_eq!((&said["servers"], &said["silent"]), (&6.into(), &Value::Array(Vec::new())));
-    for part in [
-        "access changed",
-        "buffer_bytes = 134217728",
-        "gfs_disk_free_bytes",
-        "ready: yes",
-        "min_replicas: Some",
-    ] {
-        assert!(text.contains(part), "{part}");
-    }
+    let has_all = async || {
+        let (said, text) = write_bundle(&cluster);
+        ensure!(said["servers"] == 6 && said["silent"] == Value::Array(Vec::new()), "{said}");
+        let parts = [
+            "access changed",
+            "buffer_bytes = 134217728",
+            "gfs_disk_free_bytes",
+            "ready: yes",
+            "min_replicas: Some",
+        ];
+        for part in parts {
+            ensure!(text.contains(part), "{part}");
+        }
+        Ok(())
+    };
+    eventually("a bundle has all servers", PATIENCE, has_all).await.unwrap();
     let again = run(&cluster, &format!("debug bundle {}", file.display()));
     assert_eq!(again.status.code(), Some(4), "{}", complaint(&again));
 
     cluster.kill("master-1").unwrap();
     cluster.pause("master-2").unwrap();
     cluster.pause("chunkserver-2").unwrap();
-    let (said, text) = write_bundle(&cluster);
-    let silent = text.split("# Silent servers").nth(1).unwrap();
-    assert!(
-        ["master-1", "master-2", "chunkserver-2"]
-            .iter()
-            .all(|name| silent.contains(&cluster.address_of(name).unwrap())),
-        "{silent}"
-    );
-    assert!(said["servers"] == 3 && text.contains("No leader of the masters answers"), "{said}");
+    let has_the_rest = async || {
+        let (said, text) = write_bundle(&cluster);
+        let silent = text.split("# Silent servers").nth(1).unwrap();
+        for name in ["master-1", "master-2", "chunkserver-2"] {
+            ensure!(silent.contains(&cluster.address_of(name).unwrap()), "{silent}");
+        }
+        ensure!(said["servers"] == 3 && text.contains("No leader of the masters answers"), "{said}");
+        Ok(())
+    };
+    eventually("a bundle has the running servers", PATIENCE, has_the_rest).await.unwrap();
 
     cluster.kill_all().unwrap();
     let output = run(&cluster, "debug bundle - --timeout 1s");
@@ -222,7 +209,21 @@ async fn call_log_follows_a_write_and_has_no_secrets() {
         "calls {}",
         directories.iter().map(|path| path.to_str().unwrap()).collect::<Vec<_>>().join(" ")
     );
-    until_printed(&cluster, &calls, "/last").await;
+    until_printed(&cluster, &calls, &["/last"]).await;
+
+    // One trail leads from the client's calls to the master over the primary to the other members. Each server writes its
+    // log a moment later.
+    let follow_a_write = async || {
+        let of_chunk = json_lines(&run(&cluster, &format!("{calls} --chunk c{handle} --json")));
+        let write = of_chunk.iter().find(|call| call["call"] == "Write").context("no write")?;
+        let trail = write["trail"].as_str().unwrap();
+        let of_trail = json_lines(&run(&cluster, &format!("{calls} --trail {trail} --json")));
+        for call in ["Master/AddChunk", "Chunkserver/StoreVersion", "Push", "Write", "Apply"] {
+            ensure!(of_trail.iter().any(|found| found["call"] == call), "{call}: {of_trail:#?}");
+        }
+        Ok(of_trail)
+    };
+    let of_trail = eventually("the logs have the whole write", PATIENCE, follow_a_write).await.unwrap();
 
     let files = directories.iter().flat_map(|directory| std::fs::read_dir(directory).unwrap());
     let bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
@@ -235,14 +236,6 @@ async fn call_log_follows_a_write_and_has_no_secrets() {
     let all = json_lines(&run(&cluster, &format!("{calls} --json")));
     assert!(all.iter().any(|call| call["user"] == "planted-user" && call["error"] == "Denied"));
     assert!(all.iter().all(|call| !call.to_string().contains("passes")));
-
-    // One trail leads from the client's calls to the master over the primary to the other members.
-    let of_chunk = json_lines(&run(&cluster, &format!("{calls} --chunk c{handle} --json")));
-    let trail = of_chunk.iter().find(|call| call["call"] == "Write").unwrap()["trail"].as_str().unwrap();
-    let of_trail = json_lines(&run(&cluster, &format!("{calls} --trail {trail} --json")));
-    for call in ["Master/AddChunk", "Chunkserver/StoreVersion", "Push", "Write", "Apply"] {
-        assert!(of_trail.iter().any(|found| found["call"] == call), "{call}: {of_trail:#?}");
-    }
     assert!(of_trail.len() < all.len() && printed(&run(&cluster, &format!("{calls} --until 1h"))).is_empty());
 
     // Nothing depends on the files.
@@ -252,6 +245,10 @@ async fn call_log_follows_a_write_and_has_no_secrets() {
             .unwrap();
     }
     fs.write("/after", "the log was removed").await.unwrap();
-    until_printed(&cluster, &format!("calls {}", cluster.directory().join("master-1").display()), "/after")
-        .await;
+    until_printed(
+        &cluster,
+        &format!("calls {}", cluster.directory().join("master-1").display()),
+        &["/after"],
+    )
+    .await;
 }

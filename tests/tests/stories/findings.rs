@@ -1,16 +1,18 @@
 //! Each kind of finding: its real fault is seen in the shell, on the page, in the metrics and by its alerts, and is mended.
 
+mod all_kinds;
+mod doors;
 mod machines;
 pub(crate) mod seen;
 mod watchers;
 
 use std::time::Duration;
 
+use gfs_client::ClusterStatusReply;
 use gfs_tests::{Cluster, Role, Shape, eventually};
 
-use crate::gateway_keys::{Gateway, Key};
-use crate::printed;
-use seen::{PATIENCE, see, see_green};
+use crate::{chunkserver_at, printed, until_printed};
+use seen::{PATIENCE, see, see_green, try_to_see, until_finding};
 
 fn operate(cluster: &Cluster, line: &str) -> String {
     printed(&cluster.run_gfs(&line.split(' ').collect::<Vec<_>>()).unwrap())
@@ -22,12 +24,9 @@ async fn store(cluster: &Cluster, path: &str, bytes: usize, replication: u32) {
     fs.close().await;
 }
 
-async fn name_of(cluster: &Cluster, chunkserver: &str) -> String {
-    let address = cluster.address_of(chunkserver).unwrap();
-    format!(
-        "s{}",
-        cluster.status().await.unwrap().servers.iter().find(|server| server.address == address).unwrap().id
-    )
+async fn until_all_have_a_replica(cluster: &Cluster) {
+    let holds = |status: &ClusterStatusReply| status.servers.iter().all(|server| server.chunks > 0);
+    cluster.wait_for_status("each chunkserver has a replica", PATIENCE, holds).await.unwrap();
 }
 
 fn open(shape: Shape) -> Shape {
@@ -39,19 +38,21 @@ async fn lost_servers_are_found() {
     let mut cluster = Cluster::start(open(Shape { masters: 3, ..Shape::default() })).await.unwrap();
     store(&cluster, "/private-name", 100, 3).await;
     see_green(&cluster).await;
-    assert!(operate(&cluster, "cluster status").contains("What may fail next: 1 master and 2 chunkservers."));
+    until_printed(&cluster, "cluster status", &["What may fail next: 1 master and 2 chunkservers."]).await;
 
+    let first = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
     cluster.kill("chunkserver-1").unwrap();
-    let silent = see(&cluster, "chunkserver_silent", &["GfsChunkserverLost"]).await;
+    see(&cluster, "chunkserver_silent", &["GfsChunkserverLost"]).await;
     see(&cluster, "chunks_below_goal", &["GfsChunksBelowGoal"]).await;
     cluster.kill("chunkserver-2").unwrap();
     cluster.kill("chunkserver-3").unwrap();
     see(&cluster, "chunks_unreadable", &["GfsChunksUnreadable"]).await;
     see(&cluster, "too_few_chunkservers", &["GfsTooFewChunkservers"]).await;
-    let status = operate(&cluster, "cluster status");
-    assert!(status.contains("Some files can't be read.") && !status.contains("private-name"), "{status}");
+    let status = until_printed(&cluster, "cluster status", &["Some files can't be read."]).await;
+    assert!(!status.contains("private-name"), "{status}");
 
     // The next leader knows since when.
+    let silent = until_finding(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
     eventually("all masters have the finding", PATIENCE, async || {
         for master in cluster.names(Role::Master) {
             let history = std::fs::read_to_string(cluster.data_of(&master).join("findings.jsonl"))?;
@@ -64,20 +65,33 @@ async fn lost_servers_are_found() {
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     see(&cluster, "master_silent", &["GfsDown"]).await;
     see(&cluster, "chunkserver_silent", &[]).await;
-    let top: serde_json::Value = serde_json::from_str(&operate(&cluster, "top --json --count 1")).unwrap();
-    let first =
-        top["findings"].as_array().unwrap().iter().find(|found| found["subject"] == silent["subject"]);
-    assert_eq!(first.unwrap()["since_ms"], silent["since_ms"]);
+    let later = until_finding(&cluster, "chunkserver_silent", |found| found["subject"] == first).await;
+    assert_eq!(later["since_ms"], silent["since_ms"]);
 
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     see(&cluster, "no_leader", &["GfsNoLeader"]).await;
     cluster.restart_all().unwrap();
     see_green(&cluster).await;
-    let history = operate(&cluster, "cluster status --since 1h");
-    assert!(
-        history.contains("problem  1 chunk has no replica") && history.contains("over     1 chunk has no"),
-        "{history}"
-    );
+    let changes = ["problem  1 chunk has no replica", "over     1 chunk has no"];
+    until_printed(&cluster, "cluster status --since 1h", &changes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_that_waits_for_reports_is_not_green() {
+    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    store(&cluster, "/file", 100, 3).await;
+    cluster.kill("chunkserver-1").unwrap();
+    // After its start, a master waits only ten seconds for the reports of chunkservers.
+    eventually("the wait is seen", PATIENCE, async || {
+        cluster.kill("master-1")?;
+        cluster.restart("master-1")?;
+        let look = async || try_to_see(&cluster, "unmeasured", &["GfsFinding"]).await;
+        eventually("unmeasured", Duration::from_secs(20), look).await
+    })
+    .await
+    .unwrap();
+    cluster.restart("chunkserver-1").unwrap();
+    see_green(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -86,7 +100,8 @@ async fn lost_chunk_and_full_quota_are_found() {
     store(&cluster, "/home/ann/one", 100, 3).await;
     operate(&cluster, "set /home/ann max-bytes=100");
     assert!(!cluster.run_gfs(&["put", "/etc/passwd", "/home/ann/two"]).unwrap().status.success());
-    let quota = see(&cluster, "quota", &["GfsFinding"]).await;
+    see(&cluster, "quota", &["GfsFinding"]).await;
+    let quota = until_finding(&cluster, "quota", |_| true).await;
     assert!(!quota.to_string().contains("ann"), "{quota}");
     assert_eq!(operate(&cluster, "df --quotas"), "/home/ann\n");
     operate(&cluster, "set /home/ann max-bytes=1MB");
@@ -96,7 +111,7 @@ async fn lost_chunk_and_full_quota_are_found() {
         cluster.kill(&name).unwrap();
     }
     for name in cluster.names(Role::Chunkserver) {
-        let lost = name_of(&cluster, &name).await;
+        let lost = chunkserver_at(&cluster, &cluster.address_of(&name).unwrap()).await;
         cluster.retire(&name).unwrap();
         eventually("the server is given up", PATIENCE, async || {
             anyhow::ensure!(cluster.run_gfs(&["server", "forget", &lost, "--give-up"])?.status.success());
@@ -110,7 +125,8 @@ async fn lost_chunk_and_full_quota_are_found() {
     }
     see(&cluster, "chunks_lost", &["GfsChunksUnreadable"]).await;
     operate(&cluster, "rm /home/ann/one");
-    assert_eq!(see(&cluster, "chunks_unreadable", &[]).await["command"], "gfs trash empty");
+    until_finding(&cluster, "chunks_unreadable", |found| found["command"] == "gfs trash empty").await;
+    see(&cluster, "chunks_unreadable", &[]).await;
     operate(&cluster, "trash empty");
     see_green(&cluster).await;
 }
@@ -120,6 +136,7 @@ async fn unreachable_server_and_failing_deletions_are_found() {
     let mut cluster =
         Cluster::start(open(Shape { trash: Duration::from_secs(1), ..Shape::default() })).await.unwrap();
     store(&cluster, "/garbage", 100, 3).await;
+    until_all_have_a_replica(&cluster).await;
     let address = cluster.address_of("chunkserver-1").unwrap();
     // A port of this test, at which no chunkserver answers.
     let wrong = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -133,23 +150,33 @@ async fn unreachable_server_and_failing_deletions_are_found() {
     cluster.stop_cleanly("chunkserver-1").await.unwrap();
     cluster.restart("chunkserver-1").unwrap();
     see_green(&cluster).await;
-    assert!(operate(&cluster, "cluster status --tasks").contains("deletes garbage on chunkservers"));
+    until_printed(&cluster, "cluster status --tasks", &["deletes garbage on chunkservers"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stuck_drain_and_misplaced_chunks_are_found() {
-    let mut cluster = Cluster::start(open(Shape { chunkservers: 4, ..Shape::default() })).await.unwrap();
-    for number in 0..12 {
-        store(&cluster, &format!("/{number}"), 100, 3).await;
-    }
-    see_green(&cluster).await;
-    // A frozen server counts as alive for three seconds, so the drain begins.
-    let drained = name_of(&cluster, "chunkserver-1").await;
-    cluster.pause("chunkserver-2").unwrap();
-    operate(&cluster, &format!("server drain {drained} --no-wait"));
-    let stuck = see(&cluster, "drain_stuck", &["GfsFinding"]).await;
+    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+    store(&cluster, "/file", 100, 3).await;
+    until_all_have_a_replica(&cluster).await;
+    let drained = chunkserver_at(&cluster, &cluster.address_of("chunkserver-1").unwrap()).await;
+    // Only this server could take the replica. When frozen, it counts as alive for three seconds, so the drain begins.
+    let spare = cluster.prepare_server(Role::Chunkserver).unwrap();
+    cluster.restart(&spare).unwrap();
+    eventually("the drain begins", PATIENCE, async || {
+        cluster.resume(&spare)?;
+        cluster.wait_until_up().await?;
+        cluster.pause(&spare)?;
+        let output = cluster.run_gfs(&["server", "drain", &drained, "--no-wait"])?;
+        anyhow::ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    })
+    .await
+    .unwrap();
+    see(&cluster, "drain_stuck", &["GfsFinding"]).await;
+    let stuck = until_finding(&cluster, "drain_stuck", |found| found["subject"] == drained).await;
     operate(&cluster, stuck["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
-    cluster.resume("chunkserver-2").unwrap();
+    cluster.resume(&spare).unwrap();
+    see_green(&cluster).await;
 
     // The new rack has a server that can't take replicas yet.
     let new = cluster.prepare_server(Role::Chunkserver).unwrap();
@@ -165,23 +192,11 @@ async fn stuck_drain_and_misplaced_chunks_are_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_backup_and_errors_of_a_gateway_are_found() {
-    let mut cluster = Cluster::start(open(Shape::default())).await.unwrap();
+async fn old_backup_is_found() {
+    let cluster = Cluster::start(open(Shape::default())).await.unwrap();
     operate(&cluster, "cluster set --backup-every 1s");
     see(&cluster, "old_backup", &["GfsFinding"]).await;
     operate(&cluster, &format!("backup {}", cluster.directory().join("backup").display()));
     operate(&cluster, "cluster set --backup-every 1h");
-    see_green(&cluster).await;
-
-    store(&cluster, "/bucket/key", 100, 3).await;
-    let Some(gateway) = Gateway::start(&cluster).await else { return };
-    let key = Key::new(&cluster, &[]);
-    // The gateway tries for half a minute.
-    cluster.pause("master-1").unwrap();
-    let answer = gateway.ask(&key, "GET /bucket/key", &[]);
-    cluster.resume("master-1").unwrap();
-    assert!(answer.starts_with("HTTP/1.1 50"), "{answer}");
-    see(&cluster, "gateway_errors", &[]).await;
-    gateway.stop();
     see_green(&cluster).await;
 }

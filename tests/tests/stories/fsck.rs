@@ -10,7 +10,7 @@ use gfs_tests::{Cluster, Disks, Shape, eventually};
 use serde_json::Value;
 
 use crate::findings::seen::{see, see_no_more};
-use crate::{complaint, printed};
+use crate::{chunkserver_at, complaint, printed};
 
 /// Size of each server's disk: a sparse file, larger than the space that a chunkserver keeps free.
 const DISK_BYTES: u64 = 3 << 30;
@@ -107,7 +107,7 @@ async fn fsck_decision_restores_chunk_after_power_cut() {
     // lost.
     let disk = std::fs::File::open(cluster.disk_of("chunkserver-2").unwrap()).unwrap();
     rustix::fs::syncfs(disk.as_fd()).unwrap();
-    let kept = format!("s{}", server_at(&synced, &cluster.address_of("chunkserver-2").unwrap()).await);
+    let kept = chunkserver_at(&cluster, &cluster.address_of("chunkserver-2").unwrap()).await;
     drop((disk, client, synced));
     // Freeze all servers, including the masters: a running master could log that its disk fails.
     cluster.freeze_all().unwrap();
@@ -178,10 +178,4 @@ fn says_what_each_replica_holds(waiting: &Value, kept: &str) {
         assert!(replica["committed_length"].is_null(), "the committed length must be unknown: {waiting}");
     }
     assert!(replicas.iter().any(|replica| format!("s{}", replica["server"]) == kept), "{waiting}");
-}
-
-/// The id of the server at an address.
-async fn server_at(client: &gfs_client::Client, address: &str) -> u64 {
-    let servers = client.disk_free().await.unwrap();
-    servers.iter().find(|server| server.address == address).unwrap().id
 }

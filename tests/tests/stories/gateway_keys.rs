@@ -36,6 +36,10 @@ pub(crate) struct Gateway {
 impl Gateway {
     /// `None` without a curl that signs requests.
     pub(crate) async fn start(cluster: &Cluster) -> Option<Self> {
+        Self::start_with(cluster, &[]).await
+    }
+
+    pub(crate) async fn start_with(cluster: &Cluster, flags: &[&str]) -> Option<Self> {
         let curl = Command::new("curl").args(["--aws-sigv4", "a", "--version"]).output();
         if !curl.is_ok_and(|said| said.status.success()) {
             eprintln!("skipped: there is no curl that signs requests");
@@ -48,7 +52,7 @@ impl Gateway {
             std::fs::write(&token, operate(cluster, &["user", "add", "s3", "--gateway"])).unwrap();
             command.env("GFS_TOKEN_FILE", token);
         }
-        let gateway = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), address };
+        let gateway = Self { process: command.args(flags).stdout(Stdio::null()).spawn().unwrap(), address };
         let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);
         eventually("the gateway listens", PATIENCE, listens).await.unwrap();
         Some(gateway)

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Role, Shape, eventually};
+use gfs_tests::{Cluster, Hosts, Loopback, Role, Shape, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -19,7 +19,7 @@ async fn page(cluster: &Cluster, server: &str, path: &str) -> Result<(String, St
     page_at(&cluster.address_of(server).unwrap(), path).await
 }
 
-async fn page_at(address: &str, path: &str) -> Result<(String, String)> {
+pub(crate) async fn page_at(address: &str, path: &str) -> Result<(String, String)> {
     let mut connection = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).await?;
@@ -31,8 +31,7 @@ async fn page_at(address: &str, path: &str) -> Result<(String, String)> {
 
 /// The metrics of a gateway that has answered one request.
 async fn metrics_of_a_gateway(cluster: &Cluster) -> String {
-    let free = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let [s3, metrics] = free.map(|listener| listener.local_addr().unwrap().to_string());
+    let [s3, metrics] = ["s3", "metrics"].map(|name| Loopback.address(name).unwrap());
     let mut gateway = cluster.gfs(&["gateway", "--s3", &s3, "--metrics", &metrics]).unwrap().spawn().unwrap();
     let shown = eventually("the gateway counts a request", PATIENCE, async || {
         page_at(&s3, "/").await?;
@@ -46,8 +45,13 @@ async fn metrics_of_a_gateway(cluster: &Cluster) -> String {
     shown.unwrap()
 }
 
-fn alerts() -> &'static Path {
+pub(crate) fn alerts() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/monitoring/alerts.yml"))
+}
+
+pub(crate) fn names_of_alerts() -> Vec<String> {
+    let text = std::fs::read_to_string(alerts()).unwrap();
+    text.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned).collect()
 }
 
 /// All names of metrics in a text.
@@ -68,9 +72,8 @@ async fn servers_answer_monitoring_systems() {
     // The leader's metrics of the cluster can be a second old.
     eventually("the leader shows its chunkservers", PATIENCE, async || {
         let (_, metrics) = page(&cluster, "master-1", "/metrics").await?;
-        ensure!(
-            metrics.contains("gfs_chunkserver_free_bytes{") && metrics.contains("\ngfs_replicas_counted 1")
-        );
+        let parts = ["gfs_chunkserver_free_bytes{", "\ngfs_replicas_counted 1", "\ngfs_master_free_bytes"];
+        ensure!(parts.iter().all(|part| metrics.contains(part)), "{metrics}");
         Ok(())
     })
     .await
@@ -123,9 +126,8 @@ async fn servers_answer_monitoring_systems() {
 #[test]
 fn each_alert_fires_for_its_problem() {
     let tests = alerts().with_file_name("alerts.test.yml");
-    let text = std::fs::read_to_string(alerts()).unwrap();
     let tested = std::fs::read_to_string(&tests).unwrap();
-    for alert in text.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+    for alert in names_of_alerts() {
         assert!(tested.contains(&format!("- alertname: {alert}\n")), "{alert} has no test");
     }
     match Command::new("promtool").args(["test", "rules"]).arg(&tests).output() {

@@ -10,7 +10,8 @@ use gfs_proto::{net, pb};
 use gfs_tests::{ALARM_LINE, Cluster, Role, Shape, check_no_alarm, eventually};
 use rocksdb::{DB, IteratorMode, Options};
 
-use crate::{complaint, json_lines, printed};
+use crate::findings::seen::{see, see_green};
+use crate::{complaint, json_lines, printed, until_printed};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Each file has two chunks.
@@ -27,6 +28,17 @@ fn refused(cluster: &Cluster, line: &str, code: i32) -> String {
     let output = run(cluster, line);
     assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
     format!("{}{}", String::from_utf8_lossy(&output.stdout), complaint(&output))
+}
+
+/// The output of a comparison that finds a fault. One that a slow master has missed is repeated.
+async fn until_fault_is_shown(cluster: &Cluster) -> String {
+    let compare = async || {
+        let output = run(cluster, "cluster compare");
+        let shown = format!("{}{}", String::from_utf8_lossy(&output.stdout), complaint(&output));
+        ensure!(output.status.code() == Some(6) && !shown.contains("did not answer"), "{output:?}");
+        Ok(shown)
+    };
+    eventually("all masters take part in a comparison", PATIENCE, compare).await.unwrap()
 }
 
 async fn cluster_with_files(shape: Shape) -> Cluster {
@@ -59,7 +71,7 @@ async fn until_status(cluster: &Cluster, holds: impl Fn(&CheckStatus) -> bool) -
 }
 
 async fn id_of(cluster: &Cluster, name: &str) -> u64 {
-    let masters = cluster.status().await.unwrap().masters;
+    let masters = cluster.wait_for_status("a leader answers", PATIENCE, |_| true).await.unwrap().masters;
     masters.iter().find(|master| Some(&master.address) == cluster.address_of(name).as_ref()).unwrap().id
 }
 
@@ -125,8 +137,9 @@ async fn follower_that_lacks_a_chunk_leads_and_deletes_nothing() {
     let id = id_of(&cluster, odd).await;
     spoil(&mut cluster, odd, &[("chunk", |_| None)]).await;
     lead_until_accused(&cluster, odd, id).await;
-    let shown = refused(&cluster, "cluster compare", 6);
+    let shown = until_fault_is_shown(&cluster).await;
     assert!(shown.contains(&format!("different on m{id}")) && shown.contains("table chunk, c"), "{shown}");
+    see(&cluster, "states_differ", &["GfsStatesDiffer"]).await;
 
     // Users go on, but nothing is given up.
     assert_eq!(run(&cluster, "cat /private-b").stdout.len(), FILE_BYTES);
@@ -145,16 +158,17 @@ async fn follower_that_lacks_a_chunk_leads_and_deletes_nothing() {
 
     // The steps of the manual.
     cluster.excuse(odd).unwrap();
-    printed(&run(&cluster, &format!("master remove m{id}")));
+    until_printed(&cluster, &format!("master remove m{id}"), &[]).await;
     cluster.retire(odd).unwrap();
     cluster.join(Role::Master).unwrap();
     cluster.wait_until_up().await.unwrap();
-    assert!(printed(&run(&cluster, "cluster compare")).contains("--deletions true"));
+    until_printed(&cluster, "cluster compare", &["--deletions true"]).await;
     printed(&run(&cluster, "cluster set --deletions true"));
     printed(&run(&cluster, "trash empty"));
     until_replicas(&cluster, REPLICAS / 2).await;
     check_no_alarm(&cluster).await.unwrap();
     assert_eq!(until_status(&cluster, |_| true).await.last_backup_ms, None);
+    see_green(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,7 +180,7 @@ async fn leader_with_other_members_and_names_deletes_nothing() {
     // A command that meets the missing entry would end the process.
     cluster.expect_error("the state is damaged");
     lead_until_accused(&cluster, &odd, id).await;
-    let shown = refused(&cluster, "cluster compare", 6);
+    let shown = until_fault_is_shown(&cluster).await;
     for row in
         ["table chunk, c", "table name, a name in e1: different", "table entry, e", "belongs to no file"]
     {
@@ -181,12 +195,12 @@ async fn only_master_that_lacks_a_chunk_deletes_nothing() {
     spoil(&mut cluster, "master-1", &[("chunk", |_| None)]).await;
     let status = until_status(&cluster, |status| status.deletions_stopped_ms.is_some()).await;
     assert!(status.faults[0].contains("the file's chunk does not exist"), "{status:?}");
-    assert!(refused(&cluster, "cluster compare", 6).contains("no master can be blamed"));
+    assert!(until_fault_is_shown(&cluster).await.contains("no master can be blamed"));
     check_nothing_was_deleted(&cluster).await;
     // The operator has the last word.
     printed(&run(&cluster, "cluster set --deletions true"));
     until_replicas(&cluster, REPLICAS - 3).await;
-    assert!(!refused(&cluster, "cluster compare", 6).contains("deletions are stopped"));
+    assert!(!until_fault_is_shown(&cluster).await.contains("deletions are stopped"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,7 +219,7 @@ async fn silent_shadow_is_not_equal_and_backups_are_dated() {
 
     // A stop by an operator casts no doubt on a backup.
     printed(&run(&cluster, "cluster set --deletions false"));
-    assert!(printed(&run(&cluster, "cluster compare")).contains("stopped by an operator"));
+    until_printed(&cluster, "cluster compare", &["stopped by an operator"]).await;
     printed(&run(
         &cluster,
         &format!("backup --unencrypted {}", cluster.directory().join("backup").display()),

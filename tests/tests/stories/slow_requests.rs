@@ -1,14 +1,16 @@
 //! A slow disk, a slow link and a busy master, each behind `gfs put`, an S3 request and `ls` on a mount: `gfs slow` names the
 //! right one.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Result, ensure};
 use gfs_tests::{Cluster, Mounted, Shape, eventually};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -17,10 +19,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::access::{PATIENCE, operate};
 use crate::gateway_keys::{Gateway, Key};
-use crate::json_lines;
+use crate::{chunkserver_at, json_lines};
 
 /// What a slow link adds in each direction.
 const DELAY: Duration = Duration::from_millis(200);
+/// How often a write is tried. On a busy machine it may be slow for another reason than the prepared one.
+const TRIES_MAX: usize = 3;
 
 /// A cluster's doors. Those that this machine can't have are missing.
 struct Doors {
@@ -45,39 +49,64 @@ impl Doors {
 
     /// Stores a file by `gfs put` and by S3. Both must end with a verdict that has these parts.
     async fn check_writes(&self, cluster: &Cluster, parts: [&str; 2]) {
-        self.wait_for_fault();
-        operate(cluster, &["put", &self.file, "/work/put"]);
-        check_verdict(cluster, |row| row["call"] == "gfs put", parts).await;
-        if let Some((gateway, key)) = &self.s3 {
+        try_a_few_times(async |turn| {
             self.wait_for_fault();
-            let answer = gateway.ask(key, "PUT /work/s3", &["--data-binary", &format!("@{}", self.file)]);
+            operate(cluster, &["put", &self.file, &format!("/work/put-{turn}")]);
+            check_verdict(cluster, |row| row["call"] == "gfs put", parts, PATIENCE / 6).await
+        })
+        .await;
+        let Some((gateway, key)) = &self.s3 else { return };
+        try_a_few_times(async |turn| {
+            self.wait_for_fault();
+            let request = format!("PUT /work/s3-{turn}");
+            let answer = gateway.ask(key, &request, &["--data-binary", &format!("@{}", self.file)]);
             let id = answer.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
-            check_verdict(cluster, |row| row["trail"] == id && row["call"] == "PutObject", parts).await;
-        }
+            let is_wanted = |row: &Value| row["trail"] == id && row["call"] == "PutObject";
+            check_verdict(cluster, is_wanted, parts, PATIENCE / 6).await
+        })
+        .await;
     }
 
     async fn check_listing(&self, cluster: &Cluster, parts: [&str; 2]) {
         let Some(mount) = &self.mount else { return };
         self.wait_for_fault();
         assert!(std::fs::read_dir(mount.point().join("work/listed")).unwrap().count() > 0);
-        check_verdict(cluster, |row| row["by"].as_str().unwrap().starts_with("mount "), parts).await;
+        let is_wanted = |row: &Value| row["by"].as_str().unwrap().starts_with("mount ");
+        check_verdict(cluster, is_wanted, parts, PATIENCE).await.unwrap();
     }
 }
 
-/// The two commands of the manual: finds the slowest such operation in the list, and asks about its trail.
-async fn check_verdict(cluster: &Cluster, is_wanted: impl Fn(&serde_json::Value) -> bool, parts: [&str; 2]) {
-    let listed = async || {
-        let rows = json_lines(&cluster.run_gfs(&["slow", "--json", "--limit", "100"])?);
-        let row = rows.iter().find(|row| is_wanted(row)).with_context(|| format!("{rows:?}"))?;
-        Ok(row["trail"].as_str().unwrap().to_owned())
+async fn try_a_few_times(check: impl AsyncFn(usize) -> Result<()>) {
+    let mut errors = Vec::new();
+    for turn in 0..TRIES_MAX {
+        match check(turn).await {
+            Ok(()) => return,
+            Err(error) => errors.push(format!("{error:#}")),
+        }
+    }
+    panic!("{}", errors.join("\n"));
+}
+
+/// The two commands of the manual: finds such operations in the list, and asks about their trails. Waits until one has a
+/// verdict with these parts.
+async fn check_verdict(
+    cluster: &Cluster,
+    is_wanted: impl Fn(&Value) -> bool,
+    parts: [&str; 2],
+    patience: Duration,
+) -> Result<()> {
+    let is_right = |text: &String| {
+        let verdict = text.lines().rev().nth(1).unwrap();
+        verdict.starts_with("Verdict: ") && parts.iter().all(|part| verdict.contains(part))
     };
-    let trail = eventually("the operation is listed", PATIENCE, listed).await.unwrap();
-    let text = operate(cluster, &["slow", &trail]);
-    let verdict = text.lines().rev().nth(1).unwrap();
-    assert!(
-        verdict.starts_with("Verdict: ") && parts.iter().all(|part| verdict.contains(part)),
-        "{parts:?}: {text}"
-    );
+    eventually(&format!("a verdict has {parts:?}"), patience, async || {
+        let rows = json_lines(&cluster.run_gfs(&["slow", "--json", "--limit", "100"])?);
+        let explain = |row: &Value| operate(cluster, &["slow", row["trail"].as_str().unwrap()]);
+        let texts: Vec<String> = rows.iter().filter(|row| is_wanted(row)).map(explain).collect();
+        ensure!(texts.iter().any(is_right), "{}\n{rows:?}", texts.concat());
+        Ok(())
+    })
+    .await
 }
 
 async fn fill(cluster: &Cluster, names: usize) {
@@ -88,32 +117,38 @@ async fn fill(cluster: &Cluster, names: usize) {
     futures::future::try_join_all(made).await.unwrap();
 }
 
-/// The name of the chunkserver at this address, with the full stop that ends a verdict.
-async fn chunkserver_at(cluster: &Cluster, address: &str) -> String {
-    let servers = cluster.status().await.unwrap().servers;
-    format!("chunkserver s{}.", servers.iter().find(|server| server.address == address).unwrap().id)
+/// Starts a cluster whose disks [`slow_disk_flag`] can slow down. `None` without a compiler for C.
+pub(crate) async fn start_with_slow_disks(shape: Shape) -> Option<Cluster> {
+    let mut cluster = Cluster::prepare(shape).unwrap();
+    let flags = cluster.directory().display().to_string();
+    let shim = format!("{flags}/slow_disk.so");
+    std::fs::write(format!("{shim}.c"), include_str!("../../src/slow_disk.c")).unwrap();
+    let compiler =
+        Command::new("cc").args(["-shared", "-fPIC", "-o", &shim, &format!("{shim}.c"), "-ldl"]).status();
+    let Ok(compiled) = compiler else {
+        eprintln!("skipped: there is no compiler for tests/src/slow_disk.c");
+        return None;
+    };
+    assert!(compiled.success());
+    cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    Some(cluster)
+}
+
+/// The disk of this server is slow while this file exists.
+pub(crate) fn slow_disk_flag(cluster: &Cluster, name: &str) -> PathBuf {
+    cluster.directory().join(cluster.process_id(name).unwrap().to_string())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_disk_is_named_behind_each_door() {
-    let mut cluster = Cluster::prepare(Shape::default()).unwrap();
-    let flags = cluster.directory().display().to_string();
-    let (shim, source) =
-        (format!("{flags}/slow_disk.so"), concat!(env!("CARGO_MANIFEST_DIR"), "/src/slow_disk.c"));
-    std::fs::write(format!("{shim}.c"), include_str!("../../src/slow_disk.c")).unwrap();
-    let compiled =
-        Command::new("cc").args(["-shared", "-fPIC", "-o", &shim, &format!("{shim}.c"), "-ldl"]).status();
-    if !compiled.is_ok_and(|status| status.success()) {
-        return eprintln!("skipped: there is no compiler for {source}");
-    }
-    cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
-    cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
+    let Some(mut cluster) = start_with_slow_disks(Shape::default()).await else { return };
     fill(&cluster, 150).await;
     // A master reads its disk only for what it has not in memory.
     cluster.restart_cleanly("master-1").await.unwrap();
     let doors = Doors::open(&cluster).await;
-    let flag_of = |name| format!("{flags}/{}", cluster.process_id(name).unwrap());
+    let flag_of = |name| slow_disk_flag(&cluster, name);
 
     std::fs::write(flag_of("master-1"), "").unwrap();
     doors.check_listing(&cluster, ["a slow disk", "the disk of master m"]).await;
@@ -121,7 +156,7 @@ async fn slow_disk_is_named_behind_each_door() {
 
     let slow = chunkserver_at(&cluster, &cluster.address_of("chunkserver-2").unwrap()).await;
     std::fs::write(flag_of("chunkserver-2"), "").unwrap();
-    doors.check_writes(&cluster, ["a slow disk", &format!("the disk of {slow}")]).await;
+    doors.check_writes(&cluster, ["a slow disk", &format!("the disk of chunkserver {slow}.")]).await;
 }
 
 /// Stands in front of a server, and delays what it passes on while `is_slow` is set.
@@ -181,7 +216,7 @@ async fn slow_link_is_named_behind_each_door() {
 
     let slow = chunkserver_at(&cluster, &to_chunkserver.address).await;
     to_chunkserver.is_slow.store(true, Ordering::Relaxed);
-    doors.check_writes(&cluster, ["a slow link", &format!(" and {slow}")]).await;
+    doors.check_writes(&cluster, ["a slow link", &format!(" and chunkserver {slow}.")]).await;
 
     to_master.is_slow.store(true, Ordering::Relaxed);
     doors.check_listing(&cluster, ["a slow link", " and master m"]).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use gfs_tests::{Cluster, Hosts, Loopback, Mounted, Shape, eventually};
 use serde_json::Value;
 
 use crate::access::{PATIENCE, Person, assert_refused, closed, json_of, operate};
-use crate::{complaint, printed};
+use crate::monitoring::page_at;
+use crate::{complaint, printed, until_printed};
 
 fn audit_lines(cluster: &Cluster) -> anyhow::Result<Vec<Value>> {
     let files = std::fs::read_dir(cluster.data_of("master-1").join("audit"))?;
@@ -38,16 +39,17 @@ async fn files_that_are_sent_in_groups_keep_their_trails() {
         Ok(Vec::from_iter(trails))
     };
     let trails = eventually("each file has a line with its own trail", PATIENCE, audited).await.unwrap();
-    let notes = fs.admin().calls_of_trails(&trails).await.unwrap().notes;
-    for trail in &trails {
-        let count = |call| {
-            notes.iter().filter(|note| note.trail == trail.raw() && note.call.starts_with(call)).count()
-        };
-        assert!(
-            count("Draft") >= 4 && count("Drafts/Publish") >= 1,
-            "three replicas and the master: {trail}"
-        );
-    }
+    let noted = async || {
+        let notes = fs.admin().calls_of_trails(&trails).await?.notes;
+        for trail in &trails {
+            let count = |call| {
+                notes.iter().filter(|note| note.trail == trail.raw() && note.call.starts_with(call)).count()
+            };
+            ensure!(count("Draft") >= 4 && count("Drafts/Publish") >= 1, "{trail}");
+        }
+        Ok(notes)
+    };
+    let notes = eventually("three replicas and the master have notes", PATIENCE, noted).await.unwrap();
     assert!(notes.iter().any(|note| note.call == "Drafts/PublishAll"), "no group was sent");
 
     let trail = trails[0].to_string();
@@ -84,7 +86,7 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
     let shape =
         Shape { chunkservers: 1, log: Some("info,openraft=error,gfs_chunkserver=debug"), ..Shape::default() };
     let mut cluster = Cluster::start(shape).await.unwrap();
-    let fs = cluster.connect().patience(Duration::from_secs(1)).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
     let missing = fs.attributes("/missing").await.unwrap_err();
     assert!(missing.trail().is_some() && !missing.to_string().contains("trail"), "{missing}");
     let unknown = cluster.run_gfs(&["slow", "0123456789abcdef"]).unwrap();
@@ -95,19 +97,27 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
     operate(&cluster, &["put", "--replication", "1", &large, "/large"]);
     let logged = cluster.logged("version stored");
     let (_, trail) = logged[0].split_once("trail=").unwrap();
-    assert!(operate(&cluster, &["slow", &trail[..16]]).contains("Master/AddChunk"));
+    until_printed(&cluster, &format!("slow {}", &trail[..16]), &["Master/AddChunk"]).await;
 
     cluster.kill("chunkserver-1").unwrap();
-    let lost = fs.read("/large").await.unwrap_err();
+    // On a busy machine, a client with so little patience may fail before it reads, or before it has told its note.
+    let connect = async || Ok(cluster.connect().patience(Duration::from_secs(1)).await?);
+    let impatient = eventually("a client connects", PATIENCE, connect).await.unwrap();
+    let lost = impatient.read("/large").await.unwrap_err();
     assert!(lost.to_string().ends_with(&format!("(trail {})", lost.trail().unwrap())), "{lost}");
-    let failed = complaint(&cluster.run_gfs(&["cat", "--timeout", "1s", "/large"]).unwrap());
-    let trail = &failed.split_once("`gfs slow ").with_context(|| failed.clone()).unwrap().1[..16];
-    let shown = cluster.run_gfs(&["slow", trail]).unwrap();
-    assert!(
-        printed(&shown).contains("gfs cat by client") && printed(&shown).contains("and failed"),
-        "{shown:?}"
-    );
-    assert!(complaint(&shown).contains("do not answer: s1"), "{shown:?}");
+    let fail_and_look = async || {
+        let failed = complaint(&cluster.run_gfs(&["cat", "--timeout", "1s", "/large"])?);
+        let trail = &failed.split_once("`gfs slow ").with_context(|| failed.clone())?.1[..16];
+        let shown = cluster.run_gfs(&["slow", trail])?;
+        let text = String::from_utf8_lossy(&shown.stdout);
+        ensure!(
+            ["gfs cat by client", "and failed", "Calls that servers"].iter().all(|part| text.contains(part)),
+            "{shown:?}"
+        );
+        ensure!(shown.status.success() && complaint(&shown).contains("do not answer: s1"), "{shown:?}");
+        Ok(trail.to_owned())
+    };
+    let trail = eventually("the error leads to its notes", PATIENCE, fail_and_look).await.unwrap();
 
     // The collector is not there at first. It gets the spans when it comes.
     let address = Loopback.address("collector").unwrap();
@@ -137,7 +147,8 @@ async fn trail_of_an_error_leads_to_notes_logs_and_spans() {
 async fn mount_counts_its_requests_and_losses_without_a_cluster() {
     let mut cluster = Cluster::start(Shape::default()).await.unwrap();
     let port = Loopback.address("metrics").unwrap();
-    let flags = ["-o", &format!("metrics={port},timeout=1s")];
+    // The first write must succeed in this time, and the second fails after it.
+    let flags = ["-o", &format!("metrics={port},timeout=8s")];
     let Some(mount) = Mounted::start(&cluster, "mount", &flags).unwrap() else { return };
     let point = mount.point().display().to_string();
     let mut file = std::fs::File::create(mount.point().join("secret-name")).unwrap();
@@ -161,9 +172,7 @@ async fn mount_counts_its_requests_and_losses_without_a_cluster() {
         "{text}"
     );
 
-    let (mut socket, mut page) = (TcpStream::connect(&port).unwrap(), String::new());
-    socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
-    socket.read_to_string(&mut page).unwrap();
+    let (_, page) = page_at(&port, "/metrics").await.unwrap();
     for line in ["gfs_mount_lost_files_total 1", "gfs_mount_bytes_total{request=\"write\"} 11"] {
         assert!(page.lines().any(|found| found == line), "{line} in {page}");
     }

@@ -1,12 +1,15 @@
 //! Findings about the machines of servers: their disks, clocks and releases.
 
 use std::process::Command;
+use std::time::Duration;
 
-use gfs_tests::{Cluster, Disks, OldProgram, Role, Shape};
+use gfs_tests::{Cluster, Disks, OldProgram, Role, Shape, eventually};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::seen::{see, see_green};
+use super::seen::{PATIENCE, see, see_green, see_no_more, until_finding};
 use super::{open, operate, store};
 use crate::printed;
+use crate::slow_requests::{slow_disk_flag, start_with_slow_disks};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_and_failed_disks_are_found() {
@@ -42,7 +45,7 @@ async fn full_and_failed_disks_are_found() {
     see(&cluster, "disk_failed", &["GfsDiskFailed"]).await;
     cluster.mend_disks().unwrap();
     cluster.restart_all().unwrap();
-    super::seen::see_no_more(&cluster, "disk_failed").await;
+    see_no_more(&cluster, "disk_failed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,8 +67,9 @@ async fn wrong_clock_and_old_certificate_are_found() {
         cluster.set_variables_of(name, &shifted("+0d")).unwrap();
     }
     cluster.restart_all().unwrap();
-    let clock = see(&cluster, "wrong_clock", &["GfsFinding"]).await;
-    assert!(clock["text"].as_str().unwrap().contains(" days behind"), "{clock}");
+    until_finding(&cluster, "wrong_clock", |found| found["text"].as_str().unwrap().contains(" days behind"))
+        .await;
+    see(&cluster, "wrong_clock", &["GfsFinding"]).await;
     see(&cluster, "certificate", &["GfsFinding"]).await;
     cluster.kill_all().unwrap();
     cluster.set_variables(&shifted("+0d"));
@@ -79,10 +83,21 @@ async fn lost_lines_of_the_audit_log_are_found() {
     cluster.expect_error("audit log");
     let audit = cluster.data_of("master-1").join("audit");
     see_green(&cluster).await;
-    std::fs::remove_dir_all(&audit).unwrap();
-    std::fs::write(&audit, "in the way").unwrap();
-    operate(&cluster, "mkdir /unrecorded");
+    let block = async || {
+        std::fs::remove_dir_all(&audit)?;
+        Ok(std::fs::write(&audit, "in the way")?)
+    };
+    eventually("a file is where the directory was", PATIENCE, block).await.unwrap();
+    // A loss is reported only for half a minute, so the losses go on until they are seen.
+    let fs = cluster.connect().await.unwrap();
+    let changes = AbortOnDropHandle::new(tokio::spawn(async move {
+        for number in 0..PATIENCE.as_secs() {
+            fs.create_dir(format!("/unrecorded-{number}")).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }));
     see(&cluster, "audit_lines_lost", &["GfsFinding"]).await;
+    drop(changes);
     std::fs::remove_file(&audit).unwrap();
     see_green(&cluster).await;
 }
@@ -99,16 +114,7 @@ async fn older_release_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_chunkserver_is_found() {
-    let mut cluster = Cluster::prepare(open(Shape::default())).unwrap();
-    let flags = cluster.directory().display().to_string();
-    let (shim, source) =
-        (format!("{flags}/slow_disk.so"), crate::tidy::workspace().join("tests/src/slow_disk.c"));
-    printed(
-        &Command::new("cc").args(["-shared", "-fPIC", "-o", &shim]).arg(source).arg("-ldl").output().unwrap(),
-    );
-    cluster.set_variables(&[("LD_PRELOAD", &shim), ("GFS_SLOW_DISKS", &flags)]);
-    cluster.restart_all().unwrap();
-    cluster.wait_until_up().await.unwrap();
+    let Some(cluster) = start_with_slow_disks(open(Shape::default())).await else { return };
     let fs = cluster.connect().await.unwrap();
     // Several chunks, so that each server is the primary of some.
     let writer = tokio::spawn(async move {
@@ -116,15 +122,32 @@ async fn slow_chunkserver_is_found() {
         for number in 0..6 {
             logs.push(fs.log(format!("/log-{number}")).await.unwrap());
         }
-        for _ in 0..2000 {
+        for _ in 0..4000 {
             futures::future::join_all(logs.iter().map(|log| log.append("record"))).await;
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
-    let flag = format!("{flags}/{}", cluster.process_id("chunkserver-1").unwrap());
+    let flag = slow_disk_flag(&cluster, "chunkserver-1");
     std::fs::write(&flag, "").unwrap();
     see(&cluster, "chunkserver_slow", &["GfsChunkserverSlow"]).await;
     std::fs::remove_file(flag).unwrap();
     see_green(&cluster).await;
     writer.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_with_a_stalled_disk_is_found() {
+    // A shadow, because it can't become the leader meanwhile.
+    let Some(cluster) = start_with_slow_disks(open(Shape { shadows: 1, ..Shape::default() })).await else {
+        return;
+    };
+    see_green(&cluster).await;
+    let flag = slow_disk_flag(&cluster, "shadow-1").with_extension("stalled");
+    std::fs::write(&flag, "").unwrap();
+    for number in 0..3 {
+        operate(&cluster, &format!("mkdir /{number}"));
+    }
+    see(&cluster, "master_behind", &["GfsMasterBehind"]).await;
+    std::fs::remove_file(flag).unwrap();
+    see_green(&cluster).await;
 }

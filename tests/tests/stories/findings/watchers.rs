@@ -5,7 +5,7 @@ use gfs_tests::{Cluster, Shape, eventually};
 
 use super::seen::{PATIENCE, see_green};
 use super::{operate, store};
-use crate::{json_lines, printed};
+use crate::{json_lines, until_printed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
@@ -27,9 +27,8 @@ async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
     })
     .await
     .unwrap();
-    assert!(
-        printed(&as_monitor(&["top", "-n", "1"]).output().unwrap()).starts_with("All files can be read.")
-    );
+    let top = format!("top -n 1 --token-file {}", token.display());
+    until_printed(&cluster, &top, &["All files can be read."]).await;
     assert_eq!(as_monitor(&["df", "--quotas"]).output().unwrap().status.code(), Some(7));
 
     // The first report fails.
