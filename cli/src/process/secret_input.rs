@@ -48,7 +48,7 @@ pub(crate) fn first_line(input: impl BufRead) -> std::io::Result<String> {
     read_secret(input, |_| false)
 }
 
-/// Reads a secret from a standard input that is no terminal. Blocks.
+/// Reads a secret from a standard input that is no terminal. Blocks on that input.
 pub(crate) fn read_piped() -> std::io::Result<String> {
     read_secret(std::io::stdin().lock(), |_| true)
 }

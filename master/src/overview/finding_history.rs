@@ -70,7 +70,7 @@ pub(crate) struct FindingHistory {
 }
 
 impl FindingHistory {
-    /// Reads the file. Blocks.
+    /// Reads the file. Blocks on the disk.
     pub(crate) fn load(path: &Path) -> Self {
         let mut bytes = Vec::new();
         match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
@@ -146,7 +146,7 @@ impl FindingHistory {
 }
 
 impl Unsaved {
-    /// Blocks.
+    /// Blocks on the disk.
     pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
         let mut options = File::options();
         options.create(true).mode(0o600);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use gfs_proto::monitor::TrafficCounters;
 use gfs_proto::overview::ClusterOverview;
-use gfs_proto::pb::ClusterDetailsReply;
+use gfs_proto::pb::{CheckStatus, ClusterDetailsReply};
 use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 
@@ -23,6 +23,7 @@ pub(crate) struct Measured {
     pub(crate) at: Moment,
     pub(crate) overview: ClusterOverview,
     pub(crate) details: ClusterDetailsReply,
+    pub(crate) checks: CheckStatus,
 }
 
 #[derive(Default)]

@@ -33,11 +33,6 @@ impl Monitored for Service {
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
-            if leadership.leading
-                && let Ok(status) = self.check_status()
-            {
-                update_check_metrics(&status);
-            }
             let measured = tokio::time::timeout(MEASURE_PATIENCE, self.measure_as_leader()).await;
             match measured {
                 Ok(Ok(measured)) => update_cluster_metrics(&measured),
@@ -101,10 +96,11 @@ fn update_task_metrics(overview: &ClusterOverview) {
     }
 }
 
-fn update_cluster_metrics(Measured { overview, details, .. }: &Measured) {
+fn update_cluster_metrics(Measured { overview, details, checks, .. }: &Measured) {
     let Some(status) = &details.status else { return };
     update_finding_metrics(&overview.findings);
     update_task_metrics(overview);
+    update_check_metrics(checks);
     gauge!("gfs_replicas_counted").set(gauge_value(status.counted.into()));
     gauge!("gfs_files").set(gauge_value(status.files));
     gauge!("gfs_directories").set(gauge_value(status.directories));

@@ -43,17 +43,17 @@ impl Line {
     }
 }
 
-pub(crate) fn show_millis(ms: u64) -> String {
-    show_rough_duration(Duration::from_millis(ms))
-}
-
 /// The headline, what may fail next, and each finding with its command.
 pub(crate) fn describe_findings(overview: &ClusterOverview) -> Vec<Line> {
     let mut lines = vec![Line { text: overview.headline(), color: Some(overview.color()) }];
     lines.extend(overview.spare_servers().map(|spare| Line::plain(format!("What may fail next: {spare}."))));
     for finding in &overview.findings {
-        let age = overview.measured_at_ms.saturating_sub(finding.since_ms);
-        let age = if age < 60_000 { String::new() } else { format!(" (found {} ago)", show_millis(age)) };
+        let age = Duration::from_millis(overview.measured_at_ms.saturating_sub(finding.since_ms));
+        let age = if age.as_secs() < 60 {
+            String::new()
+        } else {
+            format!(" (found {} ago)", show_rough_duration(age))
+        };
         let text = format!("{:<8} {}{age}", finding.color().word(), escape_controls(&finding.text));
         lines.push(Line { text, color: Some(finding.color()) });
         lines.push(Line::plain(format!("{:<8} {}", "", escape_controls(&finding.advice))));
@@ -67,7 +67,8 @@ pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec
     let describe = |task: &BackgroundTask| {
         let success = task
             .since_success_ms
-            .map_or_else(|| "no success yet".to_owned(), |ms| format!("succeeded {} ago", show_millis(ms)));
+            .map(|ms| show_rough_duration(Duration::from_millis(ms)))
+            .map_or_else(|| "no success yet".to_owned(), |age| format!("succeeded {age} ago"));
         let failures = match task.failures {
             0 => "no failures".to_owned(),
             count => format!("{} ({})", count_of(count, "failure"), task.last_error),

@@ -3,17 +3,18 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::io::IsTerminal;
+use std::time::Duration;
 
 use anyhow::Result;
 use gfs_client::fs::{
     ChunkserverOverview, ClusterOverview, Color, DoorOverview, MasterOverview, TrafficPoint,
 };
-use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count};
+use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count, show_rough_duration};
 
 use super::overview_source::OverviewSource;
 use super::screen::Screen;
 use crate::args::{Top, TopSettings};
-use crate::cmd::cluster::findings::{Line, describe_findings, overview_as_json, show_millis};
+use crate::cmd::cluster::findings::{Line, describe_findings, overview_as_json};
 use crate::config::CommandSettings;
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
@@ -116,7 +117,7 @@ fn draw_curve(values: impl Iterator<Item = Option<f64>> + Clone) -> String {
 fn describe_master(master: &MasterOverview, width: usize) -> Line {
     let state = match (master.lag, master.silent_ms) {
         (Some(lag), _) => format!("{} behind", show_count(lag)),
-        (None, Some(ms)) => format!("silent for {}", show_millis(ms)),
+        (None, Some(ms)) => format!("silent for {}", show_rough_duration(Duration::from_millis(ms))),
         (None, None) => "not heard from".to_owned(),
     };
     let text =

@@ -91,7 +91,8 @@ impl Service {
                 }
                 answer => answer?,
             };
-            Ok(Measured { at: self.moment(), overview, details: pb::ClusterDetailsReply::default() })
+            let (details, checks) = Default::default();
+            Ok(Measured { at: self.moment(), overview, details, checks })
         };
         let measured = match self.leader.require_leadership() {
             Ok(_) => self.measure_as_leader().await,
@@ -155,7 +156,7 @@ impl Service {
         findings::judge(&mut overview, &facts);
         let changes = self.overview.history.lock().update(&mut overview.findings, date);
         changes.iter().filter_map(|change| change.finding.as_ref()).for_each(log_change);
-        Ok(Measured { at: now, overview, details: facts.details })
+        Ok(Measured { at: now, overview, details: facts.details, checks: facts.checks })
     }
 
     fn add_facts_of_chunkservers(&self, overview: &mut ClusterOverview, facts: &mut Facts, date: UnixMs) {
