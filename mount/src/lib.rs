@@ -11,6 +11,7 @@ mod errno;
 mod fuse;
 #[cfg(test)]
 mod fuzz;
+mod killed;
 mod lifecycle;
 mod memory_limit;
 mod mount_table;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use fuser::{FileType, INodeNo, ReplyDirectory, ReplyDirectoryPlus};
 
 use crate::attributes::conversion::placeholder_attributes;
+use crate::caches::kernel_names::Caller;
 use crate::fuse::reply::GENERATION;
+use crate::killed::Order;
 use crate::operations::readdir::OpenDirectory;
 use crate::operations::tree::{KernelEntry, Tree};
 
@@ -21,6 +23,7 @@ const DOTS_END: u64 = 2;
 /// Answers `readdir` with as many entries as fit, from the position `from` on.
 pub(super) async fn reply_names(
     tree: &Tree,
+    caller: Caller,
     listing: &OpenDirectory,
     ino: INodeNo,
     from: u64,
@@ -32,22 +35,26 @@ pub(super) async fn reply_names(
         }
     }
     let count = reply.remaining_capacity() / NAMED_BYTES;
-    match tree.list(listing, from.saturating_sub(DOTS_END), count).await {
-        Ok(entries) => {
-            for (KernelEntry { entry, attributes, .. }, next) in entries {
-                if reply.add(attributes.ino, next + DOTS_END, attributes.kind, &entry.name) {
-                    break;
+    let list = tree.list(listing, from.saturating_sub(DOTS_END), count);
+    tree.calls
+        .run(caller, Order::Free, reply, list, |mut reply, listed| match listed {
+            Ok(entries) => {
+                for (KernelEntry { entry, attributes, .. }, next) in entries {
+                    if reply.add(attributes.ino, next + DOTS_END, attributes.kind, &entry.name) {
+                        break;
+                    }
                 }
+                reply.ok();
             }
-            reply.ok();
-        }
-        Err(error) => reply.error(error),
-    }
+            Err(error) => reply.error(error),
+        })
+        .await;
 }
 
 /// Like [`reply_names`], for `readdirplus`.
 pub(super) async fn reply_names_and_attributes(
     tree: &Tree,
+    caller: Caller,
     listing: &OpenDirectory,
     ino: INodeNo,
     from: u64,
@@ -60,18 +67,22 @@ pub(super) async fn reply_names_and_attributes(
         }
     }
     let count = reply.remaining_capacity() / LISTED_BYTES;
-    match tree.list(listing, from.saturating_sub(DOTS_END), count).await {
-        Ok(entries) => {
-            for (shown, next) in entries {
-                let KernelEntry { entry, attributes, .. } = &shown;
-                let valid = tree.validity_of_listed(listing.id, &shown);
-                if reply.add(attributes.ino, next + DOTS_END, &entry.name, &valid, attributes, GENERATION) {
-                    break;
+    let list = tree.list(listing, from.saturating_sub(DOTS_END), count);
+    tree.calls
+        .run(caller, Order::Free, reply, list, |mut reply, listed| match listed {
+            Ok(entries) => {
+                for (shown, next) in entries {
+                    let KernelEntry { entry, attributes, .. } = &shown;
+                    let valid = tree.validity_of_listed(listing.id, &shown);
+                    if reply.add(attributes.ino, next + DOTS_END, &entry.name, &valid, attributes, GENERATION)
+                    {
+                        break;
+                    }
+                    tree.record_listed(listing.id, &shown, valid);
                 }
-                tree.record_listed(listing.id, &shown, valid);
+                reply.ok();
             }
-            reply.ok();
-        }
-        Err(error) => reply.error(error),
-    }
+            Err(error) => reply.error(error),
+        })
+        .await;
 }

@@ -28,17 +28,20 @@ use crate::attributes::conversion::{self, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::kernel_names::Caller;
 use crate::caches::timeouts::MISSING;
-use crate::errno::into_errno;
+use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
 use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
-use crate::fuse::reply::{GENERATION, reply_attributes, reply_empty, reply_entry, reply_xattr};
+use crate::fuse::reply::{
+    GENERATION, forget_unsent, reply_attributes, reply_empty, reply_entry, reply_xattr,
+};
+use crate::killed::{Order, wait_until_killed};
 use crate::open_files::handles::{Access, Caching, ReportingCall};
 use crate::open_files::inode::SaveScope;
 use crate::operations::create::NewEntry;
 use crate::operations::free_space;
 use crate::operations::readdir::OpenDirectory;
-use crate::operations::tree::Tree;
+use crate::operations::tree::{KernelEntry, Tree};
 use crate::statistics::{MountStatistics, STATISTICS_ATTRIBUTE};
 
 /// Longest name in bytes.
@@ -74,12 +77,16 @@ impl FuseHandler {
     }
 
     /// Answers a call: at once if nothing has to be waited for, else in the background.
-    fn answer<F>(&self, request: &'static str, answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static)
-    where
+    fn answer<F>(
+        &self,
+        request: &'static str,
+        caller: Caller,
+        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let _runtime = self.runtime.enter();
-        let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, answer) };
+        let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, caller, answer) };
         let mut answer = Box::pin(tree.door().begin_request(request).scope(answer(tree.clone())));
         // Passing a call to another thread takes longer than most answers from memory.
         if answer.as_mut().now_or_never().is_none() {
@@ -90,6 +97,7 @@ impl FuseHandler {
     fn answer_when_connected<F>(
         &self,
         request: &'static str,
+        caller: Caller,
         answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
     ) where
         F: Future<Output = ()> + Send + 'static,
@@ -98,7 +106,11 @@ impl FuseHandler {
         let patience = self.patience;
         self.runtime.spawn(async move {
             // A call that is dropped without an answer fails with EIO.
-            if let Ok(tree) = tokio::time::timeout(patience, tree.wait()).await {
+            let connected = tokio::select! {
+                connected = tokio::time::timeout(patience, tree.wait()) => connected,
+                () = wait_until_killed(caller) => return,
+            };
+            if let Ok(tree) = connected {
                 tree.door().begin_request(request).scope(answer(tree.clone())).await;
             }
         });
@@ -119,10 +131,12 @@ impl FuseHandler {
             (false, Some(_)) => "symlink",
             (false, None) => "mknod",
         };
-        self.answer(request, move |tree| async move {
+        self.answer(request, caller, move |tree| async move {
             let parent = tree.view.entry_id(parent);
             let make = tree.make((parent, &name), &wanted, target.as_deref());
-            reply_entry(&tree, reply, tree.change_names(caller, &[parent], make).await);
+            let make = async { tree.change_names(caller, &[parent], make).await };
+            let send = |reply, made| reply_entry(&tree, reply, made);
+            forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, make, send).await);
         });
     }
     fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
@@ -142,20 +156,22 @@ impl Filesystem for FuseHandler {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("lookup", move |tree| async move {
+        self.answer("lookup", caller, move |tree| async move {
             // A name that is not UTF-8 can't exist in the cluster.
             let Ok(name) = conversion::utf8_name(&name) else { return reply.error(Errno::ENOENT) };
             if name.len() > NAME_BYTES_MAX as usize {
                 return reply.error(Errno::ENAMETOOLONG);
             }
             let id = tree.view.entry_id(parent);
-            let shown = match name {
-                // An NFS server looks up `.` and `..` to resolve the inode numbers in its file handles.
-                "." => tree.attributes(id, false).await,
-                ".." => tree.parent_of(id).await,
-                name => tree.look_up(caller, (id, name)).await,
+            let find = async {
+                match name {
+                    // An NFS server looks up `.` and `..` to resolve the inode numbers in its file handles.
+                    "." => tree.attributes(id, false).await,
+                    ".." => tree.parent_of(id).await,
+                    name => tree.look_up(caller, (id, name)).await,
+                }
             };
-            match shown {
+            let send = |reply: ReplyEntry, shown| match shown {
                 // A reply with inode number 0 makes the kernel cache briefly that the name is missing. That saves
                 // calls, because programs look up a name several times before they create the file.
                 Err(Errno::ENOENT) => {
@@ -163,7 +179,8 @@ impl Filesystem for FuseHandler {
                     reply.entry_with_ttls(&MISSING, &MISSING, &missing, GENERATION);
                 }
                 shown => reply_entry(&tree, reply, shown),
-            }
+            };
+            forget_unsent(&tree, tree.calls.run(caller, Order::Free, reply, find, send).await);
         });
     }
     fn forget(&self, _: &Request, ino: INodeNo, count: u64) {
@@ -175,8 +192,10 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         // The kernel passes a handle only before a read or seek, not for `fstat`.
         let is_for_read = handle.is_some();
-        self.answer("getattr", move |tree| async move {
-            reply_attributes(&tree, reply, tree.stat(caller, tree.view.entry_id(ino), is_for_read).await);
+        self.answer("getattr", caller, move |tree| async move {
+            let stat = tree.stat(caller, tree.view.entry_id(ino), is_for_read);
+            let send = |reply, shown| reply_attributes(&tree, reply, shown);
+            tree.calls.run(caller, Order::Free, reply, stat, send).await;
         });
     }
     fn statx(
@@ -189,8 +208,9 @@ impl Filesystem for FuseHandler {
         reply: ReplyStatx,
     ) {
         let caller = Caller(request.pid());
-        self.answer("statx", move |tree| async move {
-            match tree.stat(caller, tree.view.entry_id(ino), false).await {
+        self.answer("statx", caller, move |tree| async move {
+            let stat = tree.stat(caller, tree.view.entry_id(ino), false);
+            let send = |reply: ReplyStatx, shown: KernelResult<KernelEntry>| match shown {
                 Ok(shown) => {
                     tree.record_answer(&shown);
                     let btime = Some(shown.entry.created);
@@ -200,7 +220,8 @@ impl Filesystem for FuseHandler {
                     );
                 }
                 Err(error) => reply.error(error),
-            }
+            };
+            tree.calls.run(caller, Order::Free, reply, stat, send).await;
         });
     }
     fn setattr(
@@ -223,16 +244,20 @@ impl Filesystem for FuseHandler {
         reply: ReplyAttr,
     ) {
         let caller = Caller(request.pid());
-        self.answer("setattr", move |tree| async move {
+        self.answer("setattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let owner = owner.map(|owner| tree.view.users.apply(owner));
             let group = group.map(|group| tree.view.groups.apply(group));
             let update = AttributeUpdate { length, mode, owner, group, accessed, modified, unprivileged };
-            let changed = match handle {
-                Some(_) => tree.set_attributes(id, update).await,
-                None => tree.set_attributes_by_name(id, update).await,
+            let change = async {
+                match handle {
+                    Some(_) => tree.set_attributes(id, update).await,
+                    None => tree.set_attributes_by_name(id, update).await,
+                }
             };
-            reply_attributes(&tree, reply, tree.refuse_if_gone(caller, id, changed));
+            let send =
+                |reply, changed| reply_attributes(&tree, reply, tree.refuse_if_gone(caller, id, changed));
+            tree.calls.run(caller, Order::BeforeLaterCalls, reply, change, send).await;
             // This reply gives the kernel a new modification time without making it drop its cached pages. It
             // would then miss changes by other hosts, so drop the pages here.
             if let Some(file) = tree.files.find(id) {
@@ -243,12 +268,15 @@ impl Filesystem for FuseHandler {
 
     fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
         let caller = Caller(request.pid());
-        self.answer("readlink", move |tree| async move {
+        self.answer("readlink", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
-            match tree.refuse_if_gone(caller, id, tree.read_link(id).await) {
+            let send = |reply: ReplyData, target: KernelResult<String>| match tree
+                .refuse_if_gone(caller, id, target)
+            {
                 Ok(target) => reply.data(target.as_bytes()),
                 Err(error) => reply.error(error),
-            }
+            };
+            tree.calls.run(caller, Order::Free, reply, tree.read_link(id), send).await;
         });
     }
     fn mknod(
@@ -293,29 +321,48 @@ impl Filesystem for FuseHandler {
     fn link(&self, request: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("link", move |tree| async move {
+        self.answer("link", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let parent = tree.view.entry_id(parent);
             let link = tree.link(caller, id, (parent, &name));
-            reply_entry(&tree, reply, tree.change_names(caller, &[id, parent], link).await);
+            let link = async { tree.change_names(caller, &[id, parent], link).await };
+            let send = |reply, linked| reply_entry(&tree, reply, linked);
+            forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, link, send).await);
         });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("unlink", move |tree| async move {
+        self.answer("unlink", caller, move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove(at, Remove::only_file);
-            reply_empty(reply, tree.change_names(caller, &[at.0], remove).await);
+            tree.calls
+                .run(
+                    caller,
+                    Order::BeforeLaterCalls,
+                    reply,
+                    tree.change_names(caller, &[at.0], remove),
+                    reply_empty,
+                )
+                .await;
         });
     }
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("rmdir", move |tree| async move {
+        self.answer("rmdir", caller, move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
-            reply_empty(reply, tree.change_names(caller, &[at.0], tree.remove_directory(at)).await);
+            let remove = tree.remove_directory(at);
+            tree.calls
+                .run(
+                    caller,
+                    Order::BeforeLaterCalls,
+                    reply,
+                    tree.change_names(caller, &[at.0], remove),
+                    reply_empty,
+                )
+                .await;
         });
     }
     fn rename(
@@ -332,11 +379,19 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let name = name.to_owned();
         let new_name = new_name.to_owned();
-        self.answer("rename", move |tree| async move {
+        self.answer("rename", caller, move |tree| async move {
             let from = tree.view.entry_id(parent);
             let to = tree.view.entry_id(new_parent);
             let rename = tree.rename((from, &name), (to, &new_name), flags);
-            reply_empty(reply, tree.change_names(caller, &[from, to], rename).await);
+            tree.calls
+                .run(
+                    caller,
+                    Order::BeforeLaterCalls,
+                    reply,
+                    tree.change_names(caller, &[from, to], rename),
+                    reply_empty,
+                )
+                .await;
         });
     }
 
@@ -348,12 +403,16 @@ impl Filesystem for FuseHandler {
             OpenAccMode::O_WRONLY => rustix::fs::Access::WRITE_OK,
             OpenAccMode::O_RDWR => rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK,
         };
-        self.answer("open", move |tree| async move {
-            match tree.open(caller, tree.view.entry_id(ino), access, wanted).await {
+        self.answer("open", caller, move |tree| async move {
+            let open = tree.open(caller, tree.view.entry_id(ino), access, wanted);
+            let send = |reply: ReplyOpen, opened| match opened {
                 Ok((handle, caching)) => {
                     reply.opened(FileHandle(handle), cache_flags(to_open_flags(how.0), caching))
                 }
                 Err(error) => reply.error(error),
+            };
+            if let Some(Ok((handle, _))) = tree.calls.run(caller, Order::Free, reply, open, send).await {
+                tree.files.release_unused_handle(handle);
             }
         });
     }
@@ -372,10 +431,11 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let name = name.to_owned();
         let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
-        self.answer("create", move |tree| async move {
+        self.answer("create", caller, move |tree| async move {
             let parent = tree.view.entry_id(parent);
             let create = tree.create(caller, (parent, &name), &wanted, to_open_flags(how));
-            match tree.change_names(caller, &[parent], create).await {
+            let create = async { tree.change_names(caller, &[parent], create).await };
+            let send = |reply: ReplyCreate, created: KernelResult<(KernelEntry, u64)>| match created {
                 Ok((made, handle)) => {
                     tree.record_answer(&made);
                     let handle = FileHandle(handle);
@@ -383,12 +443,17 @@ impl Filesystem for FuseHandler {
                     reply.created(&made.validity.attributes, &made.attributes, GENERATION, handle, how);
                 }
                 Err(error) => reply.error(error),
+            };
+            let unsent = tree.calls.run(caller, Order::BeforeLaterCalls, reply, create, send).await;
+            if let Some(Ok((made, handle))) = unsent {
+                tree.files.release_unused_handle(handle);
+                tree.forget(made.entry.id, 1);
             }
         });
     }
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -397,20 +462,22 @@ impl Filesystem for FuseHandler {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.answer("read", move |tree| async move {
+        let caller = Caller(request.pid());
+        self.answer("read", caller, move |tree| async move {
             let read = async { tree.files.handle(handle.0)?.read(offset, size).await };
-            match read.await {
+            let send = |reply: ReplyData, read: KernelResult<Bytes>| match read {
                 Ok(data) => {
                     trail::with_timing(|timing| timing.add_bytes(data.len()));
                     reply.data(&data);
                 }
                 Err(error) => reply.error(error),
-            }
+            };
+            tree.calls.run(caller, Order::Free, reply, read, send).await;
         });
     }
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -420,6 +487,7 @@ impl Filesystem for FuseHandler {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        let caller = Caller(request.pid());
         let (data, length) = (Bytes::copy_from_slice(data), data.len());
         // Pages of a mapped file are written at their offset, even if the file was opened to append.
         let opened = to_open_flags(opened.0);
@@ -433,7 +501,7 @@ impl Filesystem for FuseHandler {
             (false, is_data) => is_data.then_some(SaveScope::Data),
         };
         let unprivileged = how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
-        self.answer("write", move |tree| async move {
+        self.answer("write", caller, move |tree| async move {
             trail::with_timing(|timing| timing.add_bytes(length));
             let write = async {
                 let handle = tree.files.handle(handle.0)?;
@@ -446,14 +514,19 @@ impl Filesystem for FuseHandler {
                     None => Ok(()),
                 }
             };
-            match write.await {
+            let send = |reply: ReplyWrite, written| match written {
                 Ok(()) => reply.written(u32::try_from(length).unwrap_or(u32::MAX)),
                 Err(error) => reply.error(error),
-            }
+            };
+            let changes_mode =
+                unprivileged && tree.files.handle(handle.0).is_ok_and(|handle| handle.file.has_set_id_bits());
+            let order = if changes_mode { Order::BeforeLaterCalls } else { Order::Free };
+            tree.calls.run(caller, order, reply, write, send).await;
         });
     }
-    fn flush(&self, _: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        self.answer("flush", move |tree| async move {
+    fn flush(&self, request: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
+        self.answer("flush", caller, move |tree| async move {
             let save = async {
                 let handle = tree.files.handle(handle.0)?;
                 match tree.closes_fast {
@@ -461,19 +534,20 @@ impl Filesystem for FuseHandler {
                     false => handle.save(ReportingCall::Close, SaveScope::All).await,
                 }
             };
-            reply_empty(reply, save.await);
+            tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
         });
     }
-    fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
+    fn fsync(&self, request: &Request, _: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
         let what = if only_data { SaveScope::Data } else { SaveScope::All };
-        self.answer("fsync", move |tree| async move {
+        self.answer("fsync", caller, move |tree| async move {
             let save = async { tree.files.handle(handle.0)?.save(ReportingCall::Sync, what).await };
-            reply_empty(reply, save.await);
+            tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
         });
     }
     fn release(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         handle: FileHandle,
         _: OpenFlags,
@@ -481,7 +555,8 @@ impl Filesystem for FuseHandler {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        self.answer("release", move |tree| async move {
+        let caller = Caller(request.pid());
+        self.answer("release", caller, move |tree| async move {
             tree.files.release_handle(handle.0);
             reply.ok();
         });
@@ -496,16 +571,15 @@ impl Filesystem for FuseHandler {
         mode: i32,
         reply: ReplyEmpty,
     ) {
+        let caller = Caller(request.pid());
         // Only plain `fallocate` is supported: the cluster can neither reserve space nor punch holes.
         if !FallocateFlags::from_bits_retain(mode.cast_unsigned()).is_empty() {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let is_root = request.uid() == Some(0);
-        self.answer("fallocate", move |tree| async move {
-            reply_empty(
-                reply,
-                tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root).await,
-            );
+        self.answer("fallocate", caller, move |tree| async move {
+            let allocate = tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root);
+            tree.calls.run(caller, Order::BeforeLaterCalls, reply, allocate, reply_empty).await;
         });
     }
 
@@ -513,60 +587,74 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let number = self.next_listing.fetch_add(1, Ordering::Relaxed);
         let listings = self.listings.clone();
-        self.answer("opendir", move |tree| async move {
-            if let Err(error) = tree.check_may_list(caller, tree.view.entry_id(ino)).await {
-                return reply.error(error);
-            }
-            listings.lock().insert(number, Arc::new(OpenDirectory::new(tree.view.entry_id(ino))));
-            reply.opened(FileHandle(number), FopenFlags::empty());
+        self.answer("opendir", caller, move |tree| async move {
+            let id = tree.view.entry_id(ino);
+            let send = |reply: ReplyOpen, allowed| {
+                if let Err(error) = allowed {
+                    return reply.error(error);
+                }
+                listings.lock().insert(number, Arc::new(OpenDirectory::new(id)));
+                reply.opened(FileHandle(number), FopenFlags::empty());
+            };
+            tree.calls.run(caller, Order::Free, reply, tree.check_may_list(caller, id), send).await;
         });
     }
-    fn readdir(&self, _: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {
+    fn readdir(&self, request: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {
+        let caller = Caller(request.pid());
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
-        self.answer("readdir", move |tree| async move {
-            reply_names(&tree, &listing, ino, from, reply).await;
+        self.answer("readdir", caller, move |tree| async move {
+            reply_names(&tree, caller, &listing, ino, from, reply).await;
         });
     }
     fn readdirplus(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         handle: FileHandle,
         from: u64,
         reply: ReplyDirectoryPlus,
     ) {
+        let caller = Caller(request.pid());
         let Some(listing) = self.open_listing(handle) else { return reply.error(Errno::EBADF) };
-        self.answer("readdirplus", move |tree| async move {
-            reply_names_and_attributes(&tree, &listing, ino, from, reply).await;
+        self.answer("readdirplus", caller, move |tree| async move {
+            reply_names_and_attributes(&tree, caller, &listing, ino, from, reply).await;
         });
     }
     fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
         self.listings.lock().remove(&handle.0);
         reply.ok();
     }
-    fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.answer("fsyncdir", move |tree| async move {
-            // FUSE doesn't get `sync(2)` calls. As a substitute, `fsync` of the mount's root saves all files.
-            if ino == INodeNo::ROOT {
-                return reply_empty(reply, tree.files.save_all().await);
-            }
-            // Only new files in claimed directories need saving: other changes of names are already durable.
-            tree.files.announce_new_files(Some(tree.view.entry_id(ino))).await;
-            reply.ok();
+    fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        let caller = Caller(request.pid());
+        self.answer("fsyncdir", caller, move |tree| async move {
+            let save = async {
+                // FUSE doesn't get `sync(2)` calls. As a substitute, `fsync` of the mount's root saves all files.
+                if ino == INodeNo::ROOT {
+                    return tree.files.save_all().await;
+                }
+                // Only new files in claimed directories need saving: other changes of names are already durable.
+                tree.files.announce_new_files(Some(tree.view.entry_id(ino))).await;
+                Ok(())
+            };
+            tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
         });
     }
 
-    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        self.answer("statfs", move |tree| async move {
-            match tree.space.block_counts(&tree.fs, tree.view.root).await {
-                Ok(blocks) => {
-                    let all = blocks.all;
-                    let free = blocks.free;
-                    let size = free_space::BLOCK_BYTES;
-                    reply.statfs(all, free, free, FILES_MAX, FILES_MAX, size, NAME_BYTES_MAX, size);
-                }
-                Err(error) => reply.error(into_errno(error)),
-            }
+    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
+        let caller = Caller(request.pid());
+        self.answer("statfs", caller, move |tree| async move {
+            let count = tree.space.block_counts(&tree.fs, tree.view.root);
+            tree.calls
+                .run(caller, Order::Free, reply, count, |reply, counted| match counted {
+                    Ok(blocks) => {
+                        let all = blocks.all;
+                        let free = blocks.free;
+                        let size = free_space::BLOCK_BYTES;
+                        reply.statfs(all, free, free, FILES_MAX, FILES_MAX, size, NAME_BYTES_MAX, size);
+                    }
+                    Err(error) => reply.error(into_errno(error)),
+                })
+                .await;
         });
     }
 
@@ -583,12 +671,12 @@ impl Filesystem for FuseHandler {
         let caller = Caller(request.pid());
         let name = name.to_owned();
         let value = value.to_vec();
-        self.answer("setxattr", move |tree| async move {
+        self.answer("setxattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
-            reply_empty(
-                reply,
-                tree.refuse_if_gone(caller, id, tree.set_extended(id, &name, value, how).await),
-            );
+            let send = |reply, set| reply_empty(reply, tree.refuse_if_gone(caller, id, set));
+            tree.calls
+                .run(caller, Order::BeforeLaterCalls, reply, tree.set_extended(id, &name, value, how), send)
+                .await;
         });
     }
     fn getxattr(&self, request: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
@@ -599,25 +687,30 @@ impl Filesystem for FuseHandler {
         }
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("getxattr", move |tree| async move {
+        self.answer("getxattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
-            reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_value(id, &name).await), room);
+            let send = |reply, value| reply_xattr(reply, tree.refuse_if_gone(caller, id, value), room);
+            tree.calls.run(caller, Order::Free, reply, tree.extended_value(id, &name), send).await;
         });
     }
     fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
         let caller = Caller(request.pid());
         let is_root = request.uid() == Some(0);
-        self.answer("listxattr", move |tree| async move {
+        self.answer("listxattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
-            reply_xattr(reply, tree.refuse_if_gone(caller, id, tree.extended_names(id, is_root).await), room);
+            let send = |reply, names| reply_xattr(reply, tree.refuse_if_gone(caller, id, names), room);
+            tree.calls.run(caller, Order::Free, reply, tree.extended_names(id, is_root), send).await;
         });
     }
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let name = name.to_owned();
-        self.answer("removexattr", move |tree| async move {
+        self.answer("removexattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
-            reply_empty(reply, tree.refuse_if_gone(caller, id, tree.remove_extended(id, &name).await));
+            let send = |reply, removed| reply_empty(reply, tree.refuse_if_gone(caller, id, removed));
+            tree.calls
+                .run(caller, Order::BeforeLaterCalls, reply, tree.remove_extended(id, &name), send)
+                .await;
         });
     }
 

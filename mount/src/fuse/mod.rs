@@ -1,6 +1,6 @@
 //! The FUSE protocol: takes the calls of the kernel, passes them to the operations, and sends the replies.
 //!
-//! May use: `statistics`, `attributes`, `caches`, `errno`, `open_files`, `operations`.
+//! May use: `attributes`, `caches`, `errno`, `killed`, `open_files`, `operations`, `statistics`.
 
 pub(crate) mod capabilities;
 mod directory_reply;

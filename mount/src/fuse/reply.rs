@@ -18,6 +18,12 @@ pub(super) fn reply_entry(tree: &Tree, reply: ReplyEntry, shown: KernelResult<Ke
         Err(error) => reply.error(error),
     }
 }
+/// Takes back an entry that the kernel did not get, because the caller was killed.
+pub(super) fn forget_unsent(tree: &Tree, unsent: Option<KernelResult<KernelEntry>>) {
+    if let Some(Ok(shown)) = unsent {
+        tree.forget(shown.entry.id, 1);
+    }
+}
 pub(super) fn reply_attributes(tree: &Tree, reply: ReplyAttr, shown: KernelResult<KernelEntry>) {
     match shown {
         Ok(shown) => {

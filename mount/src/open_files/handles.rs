@@ -312,6 +312,13 @@ impl OpenFiles {
             pages.insert(file.id, file.change_counter_of_cached_pages());
         }
     }
+    /// Removes a handle that the kernel never got. The kernel has not dropped its old pages of the file.
+    pub(crate) fn release_unused_handle(&self, number: u64) {
+        if let Ok(handle) = self.handle(number) {
+            handle.opened_at_change.store(0, Ordering::Relaxed);
+        }
+        self.release_handle(number);
+    }
     /// Called when the kernel has dropped a file from its cache.
     pub(crate) fn forget_pages(&self, id: EntryId) {
         self.pages.lock().remove(&id);

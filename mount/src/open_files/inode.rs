@@ -30,6 +30,7 @@ use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
 use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, is_not_found};
+use crate::killed::stop_if_killed;
 use crate::open_files::deferred_create::UnannouncedFiles;
 use crate::open_files::handles::Access;
 use crate::open_files::read_ahead::ReadAhead;
@@ -289,7 +290,8 @@ impl Inode {
     }
     /// Whether the file is closed and saved, and was not changed by this mount within `period`.
     pub(crate) fn is_idle(&self, period: Duration) -> bool {
-        let is_unsaved = self.is_unsaved();
+        // The write of a killed program can outlive its handle.
+        let is_unsaved = self.writes_waiting.load(Ordering::SeqCst) > 0 || self.is_unsaved();
         let usage = self.usage.lock();
         let is_recent =
             usage.is_written && usage.held.is_none() && usage.closed.is_some_and(|at| at.elapsed() < period);
@@ -406,7 +408,12 @@ pub(crate) async fn truncate(file: &File, length: u64) -> KernelResult<Option<At
     }
     check_hole(before, length)?;
     let asked = Instant::now();
-    let truncated = file.truncate(length).await.map_err(into_errno)?;
+    let truncated = match length > before {
+        // Making a long hole takes minutes.
+        true => stop_if_killed(file.truncate(length)).await.ok_or(Errno::EINTR)?,
+        false => file.truncate(length).await,
+    };
+    let truncated = truncated.map_err(into_errno)?;
     let reported = file.report_length().await.map_err(into_errno)?;
     let mut entry = reported.unwrap_or(truncated);
     entry.length = Some(length);

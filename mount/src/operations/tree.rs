@@ -14,6 +14,7 @@ use crate::caches::kernel_names::KernelNames;
 use crate::caches::pinned_files::Pins;
 use crate::caches::recent_map::RecentMap;
 use crate::errno::KernelResult;
+use crate::killed::KillableCalls;
 use crate::open_files::handles::OpenFiles;
 use crate::open_files::inode::Inode;
 use crate::open_files::visible_attributes::AttributeReport;
@@ -35,6 +36,7 @@ pub(crate) struct Tree {
     path: String,
     pub(crate) view: KernelView,
     pub(crate) files: OpenFiles,
+    pub(crate) calls: KillableCalls,
     pub(crate) space: SpaceCache,
     pub(crate) rights: Rights,
     pub(super) claims: Claims,
@@ -87,6 +89,7 @@ impl Tree {
             fs,
             path: path.trim_end_matches('/').to_owned(),
             view,
+            calls: KillableCalls::default(),
             space: SpaceCache::default(),
             rights,
             claims: Claims::default(),

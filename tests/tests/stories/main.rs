@@ -33,6 +33,7 @@ mod masters;
 mod mixed;
 mod monitoring;
 mod mount;
+mod mount_kills;
 mod mount_life;
 mod mount_names;
 mod page;
