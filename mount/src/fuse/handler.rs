@@ -1,12 +1,11 @@
-//! Answers the calls of the kernel. A call that has to wait gets its own task, so that it delays no other.
+//! Answers each kind of call of the kernel.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
@@ -16,13 +15,9 @@ use fuser::{
     ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
     ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
-use futures::FutureExt;
 use gfs_client::fs::Remove;
 use gfs_proto::trail;
-use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
-use tokio::runtime::Handle;
-use tokio::sync::SetOnce;
 
 use crate::attributes::conversion::{self, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
@@ -31,11 +26,12 @@ use crate::caches::timeouts::MISSING;
 use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
+use crate::fuse::dispatch::FuseHandler;
 use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
 use crate::fuse::reply::{
     GENERATION, forget_unsent, reply_attributes, reply_empty, reply_entry, reply_xattr,
 };
-use crate::killed::{Order, wait_until_killed};
+use crate::killed::Order;
 use crate::open_files::handles::{Access, Caching, ReportingCall};
 use crate::open_files::inode::SaveScope;
 use crate::operations::create::NewEntry;
@@ -49,100 +45,6 @@ const NAME_BYTES_MAX: u32 = 255;
 const _: () = assert!(NAME_BYTES_MAX as usize == gfs_proto::path::NAME_BYTES_MAX);
 /// The number of files that `df -i` shows. In fact the number is not limited, but programs expect one.
 const FILES_MAX: u64 = 1 << 32;
-
-/// Passes the kernel's calls on to the mounted tree.
-pub(crate) struct FuseHandler {
-    /// Set when the cluster was reached.
-    tree: Arc<SetOnce<Arc<Tree>>>,
-    /// How long a call waits for the first connection to the cluster.
-    patience: Duration,
-    runtime: Handle,
-    /// Open directories. Locked briefly, never across `.await`.
-    listings: Arc<Mutex<BTreeMap<u64, Arc<OpenDirectory>>>>,
-    next_listing: AtomicU64,
-    /// The `Access` for read-only opens: `CachedRead` if this kernel can't `mmap` files opened for direct I/O.
-    read_access: Access,
-}
-
-impl FuseHandler {
-    pub(crate) fn new(tree: Arc<SetOnce<Arc<Tree>>>, patience: Duration, runtime: Handle) -> Self {
-        Self {
-            tree,
-            patience,
-            runtime,
-            listings: Arc::default(),
-            next_listing: AtomicU64::new(1),
-            read_access: Access::CachedRead,
-        }
-    }
-
-    /// Answers a call: at once if nothing has to be waited for, else in the background.
-    fn answer<F>(
-        &self,
-        request: &'static str,
-        caller: Caller,
-        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
-    ) where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let _runtime = self.runtime.enter();
-        let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, caller, answer) };
-        let mut answer = Box::pin(tree.door().begin_request(request).scope(answer(tree.clone())));
-        // Passing a call to another thread takes longer than most answers from memory.
-        if answer.as_mut().now_or_never().is_none() {
-            self.runtime.spawn(answer);
-        }
-    }
-    /// Waits in the background until the cluster is reached, then answers the call.
-    fn answer_when_connected<F>(
-        &self,
-        request: &'static str,
-        caller: Caller,
-        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
-    ) where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let tree = self.tree.clone();
-        let patience = self.patience;
-        self.runtime.spawn(async move {
-            // A call that is dropped without an answer fails with EIO.
-            let connected = tokio::select! {
-                connected = tokio::time::timeout(patience, tree.wait()) => connected,
-                () = wait_until_killed(caller) => return,
-            };
-            if let Ok(tree) = connected {
-                tree.door().begin_request(request).scope(answer(tree.clone())).await;
-            }
-        });
-    }
-    fn make(
-        &self,
-        caller: Caller,
-        parent: INodeNo,
-        name: &OsStr,
-        target: Option<&OsStr>,
-        wanted: NewEntry,
-        reply: ReplyEntry,
-    ) {
-        let name = name.to_owned();
-        let target = target.map(OsStr::to_owned);
-        let request = match (wanted.kind == FileType::Directory, &target) {
-            (true, _) => "mkdir",
-            (false, Some(_)) => "symlink",
-            (false, None) => "mknod",
-        };
-        self.answer(request, caller, move |tree| async move {
-            let parent = tree.view.entry_id(parent);
-            let make = tree.make((parent, &name), &wanted, target.as_deref());
-            let make = async { tree.change_names(caller, &[parent], make).await };
-            let send = |reply, made| reply_entry(&tree, reply, made);
-            forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, make, send).await);
-        });
-    }
-    fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
-        self.listings.lock().get(&handle.0).cloned()
-    }
-}
 
 impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {

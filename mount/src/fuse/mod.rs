@@ -4,6 +4,7 @@
 
 pub(crate) mod capabilities;
 mod directory_reply;
+pub(crate) mod dispatch;
 mod flags;
-pub(crate) mod handler;
+mod handler;
 mod reply;

@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::attributes::conversion::{IdSwap, KernelView};
 use crate::attributes::token_rights::Rights;
 use crate::errno::KernelResult;
-use crate::fuse::handler::FuseHandler;
+use crate::fuse::dispatch::FuseHandler;
 use crate::lifecycle::attach;
 use crate::lifecycle::mount_point::{self, MountPoint};
 use crate::mount_table::MountTableEntry;

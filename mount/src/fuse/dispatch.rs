@@ -1,0 +1,115 @@
+//! Runs the answer to a call of the kernel. A call that has to wait gets its own task, so that it delays no other.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use fuser::{FileHandle, FileType, INodeNo, ReplyEntry};
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::SetOnce;
+
+use crate::caches::kernel_names::Caller;
+use crate::fuse::reply::{forget_unsent, reply_entry};
+use crate::killed::{Order, wait_until_killed};
+use crate::open_files::handles::Access;
+use crate::operations::create::NewEntry;
+use crate::operations::readdir::OpenDirectory;
+use crate::operations::tree::Tree;
+
+/// Passes the kernel's calls on to the mounted tree.
+pub(crate) struct FuseHandler {
+    /// Set when the cluster was reached.
+    pub(super) tree: Arc<SetOnce<Arc<Tree>>>,
+    /// How long a call waits for the first connection to the cluster.
+    patience: Duration,
+    pub(super) runtime: Handle,
+    /// Open directories. Locked briefly, never across `.await`.
+    pub(super) listings: Arc<Mutex<BTreeMap<u64, Arc<OpenDirectory>>>>,
+    pub(super) next_listing: AtomicU64,
+    /// The `Access` for read-only opens: `CachedRead` if this kernel can't `mmap` files opened for direct I/O.
+    pub(super) read_access: Access,
+}
+
+impl FuseHandler {
+    pub(crate) fn new(tree: Arc<SetOnce<Arc<Tree>>>, patience: Duration, runtime: Handle) -> Self {
+        Self {
+            tree,
+            patience,
+            runtime,
+            listings: Arc::default(),
+            next_listing: AtomicU64::new(1),
+            read_access: Access::CachedRead,
+        }
+    }
+
+    /// Answers a call: at once if nothing has to be waited for, else in the background.
+    pub(super) fn answer<F>(
+        &self,
+        request: &'static str,
+        caller: Caller,
+        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let _runtime = self.runtime.enter();
+        let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, caller, answer) };
+        let mut answer = Box::pin(tree.door().begin_request(request).scope(answer(tree.clone())));
+        // Passing a call to another thread takes longer than most answers from memory.
+        if answer.as_mut().now_or_never().is_none() {
+            self.runtime.spawn(answer);
+        }
+    }
+    /// Waits in the background until the cluster is reached, then answers the call.
+    fn answer_when_connected<F>(
+        &self,
+        request: &'static str,
+        caller: Caller,
+        answer: impl FnOnce(Arc<Tree>) -> F + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let tree = self.tree.clone();
+        let patience = self.patience;
+        self.runtime.spawn(async move {
+            // A call that is dropped without an answer fails with EIO.
+            let connected = tokio::select! {
+                connected = tokio::time::timeout(patience, tree.wait()) => connected,
+                () = wait_until_killed(caller) => return,
+            };
+            if let Ok(tree) = connected {
+                tree.door().begin_request(request).scope(answer(tree.clone())).await;
+            }
+        });
+    }
+    pub(super) fn make(
+        &self,
+        caller: Caller,
+        parent: INodeNo,
+        name: &OsStr,
+        target: Option<&OsStr>,
+        wanted: NewEntry,
+        reply: ReplyEntry,
+    ) {
+        let name = name.to_owned();
+        let target = target.map(OsStr::to_owned);
+        let request = match (wanted.kind == FileType::Directory, &target) {
+            (true, _) => "mkdir",
+            (false, Some(_)) => "symlink",
+            (false, None) => "mknod",
+        };
+        self.answer(request, caller, move |tree| async move {
+            let parent = tree.view.entry_id(parent);
+            let make = tree.make((parent, &name), &wanted, target.as_deref());
+            let make = async { tree.change_names(caller, &[parent], make).await };
+            let send = |reply, made| reply_entry(&tree, reply, made);
+            forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, make, send).await);
+        });
+    }
+    pub(super) fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {
+        self.listings.lock().get(&handle.0).cloned()
+    }
+}
