@@ -20,6 +20,8 @@ const SHOWN_TO_PROGRAMS: &[&str] = &[
     "ExplainedReplica",
     "ExplainedServer",
     "ProcessReport",
+    "LockList",
+    "ListedLock",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -29,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/files.proto",
         "proto/drafts.proto",
         "proto/claims.proto",
+        "proto/locks.proto",
         "proto/servers.proto",
         "proto/masters.proto",
         "proto/chunkserver.proto",

@@ -61,6 +61,10 @@ pub(crate) struct KillableCalls {
 }
 
 impl KillableCalls {
+    pub(crate) async fn wait_for_abandoned_changes(&self) {
+        self.abandoned_changes.subscribe().wait_for(|count| *count == 0).await.ok();
+    }
+
     /// Runs `work` and passes its result to `send`. If the caller is killed first, answers `EINTR`, finishes the work
     /// if it has begun, and returns the result that the kernel did not get.
     pub(crate) async fn run<R: Reply, T>(
@@ -73,8 +77,7 @@ impl KillableCalls {
     ) -> Option<T> {
         let mut killed = pin!(wait_until_killed(caller));
         if *self.abandoned_changes.borrow() > 0 {
-            let mut changes = self.abandoned_changes.subscribe();
-            let ended = pin!(async { changes.wait_for(|count| *count == 0).await.is_ok() });
+            let ended = pin!(self.wait_for_abandoned_changes());
             if let Either::Right(_) = select(ended, killed.as_mut()).await {
                 reply.fail(Errno::EINTR);
                 return None;

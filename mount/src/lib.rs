@@ -1,7 +1,7 @@
 //! Mounts a cluster, or a directory of it, as a file system of Linux.
 //!
 //! `lifecycle` mounts the file system. A call of the kernel arrives in `fuse`. `operations` carries it out with the help of
-//! `caches`, and `open_files` reads and writes the content of files.
+//! `caches`, and `open_files` reads and writes the content of files. `locks` has `flock` and `fcntl`.
 //!
 //! `docs/use/mount.md` lists the guarantees for programs.
 
@@ -13,6 +13,7 @@ mod fuse;
 mod fuzz;
 mod killed;
 mod lifecycle;
+mod locks;
 mod memory_limit;
 mod mount_table;
 mod open_files;

@@ -28,6 +28,7 @@ const FLAGS: [(&str, MountFlags, bool); 13] = [
 pub struct MountOptions {
     pub(crate) others: bool,
     pub(crate) closes_fast: bool,
+    pub(crate) has_local_locks: bool,
     pub(crate) replaces: bool,
     pub(crate) source: String,
     pub(crate) flags: MountFlags,
@@ -39,6 +40,7 @@ impl Default for MountOptions {
         Self {
             others: false,
             closes_fast: false,
+            has_local_locks: false,
             replaces: false,
             source: "gfs".to_owned(),
             flags: MountFlags::NOSUID | MountFlags::NODEV,
@@ -67,6 +69,11 @@ impl MountOptions {
     /// were closed in the last seconds may be empty.
     pub fn close_fast(mut self) -> Self {
         self.closes_fast = true;
+        self
+    }
+    /// Leaves `flock` and `fcntl` to the kernel. Locks are then fast and never lost, but exclude only programs on this mount.
+    pub fn local_locks(mut self) -> Self {
+        self.has_local_locks = true;
         self
     }
     /// Replaces an existing mount at the mount point. Programs can keep using the files that they have open.

@@ -95,6 +95,12 @@ pub enum Error {
     /// The session has expired. Requests without a reply may have been carried out.
     #[error("session {client} has expired: open a new one")]
     SessionExpired { client: ClientId },
+    /// Another client has the lock. Only clients make this error.
+    #[error("{what} is locked by {holder}: wait longer, or see `gfs locks`")]
+    Locked { what: String, holder: String },
+    /// The session has ended while it had locks. Requests without a reply may have been carried out before that.
+    #[error("the lock of session {client} was released or lost: take it again")]
+    LockLost { client: ClientId },
     /// The caller speaks another version of the protocol.
     #[error("unsupported {what} version {found}, this server knows up to {known}")]
     UnsupportedVersion {
@@ -306,6 +312,8 @@ impl Error {
             | Self::NotLoggedIn { .. }
             | Self::Denied { .. }
             | Self::SessionExpired { .. }
+            | Self::Locked { .. }
+            | Self::LockLost { .. }
             | Self::UnsupportedVersion { .. }
             | Self::NotUpgraded { .. }
             | Self::DeletionsStopped {}

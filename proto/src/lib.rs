@@ -17,6 +17,7 @@ pub mod leader;
 pub mod limits;
 pub mod link;
 pub mod lock_ranges;
+pub mod locks;
 mod method;
 pub mod monitor;
 pub mod net;

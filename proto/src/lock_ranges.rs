@@ -13,7 +13,7 @@ impl Span {
     pub const END: u64 = 1 << 63;
     pub const WHOLE: Self = Self { start: 0, end: Self::END };
 
-    /// `None` if it has no byte below [`Self::END`]. A later end counts as that one.
+    /// Cuts `end` to [`Self::END`]. `None` if no byte is left.
     pub fn new(start: u64, end: u64) -> Option<Self> {
         let end = end.min(Self::END);
         (start < end).then_some(Self { start, end })

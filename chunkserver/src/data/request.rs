@@ -30,6 +30,8 @@ pub(crate) struct WriteRequest {
     pub(crate) durability: pb::Durability,
     /// Id under which the bytes were pushed to all members; `None` if they came with the request.
     pub(crate) data: Option<DataId>,
+    /// The mark of the client's session while it has locks, or 0.
+    pub(crate) lock_mark: u64,
     /// How long the client waits for the answer.
     pub(crate) patience: Duration,
 }
@@ -132,6 +134,7 @@ pub(super) fn parse_write(frame: &Frame) -> Result<WriteRequest> {
         first_unacked: request.first_unacked,
         durability: parse_durability(meta.durability)?,
         data,
+        lock_mark: meta.lock_mark,
         patience: timeout_of(&frame.head),
     })
 }

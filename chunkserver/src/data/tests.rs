@@ -288,7 +288,7 @@ async fn push_waits_for_room_and_is_sent_once() {
 fn mutation(sequence: u64) -> Mutation {
     let request = RequestId { client: gfs_proto::id::ClientId::from_raw(8), sequence };
     let durability = pb::Durability::Replicated;
-    Mutation { handle: CHUNK, version: VERSION, request, first_unacked: 0, durability }
+    Mutation { handle: CHUNK, version: VERSION, request, first_unacked: 0, durability, lock_mark: 0 }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -249,6 +249,7 @@ impl Stage {
         self.sequence += 1;
         let bytes = Bytes::copy_from_slice(dice.bytes(64));
         let request = WriteRequest {
+            lock_mark: 0,
             handle: ChunkHandle::from_raw(handle),
             version: ChunkVersion::from_raw(version),
             kind: pb::MutationKind::Append,

@@ -146,6 +146,13 @@ impl ReportProgress {
     }
 }
 
+/// What the answer to a heartbeat refers to.
+#[derive(Clone, Copy, Debug)]
+struct SentHeartbeat {
+    at: Moment,
+    lock_marks_changed: u64,
+}
+
 struct MasterConnection {
     server: Arc<Chunkserver>,
     info: ServerInfo,
@@ -339,7 +346,7 @@ impl MasterConnection {
         };
         let request = server.build_heartbeat(epoch, sequence, reported)?;
         // Guard from_receipt: the answer's permission to serve reads is timed from now, not from its arrival.
-        let sent = now;
+        let sent = SentHeartbeat { at: now, lock_marks_changed: request.lock_marks_changed };
         fault::try_reach("heartbeat::before_send").await?;
         let reply = call_with_timeout(HEARTBEAT_TIMEOUT, self.client.clone().heartbeat(request)).await;
         self.is_leader.store(reply.as_ref().is_ok_and(|reply| reply.leader), Ordering::Relaxed);
@@ -355,8 +362,7 @@ impl MasterConnection {
         Ok(())
     }
 
-    /// Applies the answer to the heartbeat that was sent at `sent`.
-    fn handle_heartbeat_reply(&self, sent: Moment, reply: pb::HeartbeatReply) {
+    fn handle_heartbeat_reply(&self, sent: SentHeartbeat, reply: pb::HeartbeatReply) {
         let server = &self.server;
         if reply.leader {
             *server.leader.lock() = Some(self.client.clone());
@@ -384,12 +390,17 @@ impl MasterConnection {
             leader: reply.leader,
             term: Term::from_raw(reply.term),
             epoch: Epoch::from_raw(reply.epoch),
-            sent,
+            sent: sent.at,
             reported,
             denied: reply.denied.into_iter().map(ChunkHandle::from_raw).collect(),
         };
         server.start_new_epoch_if_expired();
-        server.fence.lock().apply_heartbeat_answer(answer, server.now());
+        let (mut fence, marks) = (server.fence.lock(), reply.lock_marks.unwrap_or_default());
+        let mut known = server.lock_marks.lock();
+        // The marks must be as new as the answer that validates this server.
+        if known.fits(&marks, sent.lock_marks_changed) && fence.apply_heartbeat_answer(answer, server.now()) {
+            known.update(marks);
+        }
     }
 
     /// Sends a full report after each registration, then the changes.

@@ -106,6 +106,7 @@ impl Chunkserver {
             // The request looks new, because the chunk does not have its id. Refuse it if its session has expired:
             // the id may have been forgotten, so the request could be a repetition.
             self.expired_sessions.lock().check_not_expired(request.id.client)?;
+            self.check_lock_mark(asked.lock_mark)?;
         }
         let order = match decision {
             Decision::Known(outcome) => return Ok(MutationStep::Reply(outcome)),

@@ -5,6 +5,7 @@
 pub(crate) mod change_journal;
 pub(crate) mod chunk;
 pub(crate) mod hanging_disks;
+pub(crate) mod lock_marks;
 pub(crate) mod member_timings;
 pub(crate) mod policy_inbox;
 pub(crate) mod repair_throttle;

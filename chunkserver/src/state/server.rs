@@ -23,6 +23,7 @@ use crate::replica::{ChunkValidation, CommitState, Fence, Replica, ReplicaSummar
 use crate::state::change_journal::{Change, ChangeJournal};
 use crate::state::chunk::{Chunk, State, summary_of};
 use crate::state::hanging_disks::DiskHangDetector;
+use crate::state::lock_marks::LockMarks;
 use crate::state::member_timings::MemberTimings;
 use crate::state::repair_throttle::Throttle;
 use crate::state::session_expiry::ExpiredSessions;
@@ -81,6 +82,8 @@ pub(crate) struct Chunkserver {
     pub(crate) leader: Mutex<Option<RegistryClient<Channel>>>,
     /// Expired sessions. Lock order: first a chunk, then this list.
     pub(crate) expired_sessions: Mutex<ExpiredSessions>,
+    /// Lock order: first the fence, then this list.
+    pub(crate) lock_marks: Mutex<LockMarks>,
     /// Number of failed disks whose chunks the server has forgotten.
     pub(crate) failed_disks: AtomicUsize,
     /// The running calls that may wait for a disk.
@@ -135,6 +138,7 @@ impl Chunkserver {
             channels: Mutex::default(),
             leader: Mutex::default(),
             expired_sessions: Mutex::default(),
+            lock_marks: Mutex::default(),
             failed_disks: AtomicUsize::new(0),
             disk_waits: DiskHangDetector::default(),
             deleted_count: AtomicU64::new(0),

@@ -208,6 +208,7 @@ impl Chunkserver {
             pace_period,
             access: Some(self.gate.report()),
             traffic: Some(self.traffic.totals()),
+            lock_marks_changed: self.lock_marks.lock().changed(),
         })
     }
 

@@ -202,7 +202,7 @@ impl UnsyncedMutations {
             match step {
                 RetryStep::NextChunk => return Err(error),
                 // This error already says that the outcome is unknown.
-                RetryStep::Fail if matches!(error, Error::SessionExpired { .. }) => return Err(error),
+                RetryStep::Fail if matches!(error, Error::SessionExpired { .. } | Error::LockLost { .. }) => return Err(error),
                 // Return a timeout, which means "outcome unknown": an earlier attempt may have succeeded.
                 RetryStep::Fail if outcome_unknown => return Err(backoff.deadline_error(&error)),
                 RetryStep::Fail => return Err(error),
@@ -302,6 +302,7 @@ impl PendingMutation {
             let outcome =
                 links.ask_outcome(&lease.primary, lease.handle, lease.version, request, patience).await?;
             if let Some(offset) = outcome.offset {
+                self.request.set_in_doubt(false);
                 return Ok(pb::WriteReplyMeta { offset, committed_length: 0 });
             }
         }
@@ -321,7 +322,8 @@ impl PendingMutation {
         let Lease { handle, version, .. } = *lease;
         let first_unacked = self.request.first_unacked();
         let durability = self.durability;
-        let mutation = Mutation { handle, version, request, first_unacked, durability };
+        let lock_mark = core.sessions.mark_for_write()?;
+        let mutation = Mutation { handle, version, request, first_unacked, durability, lock_mark };
         let primary = &lease.primary;
         // A request with much data takes longer, even if the server is healthy.
         let is_much = !is_small && matches!(source, Source::Inline(_));
@@ -333,16 +335,19 @@ impl PendingMutation {
             return Err(Error::GrantPending { handle });
         }
         self.sent = true;
+        let was_in_doubt = self.request.set_in_doubt(self.kind != MutationKind::Sync);
         let reply = match self.kind {
-            MutationKind::Write => {
-                links.write(primary, &mutation, self.payload.offset, &source, patience).await?
-            }
-            MutationKind::Append => links.append(primary, &mutation, &source, patience).await?,
+            MutationKind::Write => links.write(primary, &mutation, self.payload.offset, &source, patience).await,
+            MutationKind::Append => links.append(primary, &mutation, &source, patience).await,
             // Clients send no seals, so this is a sync.
             MutationKind::Sync | MutationKind::Seal | MutationKind::Unspecified => {
-                links.sync(primary, &mutation, patience).await?
+                links.sync(primary, &mutation, patience).await
             }
         };
+        if !reply.as_ref().is_err_and(|error| was_in_doubt || may_have_happened(error)) {
+            self.request.set_in_doubt(false);
+        }
+        let reply = reply?;
         fault::try_reach("client::mutation_answered").await?;
         if core.now() >= lease.ends.plus(ANSWER_GRACE) {
             // The answer is late: the file may have been deleted before the mutation. This error makes the caller

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
+use gfs_proto::id::ClusterId;
+use gfs_proto::size::ChunkBytes;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::link::Links;
 use gfs_proto::{Environment, Result};
@@ -29,9 +31,21 @@ pub(crate) async fn connect(
     let (cluster, chunk_bytes) = sessions.discover_cluster().await?;
     let links = Links::new(environment);
     links.set_identity(cluster, None);
-    let notebook = masters.notebook();
-    links.set_notebook(notebook.clone());
+    links.set_notebook(masters.notebook());
+    let (core, stop) = start(sessions, links, options, cluster, chunk_bytes);
+    tokio::spawn(stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), masters.notebook())));
+    Ok(core)
+}
 
+/// A client with the same connections and settings, but with a session and caches of its own.
+pub(crate) fn with_own_session(core: &Core) -> Arc<Core> {
+    let sessions = Arc::new(Sessions::new(&core.environment, &core.masters, core.patience()));
+    start(sessions, core.links.clone(), core.options.clone(), core.cluster, core.chunk_bytes).0
+}
+
+/// The token is cancelled when the client's last clone is dropped.
+fn start(sessions: Arc<Sessions>, links: Links, options: Options, cluster: ClusterId, chunk_bytes: ChunkBytes) -> (Arc<Core>, CancellationToken) {
+    let (environment, masters) = (sessions.environment().clone(), sessions.masters().clone());
     let stop = CancellationToken::new();
     let background = {
         let sessions = sessions.clone();
@@ -45,9 +59,9 @@ pub(crate) async fn connect(
     tokio::spawn(background);
     let core = Core {
         environment: environment.clone(),
+        notebook: masters.notebook(),
         masters,
         links,
-        notebook: notebook.clone(),
         door: Default::default(),
         sessions,
         cache: Cache::new(),
@@ -60,6 +74,7 @@ pub(crate) async fn connect(
         new_files_in_a_row: AtomicU32::new(0),
         holds: HeldFiles::default(),
         claims: Default::default(),
+        lock_watch: Arc::default(),
         files_support: UnsupportedCallMemo::default(),
         claims_support: UnsupportedCallMemo::default(),
         drafts_support: UnsupportedCallMemo::default(),
@@ -72,15 +87,14 @@ pub(crate) async fn connect(
     };
     let core = Arc::new(core);
     tokio::spawn(hold_open::renew_holds(Arc::downgrade(&core), core.sessions.subscribe()));
-    tokio::spawn(stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), notebook)));
-    Ok(core)
+    (core, stop)
 }
 
 impl Core {
-    /// Tells the masters the last notes. Closes the session, unless a file is held or a call is in progress. The next call opens a new one.
+    /// Tells the masters the last notes. Closes the session, unless a file is held or locked, or a call is in progress. The next call opens a new one.
     pub(crate) async fn close(&self) {
         let close_session = async {
-            if self.holds.ids().is_empty() {
+            if self.holds.ids().is_empty() && !self.sessions.has_locks() {
                 self.claims.lock().mark_all_lost();
                 self.sessions.close().await;
             }

@@ -57,6 +57,15 @@ impl Admin {
         Self { core: core.clone() }
     }
 
+    /// Ends the session of a holder of locks, as [`Gfs::locks`](super::Gfs::locks) lists it. The holder loses all its locks and
+    /// its unsaved writes. The locks pass on after some seconds, when none of its writes can land any more.
+    ///
+    /// # Errors
+    /// [`NotFound`](super::ErrorKind::NotFound) if the session has no locks.
+    pub async fn end_lock_holder(&self, session: u64) -> Result<()> {
+        run_admin_change("", self.core.end_lock_holder(session)).await
+    }
+
     /// The chunks of a file and the servers of their replicas.
     ///
     /// # Errors

@@ -26,7 +26,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | `Changed` | look again, and decide anew |
 /// | `Full`, `TooFewServers` | free space or ask for fewer replicas, or tell an operator |
 /// | `PermissionDenied` | log in, or ask the owner or an administrator |
-/// | `Unavailable` | try later |
+/// | `Unavailable`, `Locked` | try later |
+/// | `LockLost` | take the lock again, and look at what others have done meanwhile |
 /// | `Damaged`, `Internal` | tell an operator |
 /// | `Unsupported` | wait until the servers are upgraded |
 /// | `Local` | look at its own files: the cluster is not involved |
@@ -61,6 +62,10 @@ pub enum ErrorKind {
     Internal,
     /// The client has no valid token, or its user may not do this.
     PermissionDenied,
+    /// Another client has the lock, and has kept it for as long as the call waited.
+    Locked,
+    /// The lock that this connection belongs to was lost or released.
+    LockLost,
 }
 
 /// Why a call failed.
@@ -275,6 +280,7 @@ fn leaves_outcome_unknown(error: &Cause) -> bool {
         error,
         Cause::DeadlineExceeded { .. }
             | Cause::SessionExpired { .. }
+            | Cause::LockLost { .. }
             | Cause::Unavailable { .. }
             | Cause::Internal { .. }
             | Cause::Newer { .. }
@@ -304,6 +310,8 @@ fn kind_of(error: &Cause) -> ErrorKind {
         Cause::Denied { .. } | Cause::NotLoggedIn { .. } => ErrorKind::PermissionDenied,
         Cause::NotUpgraded { .. } | Cause::UnsupportedVersion { .. } => ErrorKind::Unsupported,
         Cause::Internal { .. } | Cause::Newer { retry: Retry::Never, .. } => ErrorKind::Internal,
+        Cause::Locked { .. } => ErrorKind::Locked,
+        Cause::LockLost { .. } => ErrorKind::LockLost,
         damage if damage.is_damage() => ErrorKind::Damaged,
         _ => ErrorKind::Unavailable,
     }
@@ -419,7 +427,8 @@ impl From<Error> for io::Error {
                 ErrorSource::Local(own) => own.kind(),
                 ErrorSource::Cluster(_) => io::ErrorKind::Other,
             },
-            ErrorKind::Internal => io::ErrorKind::Other,
+            ErrorKind::Locked => io::ErrorKind::WouldBlock,
+            ErrorKind::Internal | ErrorKind::LockLost => io::ErrorKind::Other,
             ErrorKind::PermissionDenied => io::ErrorKind::PermissionDenied,
         };
         Self::new(kind, error)

@@ -32,6 +32,7 @@ mod content;
 mod door;
 mod error;
 mod file;
+mod lock;
 mod log;
 mod namespace;
 mod transfer;
@@ -59,6 +60,9 @@ pub use error::{Error, ErrorKind, Result};
 pub use file::open_file::File;
 pub use file::reader::{Reader, RecordReader};
 pub use file::writer::Writer;
+#[doc(hidden)]
+pub use lock::{HostGrant, HostLocks, HostRecall, LockAnswer};
+pub use lock::{Lock, TakeLock};
 pub use log::{Bookmark, Log, OpenLog, Records};
 pub use namespace::change_attributes::Change;
 pub use namespace::copy::Copy;
@@ -95,7 +99,7 @@ pub use gfs_proto::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
-pub use gfs_proto::pb::{CheckStatus, StateComparison};
+pub use gfs_proto::pb::{CheckStatus, ListedLock, LockList, StateComparison};
 pub use gfs_proto::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
 

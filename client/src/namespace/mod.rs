@@ -5,6 +5,7 @@
 pub(crate) mod batched_calls;
 pub(crate) mod extended_attributes;
 pub(crate) mod files_service;
+pub(crate) mod locks;
 pub(crate) mod master_service;
 pub(crate) mod old_master_fallbacks;
 pub(crate) mod search;

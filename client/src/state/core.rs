@@ -24,6 +24,7 @@ use crate::state::call_batching::{GroupAnswer, Groups, Turn};
 use crate::state::claims::ClaimedDirectories;
 use crate::state::file_state::KeyedLocks;
 use crate::state::location_cache::Cache;
+use crate::state::lock_watch::LockWatch;
 use crate::state::session::{Answer, Sessions};
 use crate::state::spare_drafts::SpareDrafts;
 use crate::values::client_options::Options;
@@ -49,6 +50,7 @@ pub(crate) struct Core {
     pub(crate) new_files_in_a_row: AtomicU32,
     pub(crate) holds: HeldFiles,
     pub(crate) claims: Mutex<ClaimedDirectories>,
+    pub(crate) lock_watch: Arc<LockWatch>,
     pub(crate) files_support: UnsupportedCallMemo,
     pub(crate) claims_support: UnsupportedCallMemo,
     pub(crate) drafts_support: UnsupportedCallMemo,

@@ -8,5 +8,6 @@ pub(crate) mod core;
 pub(crate) mod file_state;
 pub(crate) mod handle;
 pub(crate) mod location_cache;
+pub(crate) mod lock_watch;
 pub(crate) mod session;
 pub(crate) mod spare_drafts;

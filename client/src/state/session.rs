@@ -1,9 +1,10 @@
 //! The client's session at the masters. Its request ids let the client repeat a change safely (trap T30).
 
+mod lock_holding;
 mod request_ids;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use gfs_proto::id::{ClientId, ClusterId, RequestId};
@@ -12,12 +13,13 @@ use gfs_proto::limits::SESSION_REQUESTS_MAX;
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::retry::Backoff;
 use gfs_proto::size::ChunkBytes;
-use gfs_proto::time::Clock;
+use gfs_proto::time::{Clock, Moment};
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
+use lock_holding::LockHolding;
 use request_ids::RequestIds;
 
 /// How many times a session is renewed during its lifetime.
@@ -26,7 +28,7 @@ const RENEWALS_PER_LIFE: u32 = 4;
 const RENEWAL_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_MAX: Duration = Duration::from_secs(60);
 /// Time limit for closing a session; one that stays open expires by itself.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
 /// Time limit of one renewal.
 const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of changes that one client requests from the masters at the same time. It is far below the
@@ -55,6 +57,8 @@ pub(crate) struct Sessions {
     min_rev: AtomicU64,
     /// Lifetime of the last session; zero before the first.
     life: watch::Sender<Duration>,
+    /// How many sessions have ended with locks.
+    losses: watch::Sender<u64>,
 }
 
 /// A request id in use; released on drop.
@@ -84,9 +88,15 @@ impl Drop for RequestGuard {
 pub(crate) struct DataRequestIdGuard {
     sessions: Arc<Sessions>,
     id: RequestId,
+    /// Whether an attempt got no answer, so that the mutation may still land.
+    in_doubt: AtomicBool,
 }
 
 impl DataRequestIdGuard {
+    /// Returns the value before.
+    pub(crate) fn set_in_doubt(&self, in_doubt: bool) -> bool {
+        self.in_doubt.swap(in_doubt, Ordering::Relaxed)
+    }
     pub(crate) fn id(&self) -> RequestId {
         self.id
     }
@@ -97,7 +107,9 @@ impl DataRequestIdGuard {
 }
 impl Drop for DataRequestIdGuard {
     fn drop(&mut self) {
-        self.sessions.window.lock().end_data_request(self.id);
+        let mut window = self.sessions.window.lock();
+        window.locks.has_doubt |= *self.in_doubt.get_mut() && window.locks.mark != 0;
+        window.end_data_request(self.id);
     }
 }
 
@@ -113,6 +125,7 @@ impl Sessions {
             changes: Semaphore::new(CHANGES_MAX),
             min_rev: AtomicU64::new(0),
             life: watch::Sender::new(Duration::ZERO),
+            losses: watch::Sender::new(0),
         }
     }
 
@@ -140,6 +153,12 @@ impl Sessions {
         Ok((cluster, ChunkBytes::parse(chunk_bytes.into()).map_err(Error::internal)?))
     }
 
+    pub(crate) fn environment(&self) -> &Environment {
+        &self.environment
+    }
+    pub(crate) fn now(&self) -> Moment {
+        self.environment.clock.moment()
+    }
     pub(crate) fn masters(&self) -> &MasterChannel {
         &self.masters
     }
@@ -178,7 +197,7 @@ impl Sessions {
         let mut deadline = Backoff::new(&self.environment, self.patience);
         let begin = || self.window.lock().begin_data_request(self.environment.clock.moment());
         let id = self.begin_or_open_session(&mut deadline, begin).await?;
-        Ok(Arc::new(DataRequestIdGuard { sessions: self.clone(), id }))
+        Ok(Arc::new(DataRequestIdGuard { sessions: self.clone(), id, in_doubt: AtomicBool::new(false) }))
     }
 
     /// Calls `begin`. As long as it returns `None`, opens a new session and repeats the call.
@@ -191,6 +210,12 @@ impl Sessions {
         loop {
             if let Some(begun) = begin() {
                 return Ok(begun);
+            }
+            // Guard new_session: chunkservers and masters could not tell what comes in another session from a lost holder.
+            self.check_not_lost()?;
+            if self.has_locks() {
+                deadline.pause(&Error::unavailable("the session with this client's locks gets no answer")).await?;
+                continue;
             }
             let turn = self.opening.lock();
             let _one_at_a_time = acquire_within(&*self.environment.clock, turn, deadline.remaining()).await?;
@@ -214,6 +239,7 @@ impl Sessions {
     /// Checks that a session is certainly open. Call this before each attempt of a data mutation: chunkservers
     /// forget a session's request ids some time after its end, and would execute a repeat again (decision 0012).
     pub(crate) fn check_open(&self, client: ClientId) -> Result<()> {
+        self.check_not_lost()?;
         let is_open = self.window.lock().is_surely_open(client, self.environment.clock.moment());
         if is_open { Ok(()) } else { Err(Error::SessionExpired { client }) }
     }
@@ -248,7 +274,14 @@ impl Sessions {
             .await?;
         let client = ClientId::from_raw(reply.client);
         let life = Duration::from_millis(reply.expires_in_ms);
-        self.window.lock().open(client, asked_at.plus(life));
+        {
+            let mut window = self.window.lock();
+            // The former session has got a lock meanwhile, so it stays.
+            if window.locks.lost.is_some() || (window.locks.mark != 0 && window.client.is_some()) {
+                return Ok(cluster);
+            }
+            window.open(client, asked_at.plus(life));
+        }
         self.life.send_replace(life);
         tracing::debug!(client = reply.client, "session opened");
         Ok(cluster)
@@ -258,17 +291,23 @@ impl Sessions {
     /// session until it expires. The next request that needs an id opens a new session.
     #[gfs_proto::boxed]
     pub(crate) async fn close(&self) {
-        let Some(client) = self.window.lock().close() else { return };
-        let closed = self
-            .masters
-            .call(CLOSE_PATIENCE, |mut master: Master| async move {
-                Ok(master.close_session(pb::CloseSessionRequest { client: client.raw() }).await?)
-            })
-            .await;
-        match closed {
-            Ok(_) => tracing::debug!(%client, "session closed"),
+        let client = {
+            let mut window = self.window.lock();
+            let Some(client) = window.close() else { return };
+            window.locks = LockHolding::default();
+            client
+        };
+        match self.close_at_masters(client, CLOSE_PATIENCE).await {
+            Ok(()) => tracing::debug!(%client, "session closed"),
             Err(error) => tracing::debug!(%client, %error, "can't close the session: it will expire"),
         }
+    }
+
+    pub(crate) async fn close_at_masters(&self, client: ClientId, patience: Duration) -> Result<()> {
+        let close = |mut master: Master| async move {
+            Ok(master.close_session(pb::CloseSessionRequest { client: client.raw() }).await?)
+        };
+        self.masters.call(patience, close).await.map(drop)
     }
 
     /// Makes one change at the master, exactly once, within `patience`. `call` gets the same request id at
@@ -282,7 +321,7 @@ impl Sessions {
         call: impl Fn(Master, pb::RequestId) -> F + Send + Sync,
     ) -> Result<T> {
         let mut deadline = Backoff::new(&self.environment, patience);
-        let mut reopened = 0;
+        let (mut reopened, losses) = (0, *self.losses.borrow());
         let _place = self.wait_for_change_permit(patience).await?;
         loop {
             let guard = self.begin_request(&mut deadline).await?;
@@ -306,11 +345,17 @@ impl Sessions {
             if outcome.is_err() && unanswered.load(Ordering::Relaxed) > 0 {
                 mark_in_doubt();
             }
+            if let Err(Error::SessionExpired { client }) = outcome {
+                self.expire(client);
+                // Don't repeat a change from before the loss of the locks, even if the client has started over.
+                if *self.losses.borrow() != losses {
+                    return Err(Error::LockLost { client });
+                }
+            }
             match outcome {
-                Err(Error::SessionExpired { client })
+                Err(Error::SessionExpired { .. })
                     if unanswered.load(Ordering::Relaxed) == 0 && reopened < REOPEN_MAX =>
                 {
-                    self.window.lock().expire(client);
                     reopened += 1;
                 }
                 // The outcome is unknown. The master may have made the change before it failed, or before it
@@ -370,7 +415,7 @@ impl Sessions {
             }
             Err(Error::SessionExpired { client }) => {
                 tracing::debug!(%client, "session expired");
-                self.window.lock().expire(client);
+                self.expire(client);
             }
             // The next renewal tries again. The session survives several failed renewals.
             Err(error) => tracing::debug!(%error, "session not renewed"),

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::address_probe::probe_server_addresses;
 use super::garbage::abandoned_files::{ABANDONED_PERIOD, AbandonedFiles};
+use super::garbage::ended_holders::{ENDED_HOLDERS_PERIOD, EndedHolders};
 use super::garbage::sweep::{SWEEP_PERIOD, Sweeper};
 use super::garbage::trash_size::TrashSize;
 use super::grants::driver::LEASE;
@@ -91,6 +92,7 @@ pub(crate) struct Duties {
     pub(super) sweeper: Sweeper,
     pub(crate) repairer: Arc<Repairer>,
     abandoned: AbandonedFiles,
+    ended_holders: EndedHolders,
     inbox: Mutex<HeartbeatRequests>,
     positions: Mutex<SearchPositions>,
     pub(super) compared: Mutex<ChunkHandle>,
@@ -125,6 +127,7 @@ impl Duties {
             repairer: Repairer::new(parts.context.clone(), parts.grants.clone()),
             parts,
             abandoned: AbandonedFiles::default(),
+            ended_holders: EndedHolders::default(),
             inbox: Mutex::default(),
             positions: Mutex::default(),
             compared: Mutex::default(),
@@ -204,6 +207,7 @@ impl Duties {
             ticking!("drafts", EXPIRY_PERIOD, parts.drafts.give_up_expired_drafts(reign).await),
             ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
             ticking!("copies", COPIES_PERIOD, parts.copies.detach_remaining_copies(reign)),
+            ticking!("locks", ENDED_HOLDERS_PERIOD, duties.ended_holders.free_fenced(&parts.context).await),
             ticking!("level", EXPIRY_PERIOD, node.raise_to_common_level().await.map(drop)),
         );
     }

@@ -37,6 +37,7 @@ fn purpose_of(task: &str) -> &'static str {
         "drafts" => "gives up small files that were not finished",
         "abandoned" => "removes abandoned uploads",
         "copies" => "finishes copies of shared chunks",
+        "locks" => "frees the locks of ended sessions",
         "level" => "raises the cluster version",
         _ => "runs in the background",
     }

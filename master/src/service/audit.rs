@@ -36,6 +36,7 @@ fn audited(method: Method) -> Audited {
         | ChecksSetDeletions
         | ChecksSetBackupPeriod
         | ChecksNoteBackup
+        | LocksEndHolder
         | FilesMake
         | FilesLink
         | FilesRemove
@@ -91,6 +92,8 @@ fn audited(method: Method) -> Audited {
         | ServersList
         | ServersCheckStop
         | ServersSurvey
+        | LocksLock
+        | LocksList
         | InsightFullQuotas
         | AccessStatus
         | AccessListUsers
@@ -109,6 +112,9 @@ fn audited(method: Method) -> Audited {
         | ClaimsClaim
         | ClaimsUnclaim
         | ClaimsWatch
+        | LocksUnlock
+        | LocksWatch
+        | LocksKeep
         | AccessIdentify
         | AccessReport
         | AccessFindProof

@@ -9,6 +9,7 @@ mod connections;
 mod front_page;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod locks;
 mod members;
 mod messages;
 mod monitor;
@@ -30,6 +31,7 @@ use gfs_proto::pb::diagnosis_server::DiagnosisServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
 use gfs_proto::pb::files_server::FilesServer;
 use gfs_proto::pb::insight_server::InsightServer;
+use gfs_proto::pb::locks_server::LocksServer;
 use gfs_proto::pb::master_server::MasterServer;
 use gfs_proto::pb::masters_server::MastersServer;
 use gfs_proto::pb::peer_server::PeerServer;
@@ -50,6 +52,7 @@ use tonic::{Request, Response, Status};
 
 use clients::caller::SearchedDirectories;
 use clients::claims::ClaimHolders;
+use locks::queues::LockQueues;
 use messages::refusal::Refusal;
 
 use crate::access::Access;
@@ -100,6 +103,7 @@ pub(crate) struct Service {
     /// The last moment at which this master's state was known to be the newest.
     fresh_at: Arc<Mutex<Option<Moment>>>,
     claim_holders: Arc<ClaimHolders>,
+    lock_queues: Arc<LockQueues>,
     searched: Arc<SearchedDirectories>,
     notebook: Arc<Notebook>,
     told: Arc<Mutex<trails::Told>>,
@@ -128,6 +132,7 @@ impl Service {
             last_issuer: Arc::default(),
             fresh_at: Arc::default(),
             claim_holders: Arc::default(),
+            lock_queues: Arc::default(),
             searched: Arc::default(),
             overview: Arc::default(),
         }
@@ -154,6 +159,7 @@ impl Service {
         let drafts = DraftsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let diagnosis = DiagnosisServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let claims = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let locks = LocksServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -169,6 +175,7 @@ impl Service {
             .add_service(InterceptedService::new(diagnosis, check))
             .add_service(ProcessService::for_server(Arc::new(self.clone())))
             .add_service(InterceptedService::new(claims, check))
+            .add_service(InterceptedService::new(locks, check))
             .add_service(InterceptedService::new(checks, check))
             .add_service(InterceptedService::new(servers, check))
             .add_service(InterceptedService::new(access, check))

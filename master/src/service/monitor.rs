@@ -63,7 +63,7 @@ impl Monitored for Service {
     fn count_call(&self, method: Method, is_fault: bool) {
         // Idle clients make the other calls, too.
         if method.allowed() == Allowed::FileUsers
-            && !matches!(method, Method::MasterRenewSession | Method::ClaimsWatch)
+            && !matches!(method, Method::MasterRenewSession | Method::ClaimsWatch | Method::LocksWatch)
         {
             self.overview.own_traffic.count_call(is_fault);
         }
@@ -102,6 +102,8 @@ fn update_cluster_metrics(Measured { overview, details, checks, .. }: &Measured)
     update_task_metrics(overview);
     update_check_metrics(checks);
     gauge!("gfs_replicas_counted").set(gauge_value(status.counted.into()));
+    gauge!("gfs_lock_holders").set(overview.lock_holders);
+    gauge!("gfs_lock_waits").set(overview.lock_waits);
     gauge!("gfs_files").set(gauge_value(status.files));
     gauge!("gfs_directories").set(gauge_value(status.directories));
     gauge!("gfs_trash_entries").set(gauge_value(details.trash_entries));

@@ -20,7 +20,7 @@ use super::schema::{codec, format};
 use super::session::{self, Admission};
 use super::{
     Address, Applied, Command, Condition, Master, Overlay, Proposal, Rejected, Reply, Settings, Table, View,
-    Writes, id_skip,
+    Writes, id_skip, locks,
 };
 
 /// Result of a command: the changes to the state, and the answer.
@@ -101,8 +101,11 @@ fn try_apply(view: &dyn View, index: LogIndex, proposal: &Proposal) -> Result<Ou
 }
 
 /// The user whose rights apply to a command without a request id. The leader builds large snapshots with such
-/// commands, and uses the rights of the user who asked for the snapshot.
+/// commands, and uses the rights of the user who asked for the snapshot. Locks are taken without an id, too.
 fn actor_of_internal_command(view: &dyn View, command: &Command) -> Result<Option<Actor>, Rejected> {
+    if let Command::Lock { client, .. } = command {
+        return Ok(read::session(view, *client)?.owner.actor);
+    }
     if let Command::BeginSnapshot { request, .. } = command {
         return Ok(read::session(view, request.client)?.owner.actor);
     }
@@ -305,6 +308,11 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             registration::set_server_plans(change, server, drains, maintenance_until)
         }
         Command::ChangeAccess { change: wanted } => access::change_access(change, wanted),
+        &Command::Lock { client, target, range, widens, ref about } => {
+            locks::lock(change, &locks::WantedLock { client, target, range, widens, about })
+        }
+        Command::Unlock { client, kept, changes_mark } => locks::unlock(change, *client, kept, *changes_mark),
+        Command::FreeLocks { client } => locks::free_ended(change, *client),
         Command::Compare { .. } => Ok(Applied::Done {}),
         Command::NoteRound { round, was_flawless } => checks::note_round(change, round, *was_flawless),
         Command::StopDeletions { faults } => checks::stop_deletions(change, faults),

@@ -10,7 +10,7 @@ use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::read;
 use crate::state::schema::actor::Actor;
-use crate::state::schema::codec::encode;
+use crate::state::schema::codec::{Encodable, encode};
 use crate::state::schema::command::{ACCESS_LEVEL, ATTRIBUTES_LEVEL, DATES_LEVEL};
 use crate::state::schema::format::{
     self, AcceptedReplica, Chunk, CopyOrigin, Counters, DraftRange, Entry, EntryKind, Master, Place, Point,
@@ -416,7 +416,7 @@ impl<'a> Change<'a> {
     pub(crate) fn put_cluster_level(&mut self, level: u32) {
         self.overlay.put(Table::System, system::LEVEL.to_vec(), encode(&level));
     }
-    pub(crate) fn put_system_row(&mut self, key: Vec<u8>, value: &impl super::schema::codec::Encodable) {
+    pub(crate) fn put_system_row(&mut self, key: Vec<u8>, value: &impl Encodable) {
         self.overlay.put(Table::System, key, encode(value));
     }
     /// Removes a system row only if it exists: a needless tombstone would slow down scans.
@@ -491,6 +491,13 @@ impl<'a> Change<'a> {
     }
     pub(crate) fn put_session(&mut self, old: &Session, new: &Session) {
         put_session(&mut self.overlay, Some(old), new);
+    }
+    /// Writes a row with a key of `schema/locks.rs`; `None` removes it.
+    pub(crate) fn put_or_remove_lock_row(&mut self, key: Vec<u8>, row: Option<&impl Encodable>) {
+        match row {
+            Some(row) => self.overlay.put(Table::System, key, encode(row)),
+            None => self.overlay.remove(Table::System, key),
+        }
     }
     /// Removes a session; its stored replies stay.
     pub(crate) fn remove_session(&mut self, session: &Session) -> Result<(), Rejected> {

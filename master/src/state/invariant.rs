@@ -1,6 +1,7 @@
 //! Invariants that hold after every command. Running masters check those in `rows`. Only tests and simulations
 //! check the others, because they are about totals, and a check reads the whole state.
 
+mod locks;
 pub(crate) mod rows;
 mod tree;
 
@@ -42,6 +43,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_drafts(view, &counters)?;
     check_operator_decisions(view)?;
     check_sessions(view, &counters)?;
+    locks::check(view)?;
     super::admin::access::check_invariants(view)?;
     check_members(view, &counters)
 }

@@ -2,7 +2,7 @@
 //! clock or randomness.
 //!
 //! `apply` is the only way to change the state. It gives a `Change` to the code of the command, which is in
-//! `namespace`, `chunks`, `admin` or `session`. Lookups are in [`lookup`], keys and values in [`schema`].
+//! `namespace`, `chunks`, `admin`, `locks` or `session`. Lookups are in [`lookup`], keys and values in [`schema`].
 //!
 //! May use: nothing beside it.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -14,6 +14,7 @@ pub(crate) mod chunks;
 pub(crate) mod comparison;
 mod id_skip;
 pub mod invariant;
+pub(crate) mod locks;
 pub mod lookup;
 pub(crate) mod metadata;
 pub(crate) mod namespace;

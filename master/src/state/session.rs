@@ -6,8 +6,8 @@ use gfs_proto::id::{ClientId, RequestId};
 use gfs_proto::time::UnixMs;
 
 use crate::state::change::{self, Change};
-use crate::state::id_skip;
-use crate::state::lookup::read;
+use crate::state::lookup::{self, read};
+use crate::state::{id_skip, locks};
 use crate::state::schema::actor::{Actor, Ownership};
 use crate::state::schema::codec::encode;
 use crate::state::schema::command::Proposal;
@@ -141,7 +141,10 @@ pub(crate) fn renew(
     for key in acknowledged_reply_keys(change.view(), &old, first_unacked) {
         change.remove_reply(key);
     }
-    let expires_at = renewed_expiry(change.view(), &old, change.now())?;
+    let expires_at = match lookup::locks::holder(change.view(), client)? {
+        Some(_) => old.expires_at.max(change.now().plus(locks::HOLDER_LIFE)),
+        None => renewed_expiry(change.view(), &old, change.now())?,
+    };
     let new = Session { expires_at, first_unacked, ..old.clone() };
     if new != old {
         change.put_session(&old, &new);
@@ -165,6 +168,7 @@ fn remove(change: &mut Change<'_>, session: &Session) -> Result<usize, Rejected>
         change.remove_reply(key);
     }
     change.remove_session(session)?;
+    locks::note_end_of_session(change, session.client)?;
     Ok(count)
 }
 

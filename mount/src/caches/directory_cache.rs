@@ -49,6 +49,8 @@ struct CachedDirectories {
     renamed: BTreeMap<(EntryId, String), (Instant, Option<EntryId>)>,
     /// When `changed` and `renamed` have more entries than this, the old ones are removed.
     enough: usize,
+    /// Answers to questions from before this time are not cached.
+    distrusted: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -87,8 +89,18 @@ impl DirectoryCache {
     pub(crate) fn cache_attributes(&self, attributes: &Attributes, asked: Instant) {
         if attributes.is_directory() {
             let seen = CachedAttributes { attributes: attributes.clone(), asked, covers: asked };
-            self.0.lock().directory_mut(attributes.id, asked).attributes = Some(seen);
+            let mut state = self.0.lock();
+            if state.distrusted < Some(asked) {
+                state.directory_mut(attributes.id, asked).attributes = Some(seen);
+            }
         }
+    }
+    /// Forgets all answers of the masters, also those that are under way.
+    pub(crate) fn distrust_answers_before(&self, now: Instant) {
+        let mut state = self.0.lock();
+        state.directories.clear();
+        state.renamed.values_mut().for_each(|(_, entry)| *entry = None);
+        state.distrusted = Some(now);
     }
     /// The attributes of a directory, and how long they can still be used.
     pub(crate) fn attributes(&self, id: EntryId, now: Instant) -> Option<(Attributes, Duration)> {
@@ -175,7 +187,7 @@ impl DirectoryCache {
         state.record_name_change((directory, name), Some(entry.id), now);
         if !entry.is_directory() {
             state.update_times_for_new_file(directory, before, now, Some(entry.created));
-        } else {
+        } else if state.distrusted < Some(asked) {
             let seen = CachedAttributes { attributes: entry.clone(), asked, covers: now };
             let names = CachedNames { asked, current: asked, entries: Some(BTreeMap::new()), end: None };
             let made = state.directory_mut(entry.id, now);

@@ -22,7 +22,7 @@ use crate::caches::recent_map::RecentMap;
 /// Number of inodes whose last reported attributes are remembered: more than can be reported within their TTL.
 const ANSWERS_MAX: usize = 100_000;
 /// The kernel applies an answer only when the calling program runs again. On a busy machine that can take this long.
-const DELAY_MAX: Duration = Duration::from_millis(250);
+pub(super) const DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Tracks the attributes that the kernel has cached, and invalidates them.
 #[derive(Debug)]
@@ -103,6 +103,15 @@ impl KernelCacheInvalidator {
     /// so a reply to the kernel that waits for this call could deadlock.
     pub(crate) fn drop_pages(&self, inode: INodeNo) {
         self.send(inode, 0);
+    }
+    pub(crate) fn drop_attributes(&self, inode: INodeNo) {
+        self.send(inode, -1);
+    }
+    /// Makes the kernel ask before it uses a name again. False if it can't, as before Linux 6.2. This blocks until the calls that
+    /// change the directory are answered.
+    pub(crate) fn try_expire_name(&self, directory: INodeNo, name: &str) -> bool {
+        let expired = self.notifier.get().map(|notifier| notifier.expire_entry(directory, name.as_ref()));
+        expired.is_some_and(|expired| expired.err().is_none_or(|error| error.kind() == std::io::ErrorKind::NotFound))
     }
     fn send(&self, inode: INodeNo, offset: i64) {
         let Some(notifier) = self.notifier.get() else { return };

@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::caches::recent_map::RecentMap;
-use crate::caches::timeouts::FRESH;
+use crate::caches::sent_names::{NamesInUse, SentNames};
+use crate::caches::timeouts::{FRESH, MISSING};
 
 /// Number of names to remember: about as many as can be listed while the kernel may use the first one.
 const NAMES_MAX: usize = 50_000;
@@ -141,6 +142,9 @@ struct Names {
     /// When a program here has last renamed an entry to a name.
     renamed_to: RecentMap<NameHash, Instant>,
     refusals: RecentMap<Caller, Refusal>,
+    sent: SentNames,
+    /// When `sent` was last emptied.
+    sent_taken: Option<Instant>,
 }
 
 impl Default for KernelNames {
@@ -151,6 +155,8 @@ impl Default for KernelNames {
             contended: RecentMap::new(REFUSALS_MAX),
             renamed_to: RecentMap::new(REFUSALS_MAX),
             refusals: RecentMap::new(REFUSALS_MAX),
+            sent: SentNames::default(),
+            sent_taken: None,
         }))
     }
 }
@@ -171,7 +177,7 @@ impl KernelNames {
         // Threads that can't be told apart are refused only once, or they would take each other's second attempts.
         let former =
             names.former_name(hash, entry, Instant::now()).filter(|_| lookup.caller != Caller::UNKNOWN);
-        let valid = if lookup.is_contended || former.is_some() { Duration::ZERO } else { valid };
+        let valid = if lookup.is_contended || former.is_some() { Duration::ZERO } else { names.limit(valid, lookup.began) };
         names.insert(lookup.at, entry, valid, former, 1);
         names.record_answer(hash, entry.id, lookup.began);
         if lookup.revalidated.is_some_and(|known| known != entry.id) {
@@ -184,6 +190,22 @@ impl KernelNames {
             }
         }
         valid
+    }
+    /// Notes that a lookup has found nothing. Returns how long the kernel may rely on that.
+    pub(crate) fn record_missing(&self, at: (EntryId, &str), began: Instant) -> Duration {
+        let mut names = self.0.lock();
+        let valid = names.limit(MISSING, began);
+        names.sent.record(at, valid);
+        valid
+    }
+    /// The names that the kernel may use without asking. It gets no time for the answers to lookups that are under way.
+    pub(crate) fn take_sent(&self) -> NamesInUse {
+        let mut names = self.0.lock();
+        names.sent_taken = Some(Instant::now());
+        names.sent.take()
+    }
+    pub(crate) fn send_uncached_for(&self, time: Duration) {
+        self.0.lock().sent.send_uncached_for(time);
     }
     /// Notes that a thread's call has ended, because a name is missing.
     pub(crate) fn end_call(&self, caller: Caller) {
@@ -199,7 +221,7 @@ impl KernelNames {
         let names = self.0.lock();
         let (hash, now) = (NameHash::of((directory, &entry.name)), Instant::now());
         let is_doubtful = names.is_contended(hash) || names.former_name(hash, entry, now).is_some();
-        if is_doubtful { Duration::ZERO } else { valid }
+        if is_doubtful { Duration::ZERO } else { names.sent.limit(valid) }
     }
     pub(crate) fn record_listed(&self, directory: EntryId, entry: &Attributes, valid: Duration) {
         let mut names = self.0.lock();
@@ -313,6 +335,10 @@ impl KernelNames {
 }
 
 impl Names {
+    /// How long the kernel may use the answer to a lookup that began at this time: at most `valid`.
+    fn limit(&self, valid: Duration, began: Instant) -> Duration {
+        if self.sent_taken.is_some_and(|taken| began <= taken) { Duration::ZERO } else { self.sent.limit(valid) }
+    }
     /// The names of an entry and of the directories above it.
     fn upwards(&self, id: EntryId) -> impl Iterator<Item = &GivenName> {
         std::iter::successors(self.by_id.find(&id), |given| self.by_id.find(&given.directory)).take(DEPTH_MAX)
@@ -374,6 +400,7 @@ impl Names {
             former,
             references,
         };
+        self.sent.record(at, valid);
         self.by_name.insert(given.hash(), entry.id);
         self.by_id.insert(entry.id, given);
     }

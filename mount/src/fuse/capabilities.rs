@@ -9,7 +9,7 @@ pub(crate) const REQUEST_BYTES_MAX: u32 = 1 << 20;
 /// Maximum number of background requests that the kernel may send at a time, for example to read ahead.
 const BACKGROUND_MAX: u16 = 128;
 
-pub(super) fn negotiate(config: &mut KernelConfig) -> io::Result<()> {
+pub(super) fn negotiate(config: &mut KernelConfig, has_local_locks: bool) -> io::Result<()> {
     // Without AUTO_INVAL_DATA, a program could read old pages after another host has written. Without
     // HANDLE_KILLPRIV_V2, each write would first ask for an extended attribute. With ASYNC_DIO, the parts of a large
     // append could arrive in any order.
@@ -21,6 +21,8 @@ pub(super) fn negotiate(config: &mut KernelConfig) -> io::Result<()> {
         | InitFlags::FUSE_EXPORT_SUPPORT
         | InitFlags::FUSE_HANDLE_KILLPRIV_V2
         | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+    let locks = InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS;
+    let wanted = if has_local_locks { wanted } else { wanted | locks };
     if let Err(lacking) = config.add_capabilities(wanted & config.capabilities()) {
         tracing::warn!(?lacking, "the kernel refuses FUSE capabilities");
     }

@@ -15,6 +15,7 @@ use tokio::sync::SetOnce;
 use crate::caches::kernel_names::Caller;
 use crate::fuse::reply::{forget_unsent, reply_entry};
 use crate::killed::{Order, wait_until_killed};
+use crate::locks::LockTable;
 use crate::open_files::handles::Access;
 use crate::operations::create::NewEntry;
 use crate::operations::readdir::OpenDirectory;
@@ -27,6 +28,9 @@ pub(crate) struct FuseHandler {
     /// How long a call waits for the first connection to the cluster.
     patience: Duration,
     pub(super) runtime: Handle,
+    pub(super) locks: Arc<LockTable>,
+    /// Whether the kernel keeps the locks to itself.
+    pub(super) has_local_locks: bool,
     /// Open directories. Locked briefly, never across `.await`.
     pub(super) listings: Arc<Mutex<BTreeMap<u64, Arc<OpenDirectory>>>>,
     pub(super) next_listing: AtomicU64,
@@ -35,11 +39,13 @@ pub(crate) struct FuseHandler {
 }
 
 impl FuseHandler {
-    pub(crate) fn new(tree: Arc<SetOnce<Arc<Tree>>>, patience: Duration, runtime: Handle) -> Self {
+    pub(crate) fn new(tree: Arc<SetOnce<Arc<Tree>>>, locks: Arc<LockTable>, has_local_locks: bool, patience: Duration, runtime: Handle) -> Self {
         Self {
             tree,
             patience,
             runtime,
+            locks,
+            has_local_locks,
             listings: Arc::default(),
             next_listing: AtomicU64::new(1),
             read_access: Access::CachedRead,
@@ -57,7 +63,11 @@ impl FuseHandler {
     {
         let _runtime = self.runtime.enter();
         let Some(tree) = self.tree.get() else { return self.answer_when_connected(request, caller, answer) };
-        let mut answer = Box::pin(tree.door().begin_request(request).scope(answer(tree.clone())));
+        self.finish_or_spawn(tree.door().begin_request(request).scope(answer(tree.clone())));
+    }
+    pub(super) fn finish_or_spawn(&self, answer: impl Future<Output = ()> + Send + 'static) {
+        let _runtime = self.runtime.enter();
+        let mut answer = Box::pin(answer);
         // Passing a call to another thread takes longer than most answers from memory.
         if answer.as_mut().now_or_never().is_none() {
             self.runtime.spawn(answer);

@@ -12,17 +12,19 @@ use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags,
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents,
     PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
-    ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
+    ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
 };
 use gfs_client::fs::Remove;
+use gfs_proto::lock_ranges::Span;
+use gfs_proto::locks::LockKind;
 use gfs_proto::trail;
+use tokio::time::Instant;
 use rustix::fs::{FallocateFlags, OFlags};
 
 use crate::attributes::conversion::{self, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
 use crate::caches::kernel_names::Caller;
-use crate::caches::timeouts::MISSING;
 use crate::errno::{KernelResult, into_errno};
 use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
@@ -31,7 +33,10 @@ use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
 use crate::fuse::reply::{
     GENERATION, forget_unsent, reply_attributes, reply_empty, reply_entry, reply_xattr,
 };
+use crate::fuse::lock_calls::KernelLock;
 use crate::killed::Order;
+use crate::locks::Locks;
+use crate::locks::calls::{self, Locker};
 use crate::open_files::handles::{Access, Caching, ReportingCall};
 use crate::open_files::inode::SaveScope;
 use crate::operations::create::NewEntry;
@@ -48,7 +53,7 @@ const FILES_MAX: u64 = 1 << 32;
 
 impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        negotiate(config)?;
+        negotiate(config, self.has_local_locks)?;
         if config.capabilities().contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) {
             self.read_access = Access::Read;
         }
@@ -64,7 +69,7 @@ impl Filesystem for FuseHandler {
             if name.len() > NAME_BYTES_MAX as usize {
                 return reply.error(Errno::ENAMETOOLONG);
             }
-            let id = tree.view.entry_id(parent);
+            let (id, began) = (tree.view.entry_id(parent), Instant::now());
             let find = async {
                 match name {
                     // An NFS server looks up `.` and `..` to resolve the inode numbers in its file handles.
@@ -77,8 +82,8 @@ impl Filesystem for FuseHandler {
                 // A reply with inode number 0 makes the kernel cache briefly that the name is missing. That saves
                 // calls, because programs look up a name several times before they create the file.
                 Err(Errno::ENOENT) => {
-                    let missing = placeholder_attributes(INodeNo(0));
-                    reply.entry_with_ttls(&MISSING, &MISSING, &missing, GENERATION);
+                    let (missing, valid) = (placeholder_attributes(INodeNo(0)), tree.record_missing((id, name), began));
+                    reply.entry_with_ttls(&valid, &valid, &missing, GENERATION);
                 }
                 shown => reply_entry(&tree, reply, shown),
             };
@@ -426,8 +431,8 @@ impl Filesystem for FuseHandler {
             tree.calls.run(caller, order, reply, write, send).await;
         });
     }
-    fn flush(&self, request: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        let caller = Caller(request.pid());
+    fn flush(&self, request: &Request, ino: INodeNo, handle: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
+        let (caller, locks) = (Caller(request.pid()), self.locks.clone());
         self.answer("flush", caller, move |tree| async move {
             let save = async {
                 let handle = tree.files.handle(handle.0)?;
@@ -435,6 +440,11 @@ impl Filesystem for FuseHandler {
                     true => handle.close_fast(&tree.files).await,
                     false => handle.save(ReportingCall::Close, SaveScope::All).await,
                 }
+            };
+            let save = async {
+                let saved = save.await;
+                Locks::new(&tree, &locks).close_descriptor(tree.view.entry_id(ino), handle.0, calls::LockOwner(owner.0));
+                saved
             };
             tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
         });
@@ -450,19 +460,41 @@ impl Filesystem for FuseHandler {
     fn release(
         &self,
         request: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         handle: FileHandle,
         _: OpenFlags,
         _: Option<LockOwner>,
         _: bool,
         reply: ReplyEmpty,
     ) {
-        let caller = Caller(request.pid());
+        let (caller, locks) = (Caller(request.pid()), self.locks.clone());
         self.answer("release", caller, move |tree| async move {
             tree.files.release_handle(handle.0);
+            Locks::new(&tree, &locks).release_handle(tree.view.entry_id(ino), handle.0);
             reply.ok();
         });
     }
+
+    fn getlk(&self, request: &Request, inode: INodeNo, handle: FileHandle, owner: LockOwner, first: u64, last: u64, how: i32, pid: u32, reply: ReplyLock) {
+        let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
+        let span = Span::inclusive(first, last);
+        self.test_lock(request, KernelLock { inode, kind: LockKind::Fcntl, locker, span, how }, reply);
+    }
+    fn setlk(&self, request: &Request, inode: INodeNo, handle: FileHandle, owner: LockOwner, first: u64, last: u64, how: i32, pid: u32, waits: bool, reply: ReplyEmpty) {
+        let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
+        let span = Span::inclusive(first, last);
+        self.set_lock(request, KernelLock { inode, kind: LockKind::Fcntl, locker, span, how }, waits, reply);
+    }
+    fn flock(&self, request: &Request, inode: INodeNo, handle: FileHandle, owner: LockOwner, how: i32, pid: u32, waits: bool, reply: ReplyEmpty) {
+        let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
+        let span = Some(Span::WHOLE);
+        self.set_lock(request, KernelLock { inode, kind: LockKind::Flock, locker, span, how }, waits, reply);
+    }
+    fn interrupt(&self, _: &Request, request: RequestId) -> Result<(), Errno> {
+        self.locks.interrupt(request.0);
+        Ok(())
+    }
+
     fn fallocate(
         &self,
         request: &Request,

@@ -23,6 +23,7 @@ use crate::errno::KernelResult;
 use crate::fuse::dispatch::FuseHandler;
 use crate::lifecycle::attach;
 use crate::lifecycle::mount_point::{self, MountPoint};
+use crate::locks::{LockTable, Locks};
 use crate::mount_table::MountTableEntry;
 use crate::open_files::handles::UnstoredChanges;
 use crate::operations::tree::Tree;
@@ -123,6 +124,7 @@ fn advice_for(error: &io::Error) -> &'static str {
 pub struct Mount {
     /// Set when the cluster was reached.
     tree: Arc<SetOnce<Arc<Tree>>>,
+    locks: Arc<LockTable>,
     place: MountPoint,
     notifier: Notifier,
     served: JoinHandle<io::Result<()>>,
@@ -181,7 +183,8 @@ impl Mount {
         patience: Duration,
     ) -> Result<Self, MountError> {
         let found = Arc::new(SetOnce::new());
-        let kernel = FuseHandler::new(found.clone(), patience, Handle::current());
+        let locks = Arc::new(LockTable::default());
+        let kernel = FuseHandler::new(found.clone(), locks.clone(), options.has_local_locks, patience, Handle::current());
         let closes_fast = options.closes_fast;
         let source = options.source.clone();
         let is_read_only = options.flags.contains(MountFlags::RDONLY);
@@ -224,9 +227,9 @@ impl Mount {
             Ok(place)
         });
         let place = place.await.map_err(refused)?;
-        let ticks = AbortOnDropHandle::new(tokio::spawn(run_ticks(found.clone(), notifier.clone())));
+        let ticks = AbortOnDropHandle::new(tokio::spawn(run_ticks(found.clone(), locks.clone(), notifier.clone())));
         let tasks = Some([ticks, finding]);
-        Ok(Self { tree: found, place, notifier, served, over: None, tasks })
+        Ok(Self { tree: found, locks, place, notifier, served, over: None, tasks })
     }
 
     /// The connection to the cluster, if it was reached.
@@ -261,7 +264,9 @@ impl Mount {
     pub async fn ended(&mut self) -> Result<(), MountError> {
         self.wait_until_unmounted().await;
         if let Some(tree) = self.tree.get() {
-            tree.files.save_all().await.map_err(|_| MountError::Lost)?;
+            let saved = tree.files.save_all().await;
+            Locks::new(tree, &self.locks).end(saved.is_ok()).await;
+            saved.map_err(|_| MountError::Lost)?;
         }
         let served = self.over.replace(Ok(())).unwrap_or(Ok(()));
         served.map_err(|error| MountError::Ended { point: self.place.point.clone(), error })
@@ -310,6 +315,7 @@ impl Mount {
                 saved = retry_saving_until_deadline(tree, late).await;
             }
             let kept = keep_on_local_disk(tree, saved).await;
+            Locks::new(tree, &self.locks).end(saved.is_ok()).await;
             if matches!(kept, Err(MountError::Lost)) {
                 tree.door().count_lost_file();
             }
@@ -458,9 +464,10 @@ fn flatten_join<T>(joined: Result<io::Result<T>, JoinError>) -> io::Result<T> {
     joined.map_err(io::Error::other)?
 }
 
-async fn run_ticks(tree: Arc<SetOnce<Arc<Tree>>>, notifier: Notifier) {
+async fn run_ticks(tree: Arc<SetOnce<Arc<Tree>>>, locks: Arc<LockTable>, notifier: Notifier) {
     let tree = tree.wait().await;
     tree.files.shared.notices.set_notifier(notifier);
+    let _locks = AbortOnDropHandle::new(tokio::spawn(Locks::new(tree, &locks).run()));
     loop {
         tokio::time::sleep(TICK).await;
         tree.files.save_due_and_evict_idle();

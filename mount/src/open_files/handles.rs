@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::Errno;
-use gfs_client::fs::{Door, DoorKind, EntryId, File, Gfs};
+use gfs_client::fs::{Door, DoorKind, EntryId, File, Gfs, HostLocks};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -51,6 +51,8 @@ pub(crate) enum ReportingCall {
     Sync,
     /// `close`
     Close,
+    /// `flock` or `fcntl`, to unlock
+    Unlock,
 }
 
 /// Changes of one file that the cluster does not have.
@@ -98,14 +100,25 @@ pub(crate) struct Handle {
     caching: Caching,
     /// The file's change counter at `open`, until the first read or the release passes it to `file`; then 0.
     opened_at_change: AtomicU64,
-    /// For `write`, `fsync` and `close`: how many of the file's losses of unsaved data need no further report.
-    reported: Mutex<[u64; 3]>,
+    /// Whether a program had a lock through this handle when the mount lost its locks.
+    has_lost_lock: AtomicBool,
+    /// For each [`ReportingCall`]: how many of the file's losses of unsaved data need no further report.
+    reported: Mutex<[u64; 4]>,
     pace: Mutex<ReadPattern>,
 }
 
 impl Handle {
+    /// Makes all later calls on this handle fail.
+    pub(crate) fn mark_lock_lost(&self) {
+        self.has_lost_lock.store(true, Ordering::Relaxed);
+    }
+    pub(crate) fn check_lock_not_lost(&self) -> KernelResult<()> {
+        if self.has_lost_lock.load(Ordering::Relaxed) { Err(Errno::EIO) } else { Ok(()) }
+    }
+
     /// Fails if earlier writes were lost and this kind of call has not reported that yet.
     pub(crate) fn report_lost_writes(&self, call: ReportingCall) -> KernelResult<()> {
+        self.check_lock_not_lost()?;
         let Some((number, error)) = self.file.last_failure() else { return Ok(()) };
         let mut reported = self.reported.lock();
         let reported = &mut reported[call as usize];
@@ -125,7 +138,7 @@ impl Handle {
     pub(crate) async fn save(&self, call: ReportingCall, what: SaveScope) -> KernelResult<()> {
         // Closing a read-only handle saves nothing. But `fsync` on one does save the writes of other handles.
         if self.access != Access::Write && matches!(call, ReportingCall::Close) {
-            return Ok(());
+            return self.check_lock_not_lost();
         }
         let saved = self.file.save(what).await;
         // `report_lost_writes` also reports writes that were lost before this call.
@@ -147,9 +160,10 @@ impl Handle {
     pub(crate) async fn read(&self, offset: u64, size: u32) -> KernelResult<Bytes> {
         let file = &self.file;
         let end = offset.saturating_add(size.into());
+        self.check_lock_not_lost()?;
         self.mark_cached_pages_current();
-        // The kernel refreshes the length only before cached reads, so do it here for uncached ones.
-        if self.caching == Caching::Bypass && !file.is_current() {
+        // The kernel refreshes the length only before cached reads, so do it here for uncached ones, and after a lock.
+        if (self.caching == Caching::Bypass && !file.is_current()) || file.is_distrusted() {
             file.refresh_attributes().await.map_err(into_errno)?;
         }
         if let Some(data) = file.read_buffered_or_save(offset..end).await? {
@@ -196,6 +210,7 @@ impl OpenFiles {
     pub(crate) fn new(fs: Gfs, view: KernelView, options: &MountOptions) -> Self {
         let shares = MemoryShares::split_limit(options.memory_bytes);
         let shared = MountContext {
+            locks: HostLocks::of(&fs),
             door: Door::open(&fs, DoorKind::Mount),
             fs,
             view,
@@ -206,6 +221,7 @@ impl OpenFiles {
             copies: Arc::new(Semaphore::new(COPIES_BYTES_MAX)),
             closes_fast: options.closes_fast,
             removed: Mutex::default(),
+            distrusted: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -223,6 +239,9 @@ impl OpenFiles {
     /// A file that is open, has unsaved changes, or was changed by this mount a moment ago.
     pub(crate) fn find(&self, id: EntryId) -> Option<Arc<Inode>> {
         self.inodes.lock().get(&id).cloned()
+    }
+    pub(crate) fn all(&self) -> Vec<Arc<Inode>> {
+        self.inodes.lock().values().cloned().collect()
     }
     pub(crate) fn is_any_open(&self) -> bool {
         !self.handles.lock().is_empty()
@@ -271,7 +290,11 @@ impl OpenFiles {
         let mut inodes = self.inodes.lock();
         let inode = inodes.entry(id).or_insert_with(new).clone();
         inode.apply_report(report);
-        let cached = self.pages.lock().remove(&id).unwrap_or(0);
+        let mut cached = self.pages.lock().remove(&id).unwrap_or(0);
+        if let Some(distrusted) = self.shared.distrusted.lock().filter(|distrusted| report.asked <= *distrusted) {
+            inode.distrust_answers_before(distrusted);
+            cached = 0;
+        }
         let (is_same, failure) = inode.add_handle(change, cached, access);
         drop(inodes);
         let caching = match (access == Access::Read && inode.is_changing(), is_same) {
@@ -285,7 +308,8 @@ impl OpenFiles {
             access,
             caching,
             opened_at_change: AtomicU64::new(change),
-            reported: Mutex::new([failure; 3]),
+            reported: Mutex::new([failure; 4]),
+            has_lost_lock: AtomicBool::new(false),
             pace: Mutex::default(),
         };
         self.handles.lock().insert(number, Arc::new(handle));
@@ -344,18 +368,28 @@ impl OpenFiles {
     fn unsaved_files(&self) -> Vec<Arc<Inode>> {
         self.inodes.lock().values().filter(|file| file.is_unsaved()).cloned().collect()
     }
-    /// Tries once to save every file, and returns the first error. [`OpenFiles::copy_unstored`] lists the unsaved
-    /// changes.
+    /// Tries once to save every file, and returns the first error.
     ///
     /// # Cancel safety
     /// Cancel safe: the saves go on.
-    pub(crate) async fn save_all(&self) -> KernelResult<()> {
+    pub(crate) async fn try_save_all(&self) -> KernelResult<()> {
         let save = |file: Arc<Inode>| tokio::spawn(async move { file.save_now().await });
-        let saves: Vec<_> = self.unsaved_files().into_iter().map(save).collect();
+        let saves: Vec<_> = self.all().into_iter().filter(|file| file.has_or_gets_changes()).map(save).collect();
         let mut all = Ok(());
         for saved in saves {
             all = all.and(saved.await.unwrap_or(Err(Errno::EIO)));
         }
+        all
+    }
+    /// After the loss of the mount's locks: keeps all unsaved changes out of their files. Returns the files whose changes go beside
+    /// them with their next save.
+    pub(crate) async fn fence_unsaved(&self) -> Vec<Arc<Inode>> {
+        let fence = |file: Arc<Inode>| async move { file.fence_unsaved().await.then_some(file) };
+        futures::future::join_all(self.all().into_iter().map(fence)).await.into_iter().flatten().collect()
+    }
+    /// Like [`OpenFiles::try_save_all`], and logs what is left. [`OpenFiles::copy_unstored`] lists the unsaved changes.
+    pub(crate) async fn save_all(&self) -> KernelResult<()> {
+        let all = self.try_save_all().await;
         for file in self.copy_unstored().await {
             tracing::warn!(id = %file.id, bytes = file.bytes(), "changes of a file are not stored");
         }

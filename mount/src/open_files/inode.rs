@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::Errno;
-use gfs_client::fs::{Attributes, Door, EntryId, Error, File, Gfs, Result};
+use gfs_client::fs::{Attributes, Door, EntryId, Error, File, Gfs, HostLocks, Result};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -63,6 +63,7 @@ pub(crate) enum SaveScope {
 pub(crate) struct MountContext {
     pub(crate) fs: Gfs,
     pub(crate) door: Door,
+    pub(crate) locks: HostLocks,
     pub(crate) view: KernelView,
     pub(crate) directories: DirectoryCache,
     pub(crate) unannounced: UnannouncedFiles,
@@ -74,6 +75,8 @@ pub(crate) struct MountContext {
     pub(crate) closes_fast: bool,
     /// When this mount last removed or replaced a name. Link counts fetched before that may be too high.
     pub(crate) removed: Mutex<Option<Instant>>,
+    /// When the mount last emptied its caches for a lock.
+    pub(crate) distrusted: Mutex<Option<Instant>>,
 }
 
 /// A file that is open, has unsaved changes, or was changed by this mount a moment ago.
@@ -117,6 +120,8 @@ struct FileUsage {
     is_unlinked_here: bool,
     /// The number of times that changes of this file were lost, and the last error.
     failure: Option<(u64, Errno)>,
+    /// Set if the unsaved changes are from before the loss of the mount's locks. They must never be stored in the file.
+    fenced: Option<Error>,
     /// The next attempt, after a save has failed.
     retry: Option<SaveRetry>,
     /// The slot of a closed file in the queue of background saves.
@@ -160,6 +165,14 @@ impl Inode {
             let inode = self.shared.view.inode(self.id);
             drop(tokio::task::spawn_blocking(move || shared.notices.drop_pages(inode)));
         }
+    }
+    /// Makes the next read or `stat` ask the masters. The caller makes the kernel drop its pages.
+    pub(crate) fn distrust_answers_before(&self, time: Instant) {
+        self.usage.lock().pages = 0;
+        self.state.lock().distrust_answers_before(time);
+    }
+    pub(crate) fn is_distrusted(&self) -> bool {
+        !self.is_unannounced() && self.state.lock().is_distrusted()
     }
     /// Remembers that the kernel's length or pages of the file may be outdated.
     pub(crate) fn mark_changing(&self) {
@@ -229,6 +242,10 @@ impl Inode {
     pub(crate) fn is_unsaved(&self) -> bool {
         self.is_unannounced() || self.state.lock().unsaved().has_changes()
     }
+    /// Also counts writes that are under way. That of a killed program can outlive its handle and its locks.
+    pub(crate) fn has_or_gets_changes(&self) -> bool {
+        self.writes_waiting.load(Ordering::SeqCst) > 0 || self.is_unsaved()
+    }
     pub(crate) fn has_set_id_bits(&self) -> bool {
         self.state.lock().has_set_id_bits()
     }
@@ -290,8 +307,7 @@ impl Inode {
     }
     /// Whether the file is closed and saved, and was not changed by this mount within `period`.
     pub(crate) fn is_idle(&self, period: Duration) -> bool {
-        // The write of a killed program can outlive its handle.
-        let is_unsaved = self.writes_waiting.load(Ordering::SeqCst) > 0 || self.is_unsaved();
+        let is_unsaved = self.has_or_gets_changes();
         let usage = self.usage.lock();
         let is_recent =
             usage.is_written && usage.held.is_none() && usage.closed.is_some_and(|at| at.elapsed() < period);
@@ -315,6 +331,10 @@ impl Inode {
         let length = data.len() as u64;
         self.writes_waiting.fetch_add(1, Ordering::SeqCst);
         let mut content = self.content.lock().await;
+        if let Err(error) = self.check_not_fenced() {
+            self.writes_waiting.fetch_sub(1, Ordering::SeqCst);
+            return Err(into_errno(error));
+        }
         let written = match offset {
             Some(offset) => content.write(offset, data).await,
             None => content.append(&data).await,
@@ -374,6 +394,9 @@ impl Inode {
     pub(crate) async fn try_defer_update(self: &Arc<Self>, update: &AttributeUpdate) -> bool {
         // Wait for a running save: at its end it would clear these attributes without having saved them.
         let _content = self.content.lock().await;
+        if self.check_not_fenced().is_err() {
+            return false;
+        }
         let is_new = self.is_unannounced();
         let is_written = self.usage.lock().is_written;
         let mut state = self.state.lock();

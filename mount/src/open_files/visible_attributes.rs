@@ -59,6 +59,8 @@ pub(crate) struct FileState {
     stored: Attributes,
     /// When the masters were asked for it; `None` if it is known to be outdated.
     asked: Option<Instant>,
+    /// Answers to questions up to this time may lack what the last holder of a lock wrote.
+    distrusted: Option<Instant>,
     unsaved: UnsavedChanges,
     /// Rises whenever the content changes, here or on another host.
     epoch: u64,
@@ -88,7 +90,7 @@ impl UnsavedChanges {
 impl FileState {
     pub(crate) fn new(report: AttributeReport) -> Self {
         let AttributeReport { entry, asked } = report;
-        Self { stored: entry, asked: Some(asked), unsaved: UnsavedChanges::default(), epoch: 0 }
+        Self { stored: entry, asked: Some(asked), distrusted: None, unsaved: UnsavedChanges::default(), epoch: 0 }
     }
 
     /// Takes an answer of the masters, unless a newer one is known.
@@ -124,6 +126,14 @@ impl FileState {
     }
     pub(crate) fn mark_outdated(&mut self) {
         self.asked = None;
+    }
+
+    pub(crate) fn distrust_answers_before(&mut self, time: Instant) {
+        self.distrusted = self.distrusted.max(Some(time));
+        self.epoch += 1;
+    }
+    pub(crate) fn is_distrusted(&self) -> bool {
+        self.distrusted.is_some() && self.asked <= self.distrusted
     }
 
     /// Notes a write. `end` is the file position after it, or 0 if the data was appended. `appended` is the number of
@@ -171,7 +181,7 @@ impl FileState {
     }
     /// How much longer the cached attributes are valid: zero if fetched over [`FRESH`] ago, or before `since`.
     pub(crate) fn time_left_valid(&self, since: Option<Instant>) -> Duration {
-        let asked = self.asked.filter(|asked| since.is_none_or(|since| *asked >= since));
+        let asked = self.asked.filter(|asked| !self.is_distrusted() && since.is_none_or(|since| *asked >= since));
         asked.map_or(Duration::ZERO, |asked| FRESH.saturating_sub(asked.elapsed()))
     }
     pub(crate) fn report_age(&self) -> Duration {

@@ -203,8 +203,8 @@ impl WriteBuffer {
         self.update_buffered_total();
         sent
     }
-    /// Ends a stream that has failed, and keeps the data that may not be stored.
-    fn end_stream_keeping_unstored(&mut self) {
+    /// Ends the stream, and keeps the data that may not be stored.
+    pub(crate) fn end_stream_keeping_unstored(&mut self) {
         let Some(stream) = self.stream.take() else { return };
         for (offset, data) in stream.writer.into_unstored() {
             self.collected.write(offset, &data);

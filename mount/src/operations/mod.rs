@@ -4,6 +4,7 @@
 
 pub(crate) mod create;
 mod directory_claims;
+mod distrust;
 pub(crate) mod free_space;
 mod lookup;
 mod open;

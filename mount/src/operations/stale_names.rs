@@ -26,6 +26,10 @@ impl Tree {
         self.files.shared.names.insert(found.entry.id, at);
         Ok(found)
     }
+    /// Notes that the kernel learns that a name is missing. Returns how long it may rely on that.
+    pub(crate) fn record_missing(&self, at: (EntryId, &str), began: Instant) -> Duration {
+        self.kernel_names.record_missing(at, began)
+    }
     async fn look_up_or_refuse(&self, lookup: &Lookup<'_>) -> KernelResult<KernelEntry> {
         let Lookup { caller, at, revalidated, began, .. } = *lookup;
         let is_revalidation = revalidated.is_some();

@@ -22,6 +22,7 @@ use crate::operations::directory_claims::Claims;
 use crate::operations::free_space::SpaceCache;
 use crate::options::MountOptions;
 use crate::unsaved_on_disk::format::KeptFileInfo;
+use crate::unsaved_on_disk::restore::name_for_unsaved_copy;
 
 /// Maximum number of directories whose settings are remembered. The masters are asked about others.
 const DIRECTORIES_MAX: usize = 50_000;
@@ -47,6 +48,8 @@ pub(crate) struct Tree {
     /// The targets of symbolic links, which never change. A link can be replaced between its lookup and `readlink`.
     /// Locked briefly, never across `.await`.
     pub(super) targets: Mutex<RecentMap<EntryId, String>>,
+    /// Held while the caches are emptied.
+    pub(super) distrusting: tokio::sync::Mutex<()>,
     /// Whether `close` returns before the data is saved.
     pub(crate) closes_fast: bool,
 }
@@ -97,6 +100,7 @@ impl Tree {
             pins: Pins::default(),
             directories: Mutex::new(RecentMap::new(DIRECTORIES_MAX)),
             targets: Mutex::new(RecentMap::new(TARGETS_MAX)),
+            distrusting: tokio::sync::Mutex::default(),
             closes_fast: options.closes_fast,
         }
     }
@@ -120,18 +124,26 @@ impl Tree {
         }
     }
 
+    /// The directory and the name under which programs last found or made an entry.
+    pub(crate) fn name_of(&self, id: EntryId) -> Option<(EntryId, String)> {
+        self.files.shared.names.find(id).or_else(|| self.kernel_names.name_of(id))
+    }
+
     /// The metadata to keep on the local disk with a file's unsaved changes, so that a later mount can store them.
     pub(crate) fn kept_file_info(&self, id: EntryId) -> KeptFileInfo {
         let places = &self.files.shared.names;
         let path = places.path(id, self.view.root);
         // The later mount may show another directory.
         let path = if path.starts_with('/') { format!("{}{path}", self.path) } else { path };
-        let place = places.find(id).or_else(|| self.kernel_names.name_of(id));
-        let place = place.map(|(directory, name)| (directory.raw(), name));
+        // The locks pass on before the next mount starts, so that one must store the changes beside the file.
+        let had_locks = self.files.shared.locks.has_or_had_locks();
+        let is_new = self.files.find(id).is_some_and(|file| file.is_unannounced());
+        let kept_name = |name: String| if had_locks && is_new { name_for_unsaved_copy(&name) } else { name };
+        let place = self.name_of(id).map(|(directory, name)| (directory.raw(), kept_name(name)));
         let about = KeptFileInfo { file: id.raw(), path, place, ..KeptFileInfo::default() };
         let Some(file) = self.files.find(id) else { return about };
-        let ((seen, _), is_new) = (file.visible_attributes(), file.is_unannounced());
-        let change = seen.change;
+        let (seen, _) = file.visible_attributes();
+        let change = if had_locks { 0 } else { seen.change };
         let mode = seen.mode;
         let owner = seen.owner;
         let group = seen.group;
@@ -140,7 +152,8 @@ impl Tree {
 
     /// Converts an answer of the masters to the form that the kernel gets.
     pub(super) fn report_to_kernel_entry(&self, report: AttributeReport) -> KernelEntry {
-        let left = report.valid_for();
+        let is_distrusted = Some(report.asked) <= *self.files.shared.distrusted.lock();
+        let left = if is_distrusted { Duration::ZERO } else { report.valid_for() };
         let Some(file) = self.files.find(report.entry.id) else {
             // If the length is not known, the kernel has to ask for it.
             let is_known = report.entry.length.is_some() || !report.entry.is_file();

@@ -83,6 +83,11 @@ impl Method {
             | Self::DraftsPublishAll
             | Self::ClaimsClaim
             | Self::ClaimsUnclaim
+            | Self::LocksLock
+            | Self::LocksUnlock
+            | Self::LocksWatch
+            | Self::LocksKeep
+            | Self::LocksList
             | Self::ClaimsWatch => Allowed::FileUsers,
             Self::MasterCheckChunks
             | Self::MasterInspectChunk
@@ -108,6 +113,7 @@ impl Method {
             | Self::ServersSetRepairRate
             | Self::ServersCheckStop
             | Self::ServersSurvey
+            | Self::LocksEndHolder
             | Self::InsightFullQuotas
             | Self::PeerStateHash
             | Self::AccessPrepare => Allowed::Admins,

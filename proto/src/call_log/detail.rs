@@ -49,6 +49,12 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | FilesHold
         | FilesRelease
         | FilesUsage
+        | LocksLock
+        | LocksUnlock
+        | LocksWatch
+        | LocksKeep
+        | LocksList
+        | LocksEndHolder
         | MasterLeader
         | MasterOpenSession
         | MasterRenewSession

@@ -89,6 +89,8 @@ impl Error {
             | Self::Changed { .. }
             | Self::OverQuota { .. }
             | Self::DeletionsStopped {}
+            | Self::Locked { .. }
+            | Self::LockLost { .. }
             | Self::SnapshotRuns { .. } => false,
             Self::BadPath { .. }
             | Self::BadArgument { .. }

@@ -17,6 +17,7 @@ use crate::pb::diagnosis_client::DiagnosisClient;
 use crate::pb::drafts_client::DraftsClient;
 use crate::pb::files_client::FilesClient;
 use crate::pb::insight_client::InsightClient;
+use crate::pb::locks_client::LocksClient;
 use crate::pb::master_client::MasterClient;
 use crate::pb::masters_client::MastersClient;
 use crate::pb::servers_client::ServersClient;
@@ -99,6 +100,9 @@ impl Master {
     }
     pub fn claims(self) -> Claims {
         ClaimsClient::with_interceptor(self.channel, self.expected_cluster)
+    }
+    pub fn locks(self) -> LocksClient<InterceptedService<Channel, ExpectedCluster>> {
+        LocksClient::with_interceptor(self.channel, self.expected_cluster)
     }
     pub fn servers(self) -> Servers {
         ServersClient::with_interceptor(self.channel, self.expected_cluster)

@@ -53,6 +53,8 @@ pub struct Mutation {
     pub first_unacked: u64,
     /// How durable the mutation is when it is acknowledged.
     pub durability: pb::Durability,
+    /// The mark of the session while it has locks, or 0.
+    pub lock_mark: u64,
 }
 
 /// How the bytes of a mutation are sent.
@@ -163,6 +165,7 @@ impl Links {
         let mut meta = pb::WriteMeta {
             request: Some(pb::RequestId { first_unacked: mutation.first_unacked, ..mutation.request.into() }),
             durability: mutation.durability.into(),
+            lock_mark: mutation.lock_mark,
             ..Default::default()
         };
         let (frame, _) = match source {

@@ -52,6 +52,7 @@ impl FakeMasterConnection {
     }
     /// Applies the answer to a heartbeat, as if the heartbeat had just been sent.
     pub(crate) fn handle_heartbeat_reply(&self, reply: pb::HeartbeatReply) {
-        self.master.handle_heartbeat_reply(self.master.server.now(), reply);
+        let sent = super::SentHeartbeat { at: self.master.server.now(), lock_marks_changed: 0 };
+        self.master.handle_heartbeat_reply(sent, reply);
     }
 }

@@ -37,6 +37,9 @@ pub(crate) struct Mount {
     /// waits. If this machine fails, files that were closed in the last seconds may be empty
     #[arg(long)]
     pub(crate) fast_close: bool,
+    /// Leave flock and fcntl locks to the kernel: they are faster and never lost, but exclude only programs on this mount
+    #[arg(long)]
+    pub(crate) local_locks: bool,
     /// Take the place of the mount at DIR, for example to upgrade: programs go on with the files that they have open.
     /// Without REMOTE the new mount shows the same directory, with the same options of `mount`
     #[arg(long)]
@@ -48,7 +51,7 @@ pub(crate) struct Mount {
     /// Serve /metrics and /healthz on this address, as in 127.0.0.1:9101
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) metrics: Option<String>,
-    /// Options of mount: ro, allow_other, fast_close, replace, memory=SIZE, timeout=TIME, token_file=FILE,
+    /// Options of mount: ro, allow_other, fast_close, local_locks, replace, memory=SIZE, timeout=TIME, token_file=FILE,
     /// metrics=HOST:PORT, noexec, suid, dev, noatime, ..
     #[arg(short, value_name = "OPTION,..", value_delimiter = ',')]
     pub(crate) options: Vec<String>,

@@ -6,6 +6,8 @@ use gfs_proto::id::{ClientId, RequestId};
 use gfs_proto::limits::SESSION_REQUESTS_MAX;
 use gfs_proto::time::Moment;
 
+use super::lock_holding::LockHolding;
+
 /// This bit marks the request ids of data mutations. Only chunkservers store them, not the masters.
 const DATA: u64 = 1 << 63;
 /// How many later changes a session may send while an earlier one is unanswered. It leaves a margin to the
@@ -29,6 +31,7 @@ pub(super) struct RequestIds {
     data_last: u64,
     /// Ids of this session's data mutations that the client may still repeat or ask about.
     data_outstanding: BTreeSet<u64>,
+    pub(super) locks: LockHolding,
 }
 
 impl RequestIds {
@@ -86,8 +89,13 @@ impl RequestIds {
     }
     /// Ends the session if none of its requests is in use.
     pub(super) fn close(&mut self) -> Option<ClientId> {
-        let is_idle = self.outstanding.is_empty() && self.data_outstanding.is_empty();
-        if is_idle { self.client.take() } else { None }
+        if self.is_idle() { self.client.take() } else { None }
+    }
+    pub(super) fn is_idle(&self) -> bool {
+        self.outstanding.is_empty() && self.data_outstanding.is_empty()
+    }
+    pub(super) fn next_change(&self) -> u64 {
+        self.next
     }
     pub(super) fn expire(&mut self, client: ClientId) {
         if self.client == Some(client) {

@@ -1,7 +1,8 @@
-//! Finds and removes what nobody needs: stale and deleted replicas, and the files of killed writers.
+//! Finds and removes what nobody needs: stale and deleted replicas, the files of killed writers, and the locks of ended sessions.
 //!
 //! May use: `parts`, `self_check`, `shared`.
 
 pub(crate) mod abandoned_files;
+pub(crate) mod ended_holders;
 pub(crate) mod sweep;
 pub(crate) mod trash_size;

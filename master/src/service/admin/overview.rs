@@ -20,7 +20,7 @@ use crate::overview::traffic_meter::Source;
 use crate::plan::findings::{self, Facts, MasterFaults};
 use crate::service::{Answer, Service, to_millis};
 use crate::state::Rejected;
-use crate::state::lookup::read;
+use crate::state::lookup::{locks, read};
 
 /// All who ask within this time get the same overview.
 const SHARED_FOR: Duration = Duration::from_secs(1);
@@ -138,6 +138,8 @@ impl Service {
         let mut overview = ClusterOverview::from_details(&details, date);
         overview.closed = self.access.gate.mode() == Mode::Closed;
         overview.replication = read::settings(&self.node.view())?.replication;
+        overview.lock_holders = locks::summary(&self.node.view())?.holders;
+        overview.lock_waits = u32::try_from(self.lock_queues.wait_count()).unwrap_or(u32::MAX);
         overview.tasks = self.leader.duties().health.list();
         {
             let traffic = self.overview.traffic.lock();

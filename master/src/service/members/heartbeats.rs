@@ -354,6 +354,7 @@ impl Service {
         };
         self.take_lease_and_failure_reports(server, request, reply);
         reply.denied = denied;
+        reply.lock_marks = self.lock_marks(request.lock_marks_changed)?;
         reply.allows_packs = read::cluster_level(&self.node.view())? >= GROUPS_LEVEL;
         reply.term = reign.term.raw();
         reply.leader = true;

@@ -6,6 +6,7 @@ pub(crate) mod checksum;
 pub(crate) mod find;
 pub(crate) mod frozen;
 pub(crate) mod holders;
+pub(crate) mod locks;
 pub(crate) mod path_permissions;
 pub(crate) mod path_walk;
 pub(crate) mod permissions;

@@ -67,6 +67,8 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Add { .. }
                 | Command::Claim { .. }
                 | Command::Unclaim { .. }
+                | Command::Lock { .. }
+                | Command::Unlock { .. }
                 // Clients can't send this command: the leader builds it after checking their right to write.
                 | Command::NoteWrites { .. }
         )

@@ -6,6 +6,7 @@ mod text;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, MasterId, RequestId, ServerId, Uuid,
 };
+use gfs_proto::locks::{LockRange, LockTarget};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
@@ -17,6 +18,7 @@ use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
+use crate::state::schema::locks::HolderInfo;
 
 /// The newest level (cluster version) that this release knows. A master that finds an unknown command in the log
 /// has to stop, so commands of a level above 0 are proposed only after [`Command::RaiseLevel`].
@@ -33,7 +35,10 @@ use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 /// - 8: tag 86
 /// - 9: the changes of access from tag 12 on, and new results of older commands (see the constants below)
 /// - 10: tags 87 to 92. While deletions are stopped, the commands that delete for good are refused
-pub const LEVEL: u32 = 10;
+/// - 11: tags 93 to 95. The end of a session that has locks changes their rows
+pub const LEVEL: u32 = 11;
+/// From this level on, sessions can lock files.
+pub const LOCKS_LEVEL: u32 = 11;
 /// From this level on, the masters compare their states, and know the date of the last backup.
 pub const CHECKS_LEVEL: u32 = 10;
 /// From this level on, deleted entries remember the directories that were above them, whose modes and quotas then
@@ -596,6 +601,25 @@ tagged! {
             /// 0 if no backup is expected.
             period_ms: u64,
         }
+        /// Adds a lock to those of a session, with its user's rights. This and the next two commands need level 11.
+        93 Lock {
+            client: ClientId,
+            target: LockTarget,
+            range: LockRange,
+            /// Whether the session gets the whole file if no other one has locks there.
+            widens: bool,
+            about: HolderInfo,
+        }
+        /// Gives back a session's locks on these targets, except for the listed ranges.
+        94 Unlock {
+            client: ClientId,
+            kept: Vec<(LockTarget, Vec<LockRange>)>,
+            changes_mark: bool,
+        }
+        /// Removes locks of a session that has ended. No chunkserver may take its writes any more.
+        95 FreeLocks {
+            client: ClientId,
+        }
     }
 }
 
@@ -722,6 +746,10 @@ impl Command {
             | Self::NoteBackup { .. }
             | Self::SetBackupPeriod { .. }
             | Self::Unclaim { .. }
+            // Locks are few, and programs need them to free room.
+            | Self::Lock { .. }
+            | Self::Unlock { .. }
+            | Self::FreeLocks { .. }
             | Self::ReplaceLost { .. } => false,
         }
     }
@@ -774,6 +802,7 @@ impl Command {
             82..=85 => ACCESS_LEVEL,
             86 => GROUPS_LEVEL,
             87..=92 => CHECKS_LEVEL,
+            93..=95 => LOCKS_LEVEL,
             _ => LEVEL,
         }
     }

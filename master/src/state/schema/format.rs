@@ -43,6 +43,10 @@
 //!             33 uuid(16)                           list of SHA-256: the keys of a chunkserver
 //!             34 sha256(32)                         InvitationRow
 //!             35                                    change counter of the last directory whose mode, owner or place changed
+//!             36                                    LockSummary (`locks.rs` has this and the next three)
+//!             37 client(8)                          LockHolder
+//!             38 file(8) kind(1)                    list of session and range: the locks of `flock` or `fcntl`
+//!             39 client(8) file(8) kind(1)          LastGrant
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute

@@ -11,5 +11,6 @@ pub mod checks;
 pub(crate) mod codec;
 pub mod command;
 pub mod format;
+pub mod locks;
 pub mod reply;
 pub mod table;

@@ -8,6 +8,7 @@ use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, ClusterId, EntryId, LogIndex, MasterId, RequestId,
     ServerId,
 };
+use gfs_proto::locks::LockRange;
 use gfs_proto::path::{FilePath, PathError};
 use gfs_proto::time::UnixMs;
 
@@ -159,6 +160,20 @@ tagged! {
         21 Published {
             /// Each file as it was right after the command; `None` if it was left out.
             files: Vec<Option<Framed<Entry>>>,
+        }
+        22 Locked {
+            /// All locks of the session on the target.
+            ranges: Vec<LockRange>,
+            token: u64,
+            mark: u64,
+            /// When another session last gave up a lock.
+            others_released: u64,
+        }
+        /// Another session has a lock that is in the way.
+        23 LockInUse {}
+        24 Unlocked {
+            /// 0 if the session has no locks left.
+            mark: u64,
         }
     }
 }
@@ -365,6 +380,9 @@ tagged! {
         16 Holders {}
         17 Drafts {}
         18 Ids {}
+        19 LockRanges {}
+        20 SessionLocks {}
+        21 LockHolders {}
     }
 }
 
@@ -506,6 +524,9 @@ impl fmt::Display for Applied {
             Self::Published { files } => {
                 write!(f, "made {} of {} files", files.iter().flatten().count(), files.len())
             }
+            Self::Locked { token, .. } => write!(f, "locked with token {token}"),
+            Self::LockInUse {} => f.write_str("the lock is in use"),
+            Self::Unlocked { mark } => write!(f, "unlocked, mark {mark}"),
             Self::Claimed { first, is_empty } => {
                 write!(f, "claimed{}, ids from {first}", if *is_empty { " while empty" } else { "" })
             }
@@ -600,6 +621,9 @@ impl fmt::Display for Limit {
             Self::Holders {} => "the number of sessions that hold the file",
             Self::Drafts {} => "the number of drafts",
             Self::Ids {} => "the number of reserved ids",
+            Self::LockRanges {} => "the number of locked ranges in the file",
+            Self::SessionLocks {} => "the number of locked ranges of the client",
+            Self::LockHolders {} => "the number of clients that have locks",
         })
     }
 }

@@ -49,7 +49,7 @@ impl Inode {
         tracing::error!(
             file = path,
             changes = beside,
-            "another host has changed a file before the last changes of this host were stored: they are beside it"
+            "another host has changed or locked a file before the last changes of this host were stored: they are beside it"
         );
         Ok(())
     }
@@ -58,6 +58,7 @@ impl Inode {
     pub(super) fn is_permanent_failure(error: &Error, content: &WriteBuffer) -> bool {
         // Once the session has expired, there is no way to tell whether an earlier attempt appended the data.
         is_conflict(error)
+            || matches!(error.cause(), Some(Cause::LockLost { .. }))
             || (matches!(cause_of_refusal(error), Some(Cause::SessionExpired { .. }))
                 && content.appended_bytes() > 0)
     }

@@ -53,6 +53,7 @@ impl Inode {
         content: &mut WriteBuffer,
         with_content: bool,
     ) -> Result<Option<AttributeReport>> {
+        self.check_not_fenced()?;
         let update = self.state.lock().unsaved().update;
         let announced = content.announce(&update, with_content).await;
         let report = self.finish_announcement(content);
@@ -144,6 +145,9 @@ impl Inode {
         stored
     }
     async fn try_store(&self, content: &mut WriteBuffer, what: SaveScope) -> Result<()> {
+        if self.is_unsaved() {
+            self.check_not_fenced()?;
+        }
         self.ensure_safe_to_repeat(content).await?;
         if content.is_unannounced() {
             self.create_at_masters(content, true).await?;
@@ -245,12 +249,34 @@ impl Inode {
         let error = to_errno(error);
         let mut usage = self.usage.lock();
         let number = usage.failure.map_or(0, |(number, _)| number) + 1;
-        (usage.failure, usage.queued) = (Some((number, error)), None);
+        (usage.failure, usage.queued, usage.fenced) = (Some((number, error)), None, None);
         // If the masters don't know the file yet, keep trying to create it there: a program may go on writing it.
         let mut state = self.state.lock();
         usage.retry = content.is_unannounced().then(|| SaveRetry::first(state.content_version()));
         state.discard_unsaved();
         error
+    }
+    /// Fails while the mount has lost its locks, and as long as the file has changes from that time. The caller holds `content`.
+    pub(super) fn check_not_fenced(&self) -> Result<()> {
+        self.shared.locks.check_not_lost()?;
+        self.usage.lock().fenced.clone().map_or(Ok(()), Err)
+    }
+    /// After the loss of the mount's locks: drops the unsaved changes, or marks them to be stored beside the file. Returns whether
+    /// they are marked.
+    pub(crate) async fn fence_unsaved(&self) -> bool {
+        let mut content = self.content.lock().await;
+        let Some(error) = self.shared.locks.check_not_lost().err().filter(|_| self.is_unsaved()) else { return false };
+        content.end_stream_keeping_unstored();
+        let has_data = content.has_positioned_writes() || content.appended_bytes() > 0;
+        if has_data && (self.shared.closes_fast || !self.is_open()) {
+            self.usage.lock().fenced = Some(error);
+            return true;
+        }
+        if has_data {
+            self.count_loss(&error);
+        }
+        self.discard_unsaved(&mut content, &error);
+        false
     }
     pub(crate) async fn copy_unstored(&self) -> (Vec<(u64, Bytes)>, Bytes) {
         self.content.lock().await.copy_unstored()

@@ -100,6 +100,7 @@ impl MountRequest {
         let flags = [
             (args.allow_other, "allow_other"),
             (args.fast_close, "fast_close"),
+            (args.local_locks, "local_locks"),
             (args.read_only, "ro"),
             (args.replace, "replace"),
         ];
@@ -115,10 +116,11 @@ impl MountRequest {
         self.options = match option {
             "allow_other" => options.allow_other(),
             "fast_close" => options.close_fast(),
+            "local_locks" => options.local_locks(),
             "replace" => options.replace(),
             _ => options,
         };
-        if ["allow_other", "fast_close", "replace"].contains(&option) || self.options.flag(option) {
+        if ["allow_other", "fast_close", "local_locks", "replace"].contains(&option) || self.options.flag(option) {
             return Ok(());
         }
         match option.split_once('=') {
@@ -131,8 +133,8 @@ impl MountRequest {
                 || IGNORED_BEGINNINGS.iter().any(|beginning| option.starts_with(beginning)) => {}
             _ => {
                 return Err(usage_error(format!(
-                    "-o {option}: there is no such option; known are allow_other, fast_close, memory=SIZE, timeout=TIME, \
-                     token_file=FILE, metrics=HOST:PORT and those that `man mount` lists for all file systems"
+                    "-o {option}: there is no such option; known are allow_other, fast_close, local_locks, memory=SIZE, \
+                     timeout=TIME, token_file=FILE, metrics=HOST:PORT and those that `man mount` lists for all file systems"
                 )));
             }
         }

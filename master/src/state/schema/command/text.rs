@@ -168,6 +168,9 @@ impl fmt::Display for Command {
             Self::StopDeletions { faults } => write!(f, "stop deletions because of {} faults", faults.len()),
             Self::ResumeDeletions {} => f.write_str("let deletions go on"),
             Self::NoteBackup {} => f.write_str("note a backup"),
+            Self::Lock { client, target, range, .. } => write!(f, "lock {target} for {client}, {range}"),
+            Self::Unlock { client, kept, .. } => write!(f, "unlock {} files for {client}", kept.len()),
+            Self::FreeLocks { client } => write!(f, "free the locks of {client}"),
             Self::SetBackupPeriod { period_ms } => write!(f, "expect a backup every {period_ms} ms"),
             Self::CopyChunk { file, index, old, version, copy, members } => {
                 write!(

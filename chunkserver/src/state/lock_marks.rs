@@ -1,0 +1,69 @@
+//! Which holders of locks may still write. Their writes carry a mark, and the leader's heartbeat answers list the marks in use
+//! (docs/develop/protocol.md, Locks). A list of the ended ones would not do: it could not be kept for as long as a host can freeze.
+
+use gfs_proto::{Error, Result, pb};
+
+use crate::state::server::Chunkserver;
+
+/// From the last heartbeat answer that the fence has accepted.
+#[derive(Debug, Default)]
+pub(crate) struct LockMarks {
+    /// When the list last changed. Marks are such times, so a higher mark was given out after the answer.
+    changed: u64,
+    /// Sorted.
+    marks: Vec<u64>,
+}
+
+impl LockMarks {
+    pub(crate) fn changed(&self) -> u64 {
+        self.changed
+    }
+
+    /// Whether an answer can be used. It lacks the list if that had not changed since `sent`, the time in the heartbeat.
+    pub(crate) fn fits(&self, answer: &pb::LockMarks, sent: u64) -> bool {
+        answer.changed != sent || self.changed == sent
+    }
+
+    pub(crate) fn update(&mut self, answer: pb::LockMarks) {
+        if answer.changed != self.changed {
+            *self = Self { changed: answer.changed, marks: answer.marks };
+            self.marks.sort_unstable();
+        }
+    }
+
+    fn allows(&self, mark: u64) -> bool {
+        mark > self.changed || self.marks.binary_search(&mark).is_ok()
+    }
+}
+
+impl Chunkserver {
+    /// Refuses a write whose sender may have lost its locks. The client tries again until the masters tell it of the loss.
+    pub(crate) fn check_lock_mark(&self, mark: u64) -> Result<()> {
+        if mark == 0 {
+            return Ok(());
+        }
+        let fence = self.fence.lock();
+        // Guard primary_cut_off: without a valid answer, the list may be of any age.
+        if fence.is_valid(self.now()) && self.lock_marks.lock().allows(mark) {
+            return Ok(());
+        }
+        Err(Error::Busy { what: "the chunkserver, which can't confirm the locks of this client,".to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_and_newer_marks_are_allowed() {
+        let mut marks = LockMarks::default();
+        assert!(marks.allows(3));
+        marks.update(pb::LockMarks { changed: 9, marks: vec![9, 3] });
+        marks.update(pb::LockMarks { changed: 9, marks: Vec::new() });
+        assert_eq!([3, 4, 9, 10].map(|mark| marks.allows(mark)), [true, false, true, true]);
+        marks.update(pb::LockMarks { changed: 12, marks: vec![9] });
+        assert_eq!([3, 9, 10, 13].map(|mark| marks.allows(mark)), [false, true, false, true]);
+        assert!(!marks.fits(&pb::LockMarks { changed: 9, marks: Vec::new() }, 9), "the list of that time is gone");
+    }
+}

@@ -1,0 +1,137 @@
+//! The service `Locks` (docs/develop/protocol.md, Locks). The log says who has which lock. Who waits, and when a holder was last
+//! heard, is only in the leader's memory (`queues`): after an election the clients ask again.
+//!
+//! May use: `audit`, `messages`.
+
+mod list;
+pub(super) mod queues;
+mod take;
+
+use gfs_proto::id::ClientId;
+use gfs_proto::locks::{Coverage, LOCK_POLL, LockRange, LockTarget};
+use gfs_proto::{Error, Result, pb};
+use tonic::{Request, Response};
+
+use crate::cluster::Reign;
+use crate::service::messages::convert::unexpected_answer_error;
+use crate::service::{Answer, Service, parse_request_id};
+use crate::state::lookup::{locks, read};
+use crate::state::schema::command::LOCKS_LEVEL;
+use crate::state::{Applied, Command};
+
+#[tonic::async_trait]
+impl pb::locks_server::Locks for Service {
+    async fn lock(&self, request: Request<pb::LockRequest>) -> Answer<pb::LockReply> {
+        Ok(Response::new(self.take_lock(request.into_inner()).await?))
+    }
+
+    async fn unlock(&self, request: Request<pb::UnlockRequest>) -> Answer<pb::UnlockReply> {
+        let request = request.into_inner();
+        let client = parse_request_id(request.request)?.client;
+        let parse = |kept: &pb::KeptLocks| {
+            Ok((kept.target.unwrap_or_default().into(), Coverage::parse(&kept.ranges)?.iter().collect()))
+        };
+        let kept: Vec<(LockTarget, Vec<LockRange>)> = request.kept.iter().map(parse).collect::<Result<_>>()?;
+        let targets: Vec<LockTarget> = kept.iter().map(|(target, _)| *target).collect();
+        let command = Command::Unlock { client, kept, changes_mark: request.changes_mark };
+        let done = self.propose_mutation(request.request, command).await?;
+        targets.into_iter().for_each(|target| self.lock_queues.wake_waits(target));
+        let Applied::Unlocked { mark } = done.applied else {
+            return Err(unexpected_answer_error(&done.applied).into());
+        };
+        Ok(Response::new(pb::UnlockReply { mark, rev: done.rev }))
+    }
+
+    async fn watch(&self, request: Request<pb::WatchLocksRequest>) -> Answer<pb::WatchLocksReply> {
+        let request = request.into_inner();
+        let reign = self.leader.require_leadership()?;
+        let client = ClientId::from_raw(request.client);
+        self.check_session_is_callers(client).await?;
+        let waiting = self.lock_queues.wait_for_recall(client, request.newest_recall);
+        let has_news = tokio::time::timeout(LOCK_POLL, waiting).await.is_ok();
+        let mut reply = pb::WatchLocksReply::default();
+        // A recall must not wait for the other masters, unless the holder needs their word too.
+        if !has_news || self.lock_queues.silence(client, &reign, self.environment.clock.moment()) >= LOCK_POLL {
+            // Guard deposed_answers: the next leader may have ended the session.
+            let confirmed = self.node.leader_read_index().await?;
+            self.node.until_applied(confirmed.index).await?;
+            self.promise_validity(client, &reign).await?;
+            let view = self.node.view();
+            read::session(&view, client).map_err(Error::from)?;
+            reply.mark = locks::holder(&view, client).map_err(Error::from)?.map_or(0, |holder| holder.mark);
+            (reply.is_confirmed, reply.rev) = (true, view.applied().raw());
+        }
+        reply.recalls = self.lock_queues.recalls_of(client);
+        Ok(Response::new(reply))
+    }
+
+    async fn keep(&self, request: Request<pb::KeepLockRequest>) -> Answer<pb::KeepLockReply> {
+        let request = request.into_inner();
+        self.leader.require_leadership()?;
+        let client = ClientId::from_raw(request.client);
+        self.check_session_is_callers(client).await?;
+        self.lock_queues.note_in_use(client, request.recall, LockRange::parse(request.range)?);
+        Ok(Response::new(pb::KeepLockReply {}))
+    }
+
+    async fn list(&self, request: Request<pb::ListLocksRequest>) -> Answer<pb::LockList> {
+        Ok(Response::new(self.list_locks(request.into_inner().file).await?))
+    }
+
+    async fn end_holder(&self, request: Request<pb::EndHolderRequest>) -> Answer<pb::RevReply> {
+        let client = ClientId::from_raw(request.into_inner().client);
+        self.require_leader_at_level(LOCKS_LEVEL).await?;
+        self.catch_up_with_leader().await?;
+        let Some(holder) = locks::holder(&self.node.view(), client).map_err(Error::from)? else {
+            return Err(Error::NotFound { what: format!("a lock of session {client}") }.into());
+        };
+        crate::service::audit::note_change(format_args!("end the locks of {client}, {}", holder.about.name));
+        Ok(Response::new(pb::RevReply { rev: self.end_holder_session(client, "an administrator").await? }))
+    }
+}
+
+impl Service {
+    /// Call this before an answer that lets a client rely on its locks. The leader then doesn't take it for lost too early.
+    async fn promise_validity(&self, client: ClientId, reign: &Reign) -> Result<()> {
+        if self.lock_queues.try_renew(client, reign, self.environment.clock.moment()) {
+            return Ok(());
+        }
+        // The call that decided to end the session may have been cancelled.
+        self.end_holder_session(client, "silence").await?;
+        Err(Error::SessionExpired { client })
+    }
+
+    /// Returns the index of a log entry at which the session is over.
+    async fn end_holder_session(&self, client: ClientId, cause: &'static str) -> Result<u64> {
+        let now = self.node.date().await;
+        let command = Command::CloseSession { client };
+        let proposal = crate::state::Proposal { request: None, first_unacked: 0, now, command };
+        let (rev, closed) = self.node.propose(proposal).await?;
+        if closed.is_ok() {
+            tracing::warn!(%client, cause, "ended a session that holds locks");
+            metrics::counter!("gfs_lock_holders_ended_total").increment(1);
+        }
+        Ok(rev.raw())
+    }
+
+    /// The marks whose writes chunkservers may take. The list is left out for a server that has it.
+    pub(super) fn lock_marks(&self, known: u64) -> Result<Option<pb::LockMarks>> {
+        let view = self.node.view();
+        let all = locks::summary(&view)?;
+        let mut marks = pb::LockMarks { changed: all.marks_changed, marks: Vec::new() };
+        if known != marks.changed {
+            let mut latest = self.lock_queues.latest_marks.lock();
+            if latest.changed != marks.changed {
+                let mut ended = all.ended;
+                ended.sort_unstable();
+                let open = locks::holders(&view)?.into_iter().filter(|(client, _)| ended.binary_search(client).is_err());
+                let found = open.map(|(_, holder)| holder.mark).collect();
+                view.check()?;
+                *latest = pb::LockMarks { changed: marks.changed, marks: found };
+            }
+            marks = latest.clone();
+        }
+        view.check()?;
+        Ok((marks.changed > 0).then_some(marks))
+    }
+}
