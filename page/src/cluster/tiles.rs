@@ -93,5 +93,6 @@ fn spare(overview: &ClusterOverview) -> Markup {
         .map(|(masters, servers)| masters.min(servers));
     let value = least.map(|least| format!("{least} {}", if least == 1 { "server" } else { "servers" }));
     let facts = html! { (fact("Masters", show(overview.spare_masters))) (fact("Chunkservers", show(overview.spare_chunkservers))) };
-    tile("May fail next", value, html! { p.caption { "whichever, without harm" } }, facts)
+    let caption = if least == Some(0) { "the next failure may do harm" } else { "whichever, without harm" };
+    tile("May fail next", value, html! { p.caption { (caption) } }, facts)
 }
