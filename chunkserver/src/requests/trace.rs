@@ -36,6 +36,12 @@ pub(crate) fn log_applied(handle: ChunkHandle, version: ChunkVersion, serial: Se
     tracing::trace!(target: "gfs::lease", handle, version, serial, at_ns = machine_ns(), "applied");
 }
 
+/// An order has come again for a mutation that this member has.
+pub(crate) fn log_repeated(handle: ChunkHandle, version: ChunkVersion, serial: Serial) {
+    let (handle, version, serial) = (handle.raw(), version.raw(), serial.raw());
+    tracing::trace!(target: "gfs::lease", handle, version, serial, at_ns = machine_ns(), "repeated");
+}
+
 /// A mutation is about to be acknowledged to a client.
 pub(crate) fn log_acknowledged(handle: ChunkHandle, version: ChunkVersion, serial: Serial) {
     let handle = handle.raw();

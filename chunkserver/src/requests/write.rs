@@ -391,7 +391,10 @@ impl Chunkserver {
         replica.mark_committed(request.version, request.committed);
         self.schedule_commit_mark(chunk.handle);
         match turn {
-            ApplyTurn::Repeated => return Ok(Ok(state.ticket(request.serial))),
+            ApplyTurn::Repeated => {
+                trace::log_repeated(chunk.handle, request.version, request.serial);
+                return Ok(Ok(state.ticket(request.serial)));
+            }
             ApplyTurn::After(before) => return Ok(Err(state.turn_waiters.subscribe(before))),
             ApplyTurn::Now => {}
         }

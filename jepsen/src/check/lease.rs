@@ -36,6 +36,8 @@ enum What {
     Stored(usize),
     Primary,
     Applied(u64),
+    /// The server has this mutation already.
+    Repeated(u64),
     Acknowledged(u64),
 }
 
@@ -51,6 +53,7 @@ fn parse(line: &str) -> Option<Line> {
         "stored" => What::Stored(fields.get("members")?.trim_matches('"').split(',').count()),
         "primary" => What::Primary,
         "applied" => What::Applied(number("serial")?),
+        "repeated" => What::Repeated(number("serial")?),
         "acknowledged" => What::Acknowledged(number("serial")?),
         _ => return None,
     };
@@ -205,6 +208,11 @@ fn read_log(log: usize, name: &str, text: &str, chunks: &mut Chunks, findings: &
                 *last = Some(serial);
                 known.applied.entry(serial).or_default().entry(log).or_insert(at_ns);
             }
+            // A server that is killed between a mutation and its line has the mutation after its restart.
+            What::Repeated(serial) if *restarted => {
+                known.applied.entry(serial).or_default().entry(log).or_insert(at_ns);
+            }
+            What::Repeated(_) => {}
             What::Acknowledged(serial) => {
                 known.acknowledged.entry(serial).or_insert(at_ns);
             }
@@ -317,6 +325,14 @@ mod tests {
             "started, stored 1 1, applied 1 1 5, started, applied 1 5 6, started, applied 2 3 25, applied 2 4 26",
         ]);
         assert!(verdict.is_good(), "{verdict:?}");
+    }
+
+    #[test]
+    fn mutation_whose_line_a_kill_has_lost_counts_if_the_server_has_it() {
+        let primary = "started, stored 1 1, primary 1 2, applied 1 1 3, acknowledged 1 1 9";
+        assert!(judge(&[primary, "started, stored 1 1, started, repeated 1 1 8"]).is_good());
+        assert_eq!(first(&judge(&[primary, "started, stored 1 1, started"])), "too few");
+        assert_eq!(first(&judge(&[primary, "started, stored 1 1, repeated 1 1 8"])), "too few");
     }
 
     #[test]
