@@ -127,7 +127,8 @@ PROOF_RUN = $(PROOF) run --workload append --clients 16 --operations 10000
 # Each record is on every replica once, at its offset. No client waits longer than promised after the loss of any server, and
 # reads and writes don't wait for a new leader (P10). The GiB that a lost chunkserver held is replicated elsewhere within a minute.
 # Damaged replicas are repaired and never served. Any commands keep the invariants of the masters' state; `make test` tries a
-# hundred sequences. What earlier releases stored is whole.
+# hundred sequences. What earlier releases stored is whole. Locks exclude each other, and no increment under a lock is lost, when
+# leaders are killed and holders are cut off or frozen.
 proof: build
 	$(PROOF_RUN) --nemesis kill,pause,cut
 	$(PROOF_RUN) --nemesis leader,cut-leader,leader-pause
@@ -138,6 +139,10 @@ proof: build
 	$(PROOF) measure primary --by cut --rounds 20 --within 5s
 	$(PROOF) measure chunkserver --rounds 3 --within 60s
 	$(PROOF) rot --corruptions 1000
+	$(PROOF) run --workload locks --nemesis leader --time 60s
+	$(PROOF) run --workload locks --nemesis holder-cut-10s --time 90s
+	$(PROOF) run --workload locks --nemesis holder-cut-60s --time 220s
+	$(PROOF) run --workload locks --nemesis holder-freeze-60s --time 135s
 	PROPTEST_CASES=5000 $(CARGO) test --locked --release --package gfs-master --lib state::tests
 	$(TEST) --test stories -- --ignored large_clusters_of_earlier_releases_open_whole
 

@@ -17,6 +17,7 @@ mod flaky_network;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod history;
+mod holders;
 mod hosts;
 mod injected_faults;
 mod ledger;

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use crate::check::lease;
 use crate::converge;
 use crate::doors::{self, Doors};
+use crate::holders::Holders;
 use crate::hosts::{Needs, Site};
 use crate::injected_faults::Inside;
 use crate::nemesis::{CHUNKSERVERS, FAULTS, Fault, FaultCounts, Nemesis, STRUCK};
@@ -220,8 +221,13 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
         true => Some(Arc::new(Doors::start(&cluster, site, plan.clients, &mut door_processes).await?)),
         false => None,
     };
+    let holders = match workload.takes_locks {
+        true => Some(Arc::new(Holders::start(&cluster, site, &mut door_processes).await?)),
+        false => None,
+    };
     let scene = Arc::new(Scene {
         doors,
+        holders: holders.clone(),
         environment: cluster.environment()?,
         shadows,
         operations: plan.operations,
@@ -236,6 +242,8 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
         network: site.network(),
         clients: site.clients(),
         inside,
+        holders,
+        holder_faults: 0,
         dice,
         fault_counts: FaultCounts::default(),
         findings: Vec::new(),
@@ -265,6 +273,9 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     plan.check_load(workload, &text, &mut verdict)?;
     doubt_without_strike(&faults, &mut verdict);
     left_out(&impossible).into_iter().for_each(|what| verdict.note(format!("left out: {what}")));
+    if let Some(obstacle) = doors::obstacle().filter(|_| workload.takes_locks) {
+        verdict.note(format!("left out: the programs of this workload, because {obstacle}"));
+    }
     judge_servers(&mut cluster, &mut verdict)?;
     std::fs::write(directory.join("verdict.json"), serde_json::to_string_pretty(&verdict)?)?;
     report(&directory)?;

@@ -28,6 +28,11 @@ fn mounts_and_s3_find_what_exists_while_others_delete() {
     expect_good(&Site::open(Placement::Loopback).unwrap().0, "doors", &[], 1);
 }
 
+#[test]
+fn holders_of_locks_lose_no_increment() {
+    expect_good(&Site::open(Placement::Loopback).unwrap().0, "locks", &[], 1);
+}
+
 fn expect_good(site: &Site, workload: &str, faults: &[&str], seed: u64) {
     let plan = Plan {
         workload: workload.into(),

@@ -10,6 +10,7 @@ pub(crate) mod files;
 pub(crate) mod lease;
 pub(crate) mod lengths;
 mod linearizability;
+pub(crate) mod locks;
 pub(crate) mod namespace;
 pub(crate) mod namespace_model;
 mod namespace_search;

@@ -72,10 +72,11 @@ impl Doors {
         processes: &mut Processes,
     ) -> Result<Self> {
         cluster.connect().await?.create_dir(ROOT).await?;
-        let first = processes.mount(cluster, site, "mount-1").await?;
-        let second = processes.mount(cluster, site, "mount-2").await?;
+        let beside_clients = |name| Placed { name, host: CLIENTS };
+        let first = processes.mount(cluster, site, beside_clients("mount-1"), ROOT).await?;
+        let second = processes.mount(cluster, site, beside_clients("mount-2"), ROOT).await?;
         let address = site.hosts().address(CLIENTS)?;
-        processes.start(cluster, site, "gateway", &["gateway", "--s3", &address], None)?;
+        processes.start(cluster, site, beside_clients("gateway"), &["gateway", "--s3", &address], None)?;
         let key = cluster.run_gfs(&["--json", "key", "create"])?;
         ensure!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
         let gateway = Gateway::new(address, &key.stdout)?;
@@ -96,6 +97,13 @@ impl Doors {
 #[derive(Default)]
 pub(crate) struct Processes(Vec<Process>);
 
+/// The name of a process, and the host on which it runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Placed {
+    pub(crate) name: &'static str,
+    pub(crate) host: &'static str,
+}
+
 struct Process {
     name: &'static str,
     child: Child,
@@ -109,7 +117,7 @@ impl Processes {
         &mut self,
         cluster: &Cluster,
         site: &Site,
-        name: &'static str,
+        Placed { name, host }: Placed,
         arguments: &[&str],
         mount_point: Option<PathBuf>,
     ) -> Result<PathBuf> {
@@ -117,16 +125,29 @@ impl Processes {
         let output = File::create(&log)?;
         let mut command = cluster.gfs(arguments)?;
         command.args(&mount_point).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        let child = site.hosts().spawn(CLIENTS, &mut command)?;
+        let child = site.hosts().spawn(host, &mut command)?;
         self.0.push(Process { name, child, log: log.clone(), mount_point });
         Ok(log)
     }
 
-    async fn mount(&mut self, cluster: &Cluster, site: &Site, name: &'static str) -> Result<PathBuf> {
+    pub(crate) fn id_of(&self, name: &str) -> Result<Pid> {
+        let process = self.0.iter().find(|process| process.name == name);
+        Ok(Pid::from_child(&process.with_context(|| format!("{name} was not started"))?.child))
+    }
+
+    /// Mounts a directory of the cluster, and returns the mount point.
+    pub(crate) async fn mount(
+        &mut self,
+        cluster: &Cluster,
+        site: &Site,
+        placed: Placed,
+        directory: &str,
+    ) -> Result<PathBuf> {
+        let name = placed.name;
         let point = cluster.directory().join(name);
         std::fs::create_dir(&point)?;
-        let arguments = ["mount", "--timeout", MOUNT_TIMEOUT, ROOT];
-        let log = self.start(cluster, site, name, &arguments, Some(point.clone()))?;
+        let arguments = ["mount", "--timeout", MOUNT_TIMEOUT, directory];
+        let log = self.start(cluster, site, placed, &arguments, Some(point.clone()))?;
         eventually("the cluster is mounted", PATIENCE, async || {
             let said = std::fs::read_to_string(&log)?;
             ensure!(said.contains("is mounted at"), "{name} says {said:?}");

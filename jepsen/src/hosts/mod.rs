@@ -91,9 +91,9 @@ impl Site {
     /// Whether the requirement of a fault is met.
     pub fn has(&self, needs: Needs) -> bool {
         match needs {
-            // `Workload::can_suffer` checks whether there are chunks.
+            // `Workload::can_suffer` checks whether there are chunks, and holders of locks.
             Needs::Nothing | Needs::Chunks => true,
-            Needs::Network => self.network.is_some(),
+            Needs::Network | Needs::Holders => self.network.is_some(),
             Needs::Disks => Disks::obstacle().is_none(),
             // If the program `gfs` is missing, the start of the servers reports it.
             Needs::Inside => gfs_has_faults().unwrap_or(false),

@@ -15,11 +15,14 @@ pub enum Needs {
     Inside,
     /// A workload that writes to chunks.
     Chunks,
+    /// Clients that take locks, on several hosts.
+    Holders,
 }
 
 impl Needs {
     /// All requirements.
-    pub(crate) const ALL: [Self; 5] = [Self::Nothing, Self::Network, Self::Disks, Self::Inside, Self::Chunks];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Nothing, Self::Network, Self::Disks, Self::Inside, Self::Chunks, Self::Holders];
 
     /// Says which requirement is not met, and how to meet it.
     pub(crate) fn missing(self) -> String {
@@ -29,6 +32,7 @@ impl Needs {
             Self::Disks => Disks::obstacle().unwrap_or_else(|| "servers need disks of their own".into()),
             Self::Inside => "servers must be built with the feature `faults` (`make faults` builds them; set GFS_BIN to their program)".into(),
             Self::Chunks => "the workload writes to no chunks".into(),
+            Self::Holders => "only for the workload `locks`, with mounts on hosts of their own (root, /dev/fuse, iproute2)".into(),
         }
     }
 }

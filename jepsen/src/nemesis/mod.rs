@@ -3,13 +3,14 @@
 //!
 //! Each group of related faults is a file with more functions of [`Nemesis`].
 //!
-//! May use: `all_files`, `hosts`, `injected_faults`, `recorder`.
+//! May use: `all_files`, `holders`, `hosts`, `injected_faults`, `recorder`.
 
 mod access;
 mod clock;
 mod directory;
 mod disk;
 mod fault_counts;
+mod holder;
 mod member;
 mod net;
 mod overload;
@@ -28,6 +29,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::runtime::Handle;
 
+use crate::holders::Holders;
 use crate::hosts::{Needs, Network};
 use crate::injected_faults::Inside;
 use crate::recorder::Recorder;
@@ -76,6 +78,10 @@ const fn chunk_fault(name: &'static str, strike: Strike) -> Fault {
 
 const fn inside_fault(name: &'static str, strike: Strike) -> Fault {
     needing(name, Needs::Inside, strike)
+}
+
+const fn holder_fault(name: &'static str, strike: Strike) -> Fault {
+    needing(name, Needs::Holders, strike)
 }
 
 /// A fault for a cluster of three chunkservers, where each has a replica of every chunk.
@@ -137,6 +143,9 @@ pub const FAULTS: &[Fault] = &[
     network_fault("overload", |nemesis| nemesis.overload_links().boxed_local()),
     inside_fault("disk-overload", |nemesis| nemesis.overload_disks().boxed_local()),
     network_fault("slow", |nemesis| nemesis.slow().boxed_local()),
+    holder_fault("holder-cut-10s", |nemesis| nemesis.cut_holder(holder::SHORT_SILENCE).boxed_local()),
+    holder_fault("holder-cut-60s", |nemesis| nemesis.cut_holder(holder::LONG_SILENCE).boxed_local()),
+    holder_fault("holder-freeze-60s", |nemesis| nemesis.freeze_holder(holder::LONG_SILENCE).boxed_local()),
     beyond_promise(inside_fault("clock-beyond", |nemesis| nemesis.slow_clocks().boxed_local())),
 ];
 
@@ -157,6 +166,9 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) clients: Handle,
     /// The files that control faults inside the servers, if the servers were built with the feature `faults`.
     pub(crate) inside: Option<Inside>,
+    /// The hosts whose clients take locks, and how many faults have chosen one of them.
+    pub(crate) holders: Option<Arc<Holders>>,
+    pub(crate) holder_faults: usize,
     pub(crate) dice: StdRng,
     pub(crate) fault_counts: FaultCounts,
     /// Broken promises that a fault's own checks have found.

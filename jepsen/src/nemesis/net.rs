@@ -79,9 +79,17 @@ impl Nemesis<'_> {
         [self.masters(), self.cluster.names(Role::Shadow), self.chunkservers()].concat()
     }
 
-    /// All servers and the clients' host.
+    /// The clients' host, and those of mounts that have their own.
+    fn client_hosts(&self) -> Vec<String> {
+        match &self.holders {
+            Some(holders) => holders.hosts.iter().map(|host| host.name.to_owned()).collect(),
+            None => vec![CLIENTS.to_owned()],
+        }
+    }
+
+    /// All servers and the hosts of clients.
     fn everyone(&self) -> Vec<String> {
-        [self.servers(), vec![CLIENTS.to_owned()]].concat()
+        [self.servers(), self.client_hosts()].concat()
     }
 
     fn everyone_shuffled(&mut self) -> Vec<String> {
@@ -167,7 +175,7 @@ impl Nemesis<'_> {
             1 => self.chunkservers(),
             _ => some(&self.servers(), &mut self.dice),
         };
-        let links = between(&[CLIENTS.to_owned()], &servers);
+        let links = between(&self.client_hosts(), &servers);
         self.disturb(&format!("cut of the clients from {}", servers.join(", ")), links, CUT).await
     }
 
@@ -258,7 +266,7 @@ impl Nemesis<'_> {
     /// Flips bits that TCP's checksum misses, on links between clients and chunkservers. All data on these
     /// links has a checksum of its own.
     pub(super) async fn forge(&mut self) -> Result<()> {
-        let links = between(&[CLIENTS.to_owned()], &self.chunkservers());
+        let links = between(&self.client_hosts(), &self.chunkservers());
         self.disturb("bit flips that TCP misses", links, LinkFault { forged: 20, ..NO_FAULT }).await
     }
 

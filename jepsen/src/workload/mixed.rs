@@ -11,8 +11,8 @@ use crate::recorder::part_of;
 use crate::verdict::Verdict;
 
 const NAME: &str = "mixed";
-/// `doors` is not possible on every machine. The last two would take time from the others, and add little.
-const LEFT_OUT: [&str; 4] = [NAME, "doors", "older-names", "retry-files"];
+/// `doors` and `locks` need mounts. The last two would take time from the others, and add little.
+const LEFT_OUT: [&str; 5] = [NAME, "doors", "locks", "older-names", "retry-files"];
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: NAME,

@@ -1,7 +1,7 @@
 //! The workloads, which define what clients do. Each workload has a file here, a checker, and a line in
 //! [`WORKLOADS`].
 //!
-//! May use: `check`, `doors`, `flaky_network`, `hosts`, `outcome`, `recorder`, `timeline`, `verdict`.
+//! May use: `check`, `doors`, `flaky_network`, `holders`, `hosts`, `outcome`, `recorder`, `timeline`, `verdict`.
 
 pub(crate) mod append;
 mod bank;
@@ -9,6 +9,7 @@ mod cells;
 mod doors;
 mod files;
 mod lengths;
+mod locks;
 mod mixed;
 mod namespace;
 mod raw_client;
@@ -34,7 +35,8 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::doors::Doors;
+use crate::doors::{self as mounts, Doors};
+use crate::holders::Holders;
 use crate::hosts::Needs;
 use crate::outcome::Outcome;
 use crate::recorder::Recorder;
@@ -78,12 +80,18 @@ pub struct Workload {
     pub(crate) writes_chunks: bool,
     /// Whether the clients go through mounts and a gateway.
     pub(crate) uses_doors: bool,
+    /// Whether the clients take locks, through mounts too where that is possible.
+    pub(crate) takes_locks: bool,
 }
 
 impl Workload {
     /// Whether the workload meets the requirement of a fault.
     pub(crate) fn can_suffer(&self, needs: Needs) -> bool {
-        self.writes_chunks || needs != Needs::Chunks
+        match needs {
+            Needs::Chunks => self.writes_chunks,
+            Needs::Holders => self.takes_locks && mounts::obstacle().is_none(),
+            Needs::Nothing | Needs::Network | Needs::Disks | Needs::Inside => true,
+        }
     }
 
     /// Defaults of most workloads.
@@ -97,6 +105,7 @@ impl Workload {
         tune: |_| (),
         writes_chunks: true,
         uses_doors: false,
+        takes_locks: false,
     };
 }
 
@@ -113,6 +122,7 @@ pub const WORKLOADS: &[Workload] = &[
     shadow::WORKLOAD,
     trash::WORKLOAD,
     lengths::WORKLOAD,
+    locks::WORKLOAD,
     retry::APPENDS,
     retry::CELLS,
     retry::NAMES,
@@ -140,6 +150,8 @@ pub struct Scene {
     pub(crate) shadows: Vec<String>,
     /// Mounts and a gateway, if the workload uses them.
     pub(crate) doors: Option<Arc<Doors>>,
+    /// The hosts of the clients, if the workload takes locks.
+    pub(crate) holders: Option<Arc<Holders>>,
     pub(crate) recorder: Recorder,
     pub(crate) seed: u64,
     /// Set when the clients must stop.
@@ -163,6 +175,7 @@ impl Scene {
                 masters: self.masters.clone(),
                 shadows: self.shadows.clone(),
                 doors: self.doors.clone(),
+                holders: self.holders.clone(),
                 recorder: self.recorder.part(name),
                 // Each part needs its own seed, because session nonces are drawn from it.
                 seed: self.seed.wrapping_add(u64::from(crc32fast::hash(name.as_bytes()))),
@@ -188,6 +201,7 @@ impl Scene {
             masters,
             shadows,
             doors: None,
+            holders: None,
             recorder,
             seed,
             stop,

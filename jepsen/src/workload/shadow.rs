@@ -36,7 +36,7 @@ pub(super) const WORKLOAD: Workload = Workload {
     check,
     tune: |shape| shape.shadows = 2,
     writes_chunks: false,
-    uses_doors: false,
+    ..Workload::PLAIN
 };
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
