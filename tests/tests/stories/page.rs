@@ -1,5 +1,6 @@
 //! The web page without a browser: its guards, its transfers, and what masters show. `make page` has the rest.
 
+mod locks;
 mod same_as_shell;
 pub(crate) mod visitor;
 
@@ -14,6 +15,16 @@ use crate::complaint;
 
 fn small() -> Shape {
     Shape { chunkservers: 3, ..Shape::default() }
+}
+
+/// Waits until a screen has this text, and returns it. The leader's overview can be a second old.
+async fn until_shown(screen: impl Fn() -> String, part: &str) -> String {
+    let has_part = async || {
+        let shown = screen();
+        ensure!(shown.contains(part), "{shown}");
+        Ok(shown)
+    };
+    eventually(&format!("the page shows {part:?}"), PATIENCE, has_part).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +74,8 @@ async fn cut_upload_stores_nothing_and_cut_download_is_short() {
     let mut cluster = Cluster::start(Shape { chunk_bytes: 1 << 20, ..small() }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     fs.write("/old", "old").await.unwrap();
-    let mut command = cluster.gfs(&["page", "--timeout", "3s"]).unwrap();
+    // The uploads must succeed in this time, and the last download fails after it.
+    let mut command = cluster.gfs(&["page", "--timeout", "8s"]).unwrap();
     command.stderr(std::process::Stdio::null());
     let page = Visitor::enter(command);
     let names = async || fs.list("/").await.unwrap().into_iter().map(|entry| entry.name).collect::<Vec<_>>();
@@ -195,13 +207,14 @@ async fn actions_spare_what_the_user_has_not_seen() {
 #[tokio::test(flavor = "multi_thread")]
 async fn change_without_an_answer_is_not_offered_again() {
     let mut cluster = Cluster::start(small()).await.unwrap();
-    let page = Visitor::enter(cluster.gfs(&["page", "--timeout", "2s"]).unwrap());
+    // The first change must succeed in this time, and the second fails after it.
+    let page = Visitor::enter(cluster.gfs(&["page", "--timeout", "8s"]).unwrap());
     page.act("do=mkdir&in=/", "name=first").unwrap();
     let form = page.form("do=mkdir&in=/").unwrap();
     cluster.pause(&cluster.names(Role::Master)[0]).unwrap();
     let answer = page.post("act", format!("{form}&name=second").as_bytes());
     assert!(answer.body.contains("may have happened") && !answer.body.contains("<form"), "{answer:?}");
-    assert!(page.get("").body.contains("data-light=\"no_leader\" data-color=\"red\""));
+    until_shown(|| page.get("").body, "data-light=\"no_leader\" data-color=\"red\"").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -214,10 +227,8 @@ async fn other_machines_need_tls_or_a_monitor() {
 
     let monitor = Person::with_token(&cluster, "wall", &["--monitor"]);
     let wall = Visitor::enter(monitor.command(&gfs_tests::gfs_binary().unwrap(), &["page"]));
-    assert!(
-        wall.get("servers?server=1").body.contains("Chunks")
-            && !wall.get("servers?server=1").body.contains("data-ask")
-    );
+    let server = until_shown(|| wall.get("servers?server=1").body, "Chunks").await;
+    assert!(!server.contains("data-ask"), "{server}");
     for path in ["files", "download?path=/a", "ask?do=mkdir&in=/", "users"] {
         assert_eq!(wall.get(path).status, 403, "{path}");
     }
@@ -238,13 +249,9 @@ async fn masters_of_an_open_cluster_show_it_without_names_or_buttons() {
     operate(&cluster, &["mkdir", "/private-name"]);
     let chunkserver = cluster.address_of(&cluster.names(Role::Chunkserver)[0]).unwrap();
     for master in cluster.masters() {
-        let shows_all = async || {
-            ensure!(get(&master, "/").body.contains("All files can be read."));
-            Ok(())
-        };
-        eventually("the master shows the overview", PATIENCE, shows_all).await.unwrap();
-        let both = get(&master, "/").body + &get(&master, "/servers?server=1").body;
-        assert!(both.contains(&chunkserver) && !both.contains("private-name") && !both.contains("data-ask"));
+        let both = until_shown(|| get(&master, "/").body, "All files can be read.").await
+            + &until_shown(|| get(&master, "/servers?server=1").body, &chunkserver).await;
+        assert!(!both.contains("private-name") && !both.contains("data-ask"), "{both}");
         assert_eq!(get(&master, "/page.css").header("content-type"), "text/css; charset=utf-8");
         assert_eq!(request(&master, "GET /", &[("host", "other.example")], b"").status, 421);
         assert!(!get(&master, "/files").body.contains("private-name"));

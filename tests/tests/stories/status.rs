@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gfs_tests::{Cluster, Role, Shape, eventually};
 
-use crate::{complaint, json_lines, printed};
+use crate::{complaint, json_lines, printed, until_printed};
 
 /// Time limit for changes that take a few seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -28,8 +28,7 @@ async fn status_without_a_quorum_names_missing_masters() {
     })
     .await
     .unwrap();
-    let text = printed(&cluster.run_gfs(&["cluster", "status"]).unwrap());
-    assert!(text.contains("silent for"), "{text}");
+    until_printed(&cluster, "cluster status", &["silent for"]).await;
 
     cluster.kill(&second).unwrap();
     eventually("the missing masters are named", PATIENCE, async || {
