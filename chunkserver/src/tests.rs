@@ -4,6 +4,7 @@
 mod closed_cluster;
 mod exactly_once;
 mod fsck_accept;
+mod lock_marks;
 mod refusals;
 mod restored_directories;
 mod stories;
@@ -66,6 +67,7 @@ struct Said {
     /// Delay of answers to heartbeats, and the number of answers given as a leader.
     travel: Duration,
     answered: u64,
+    lock_marks: Option<pb::LockMarks>,
 }
 
 impl Said {
@@ -155,6 +157,11 @@ impl pb::registry_server::Registry for Master {
                 sequence: request.sequence,
                 reported: request.reported,
                 denied: said.denied.clone(),
+                // A server that has the list is not sent it again.
+                lock_marks: said.lock_marks.clone().map(|all| match all.changed == request.lock_marks_changed {
+                    true => pb::LockMarks { marks: Vec::new(), ..all },
+                    false => all,
+                }),
                 ..Default::default()
             };
             (reply, said.travel)
@@ -320,6 +327,7 @@ impl Cluster {
             request: RequestId { client: ClientId::from_raw(1), sequence: self.sequence },
             first_unacked: 0,
             durability: pb::Durability::Synced,
+            lock_mark: 0,
         }
     }
 

@@ -64,6 +64,26 @@ mod tests {
         assert_eq!([3, 4, 9, 10].map(|mark| marks.allows(mark)), [true, false, true, true]);
         marks.update(pb::LockMarks { changed: 12, marks: vec![9] });
         assert_eq!([3, 9, 10, 13].map(|mark| marks.allows(mark)), [false, true, false, true]);
-        assert!(!marks.fits(&pb::LockMarks { changed: 9, marks: Vec::new() }, 9), "the list of that time is gone");
+        assert!(
+            !marks.fits(&pb::LockMarks { changed: 9, marks: Vec::new() }, 9),
+            "the list of that time is gone"
+        );
+    }
+
+    #[test]
+    fn answer_without_a_list_fits_only_the_list_that_it_means() {
+        let mut marks = LockMarks::default();
+        assert!(marks.fits(&pb::LockMarks::default(), 0), "no lock was ever taken");
+        let answer = |changed| pb::LockMarks { changed, marks: Vec::new() };
+        marks.update(pb::LockMarks { changed: 9, marks: vec![3] });
+        assert_eq!(marks.changed(), 9);
+        assert!(marks.fits(&answer(9), 9) && marks.fits(&answer(12), 9) && marks.fits(&answer(12), 5));
+        assert!(!marks.fits(&answer(5), 5));
+        marks.update(answer(12));
+        assert_eq!(
+            [3, 12, 13].map(|mark| marks.allows(mark)),
+            [false, false, true],
+            "the last holder is gone"
+        );
     }
 }

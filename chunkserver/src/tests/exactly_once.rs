@@ -98,6 +98,7 @@ impl Run {
             request: sent.request,
             first_unacked: sent.first_unacked,
             durability: pb::Durability::Synced,
+            lock_mark: 0,
         };
         let primary = self.cluster.peer(self.members[0]);
         let offset = u32::try_from(client as usize * REGISTER_BYTES).unwrap();

@@ -469,6 +469,8 @@ mod tests {
             (Cause::Corrupt { handle, block: 0 }, ErrorKind::Damaged, io::ErrorKind::InvalidData),
             (Cause::NotValidated { handle, damaged: true }, ErrorKind::Damaged, io::ErrorKind::InvalidData),
             (Cause::NotValidated { handle, damaged: false }, ErrorKind::Unavailable, io::ErrorKind::TimedOut),
+            (Cause::Locked { what: path(), holder: what() }, ErrorKind::Locked, io::ErrorKind::WouldBlock),
+            (Cause::LockLost { client: ClientId::from_raw(1) }, ErrorKind::LockLost, io::ErrorKind::Other),
             (Cause::NotUpgraded { what: what() }, ErrorKind::Unsupported, io::ErrorKind::Unsupported),
             (Cause::Denied { what: what() }, ErrorKind::PermissionDenied, io::ErrorKind::PermissionDenied),
             (

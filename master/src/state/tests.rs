@@ -7,6 +7,7 @@ pub(crate) mod compatibility;
 mod drain_plans;
 pub(crate) mod generated;
 mod id_skip;
+mod locks;
 pub(crate) mod metadata;
 mod model;
 pub(crate) mod namespace;

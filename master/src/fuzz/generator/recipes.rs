@@ -1,15 +1,18 @@
 //! How to make each command of the log from random values.
 
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, ClusterId, EntryId, MasterId};
+use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::size::{CHUNK_BYTES_MIN, ChunkBytes};
 use gfs_proto::time::UnixMs;
 
 use super::Scope;
 use super::pick::Pick;
-use crate::state::lookup::read;
+use crate::state::lookup::{locks, read};
 use crate::state::schema::actor::{Actor, ActorKind};
 use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, LEVEL};
+use crate::state::schema::locks::HolderInfo;
 use crate::state::{
     Command, Entry, Framed, KindFilter, ServerDirectories, SmallFile, TruncatedCopy, WriteReport,
 };
@@ -166,6 +169,12 @@ const OTHERS: &[Recipe] = &[
                 .is_ok_and(|entry| entry.chunk_count.checked_sub(1) == Some(index.raw()));
         Command::ReplaceLost { file, index, lost: lost.handle, copy, members: pick.servers(), is_last }
     }),
+    (6, lock),
+    (3, unlock),
+    (1, |pick| {
+        let ended = locks::summary(pick.view).map(|all| all.ended).unwrap_or_default();
+        Command::FreeLocks { client: pick.usually_one_of(ended).unwrap_or_else(|| pick.client()) }
+    }),
 ];
 
 pub(super) fn any_command(pick: &mut Pick<'_, '_>, scope: Scope) -> Command {
@@ -191,6 +200,48 @@ pub(super) fn bootstrap(pick: &mut Pick<'_, '_>) -> Command {
         master: MasterId::from_raw(pick.number(32)),
         uuid: pick.uuid(),
         address: pick.text(),
+    }
+}
+
+/// Often one that has locks, so that sessions meet.
+fn lock_target(pick: &mut Pick<'_, '_>) -> LockTarget {
+    let locked = if pick.one_in(4) { Vec::new() } else { locks::targets(pick.view, 4).unwrap_or_default() };
+    pick.usually_one_of(locked).unwrap_or_else(|| LockTarget {
+        file: pick.file(),
+        kind: if pick.coin() { LockKind::Flock } else { LockKind::Fcntl },
+    })
+}
+
+fn lock_range(pick: &mut Pick<'_, '_>) -> LockRange {
+    let start = pick.number(8);
+    let span = Span::new(start, start.saturating_add(pick.number(6))).unwrap_or(Span::WHOLE);
+    LockRange { span, mode: if pick.coin() { LockMode::Shared } else { LockMode::Exclusive } }
+}
+
+fn lock(pick: &mut Pick<'_, '_>) -> Command {
+    let about = HolderInfo {
+        name: pick.text(),
+        process: String::new(),
+        user: String::new(),
+        keeps_unused: pick.coin(),
+    };
+    Command::Lock {
+        client: pick.client(),
+        target: lock_target(pick),
+        range: lock_range(pick),
+        widens: pick.one_in(4),
+        about,
+    }
+}
+
+fn unlock(pick: &mut Pick<'_, '_>) -> Command {
+    let kept = |pick: &mut Pick<'_, '_>| {
+        (lock_target(pick), (0..pick.dice.below(3)).map(|_| lock_range(pick)).collect())
+    };
+    Command::Unlock {
+        client: pick.client(),
+        kept: (0..pick.dice.below(3)).map(|_| kept(pick)).collect(),
+        changes_mark: pick.one_in(4),
     }
 }
 

@@ -197,7 +197,9 @@ impl Queues {
     /// Removes the recalls of a wait, but not those that are for the grants with these tokens.
     fn withdraw_recalls(&mut self, wait: u64, kept: &BTreeMap<ClientId, u64>) {
         let all = (wait, ClientId::from_raw(0))..=(wait, ClientId::from_raw(u64::MAX));
-        let is_old = |(_, holder): &(u64, ClientId), recall: &mut Recall| kept.get(holder) != Some(&recall.message.token);
+        let is_old = |(_, holder): &(u64, ClientId), recall: &mut Recall| {
+            kept.get(holder) != Some(&recall.message.token)
+        };
         for ((_, holder), recall) in self.recalls.extract_if(all, is_old) {
             self.recalls_by_holder.remove(&(holder, recall.message.id));
         }
@@ -242,7 +244,9 @@ impl QueuedWait<'_> {
     pub(super) fn recall(&self, holders: &BTreeMap<ClientId, u64>) {
         let mut state = self.queues.state.lock();
         state.withdraw_recalls(self.id, holders);
-        let Some(wait) = state.targets.get(&self.target).and_then(|queue| queue.waits.get(&self.id)) else { return };
+        let Some(wait) = state.targets.get(&self.target).and_then(|queue| queue.waits.get(&self.id)) else {
+            return;
+        };
         let (target, range, waits) = (Some(self.target.into()), Some(wait.range.into()), wait.waits);
         for (&holder, &token) in holders {
             if state.recalls.len() >= RECALLS_MAX || state.recalls.contains_key(&(self.id, holder)) {
@@ -270,13 +274,15 @@ impl QueuedWait<'_> {
         let Some(own) = queue.waits.get(&self.id) else { return false };
         let place = |id: u64, wait: &Wait| (Reverse(wait.waited(now)), id);
         queue.waits.iter().any(|(id, other)| {
-            let is_rival = other.client != own.client && !other.only_tests && other.range.conflicts_with(own.range);
+            let is_rival =
+                other.client != own.client && !other.only_tests && other.range.conflicts_with(own.range);
             if !is_rival || place(*id, other) > place(self.id, own) {
                 return false;
             }
             let mut holders = obstacles(held, other.client, other.range).map(|(holder, _)| holder).peekable();
             // Linux has no queue. So don't wait long behind a call that waits for others, and never behind one that waits for us.
-            holders.peek().is_none() || (own.waited(now) < YIELD_MAX && holders.all(|holder| holder != own.client))
+            holders.peek().is_none()
+                || (own.waited(now) < YIELD_MAX && holders.all(|holder| holder != own.client))
         })
     }
 }
@@ -317,7 +323,12 @@ mod tests {
     }
 
     fn wait(client: u64, mode: LockMode, arrived_ms: u64) -> Wait {
-        let about = HolderInfo { name: String::new(), process: String::new(), user: String::new(), keeps_unused: true };
+        let about = HolderInfo {
+            name: String::new(),
+            process: String::new(),
+            user: String::new(),
+            keeps_unused: true,
+        };
         let (client, range) = (ClientId::from_raw(client), LockRange::whole(mode));
         let (arrived, waited_before) = (at(arrived_ms), Duration::ZERO);
         Wait { client, target: TARGET, range, waits: true, only_tests: false, arrived, waited_before, about }
@@ -332,7 +343,9 @@ mod tests {
         assert!(queues.try_give_up(HOLDER, &first, at(53_000)));
         assert!(!queues.try_renew(HOLDER, &first, at(53_001)));
         let later = reign(3, 60_000);
-        assert!(!queues.try_give_up(HOLDER, &later, at(60_001)) && queues.try_renew(HOLDER, &later, at(60_002)));
+        assert!(
+            !queues.try_give_up(HOLDER, &later, at(60_001)) && queues.try_renew(HOLDER, &later, at(60_002))
+        );
     }
 
     #[test]
@@ -365,16 +378,119 @@ mod tests {
         assert!(has_news(id) && queued.used_by(HOLDER).is_none(), "the holder has a new grant");
         drop(queued);
         let state = queues.state.lock();
-        let sizes = [state.targets.len(), state.recalls.len(), state.recalls_by_holder.len(), state.watchers.len()];
+        let sizes =
+            [state.targets.len(), state.recalls.len(), state.recalls_by_holder.len(), state.watchers.len()];
         assert_eq!((sizes, state.wait_count), ([0; 4], 0));
     }
 
     #[test]
     fn full_queue_refuses_at_once() {
         let (queues, reign) = (LockQueues::default(), reign(1, 0));
-        let mut queued: Vec<_> = (0..1000).map(|client| queues.join(wait(client, Shared, 0), &reign).unwrap()).collect();
+        let mut queued: Vec<_> =
+            (0..1000).map(|client| queues.join(wait(client, Shared, 0), &reign).unwrap()).collect();
         assert!(queues.join(wait(1, Shared, 0), &reign).is_err());
         queued.pop();
         assert!(queues.join(wait(1, Shared, 0), &reign).is_ok());
+    }
+
+    #[test]
+    fn waits_for_all_targets_are_limited() {
+        let (queues, reign) = (LockQueues::default(), reign(1, 0));
+        let join = |file| {
+            let target = LockTarget { file: EntryId::from_raw(file), ..TARGET };
+            queues.join(Wait { target, ..wait(1, Shared, 0) }, &reign)
+        };
+        let queued: Vec<_> = (0..WAITS_MAX as u64).map(|number| join(number % 20).unwrap()).collect();
+        assert!(join(21).is_err());
+        assert_eq!(queues.wait_count(), WAITS_MAX);
+        drop(queued);
+        assert_eq!(queues.wait_count(), 0);
+    }
+
+    #[test]
+    fn only_an_earlier_rival_makes_a_call_yield() {
+        let (queues, reign) = (LockQueues::default(), reign(1, 0));
+        let own = queues.join(wait(1, Shared, 500), &reign).unwrap();
+        let yields_to = |other: Wait| {
+            let _other = queues.join(other, &reign).unwrap();
+            own.must_yield(&Vec::new(), at(600))
+        };
+        assert!(yields_to(wait(2, Exclusive, 499)));
+        assert!(!yields_to(wait(2, Exclusive, 500)), "at the same time, the first to join goes first");
+        assert!(!yields_to(wait(2, Shared, 499)));
+        assert!(!yields_to(wait(1, Exclusive, 499)), "a session is not its own rival");
+        assert!(!yields_to(Wait { only_tests: true, ..wait(2, Exclusive, 499) }));
+        let target = LockTarget { kind: LockKind::Fcntl, ..TARGET };
+        assert!(!yields_to(Wait { target, ..wait(2, Exclusive, 499) }));
+    }
+
+    #[test]
+    fn list_has_the_calls_that_wait_with_the_longest_first() {
+        let (queues, reign) = (LockQueues::default(), reign(1, 0));
+        let waits = [
+            wait(1, Shared, 100),
+            Wait { waits: false, ..wait(2, Shared, 0) },
+            Wait { waited_before: Duration::from_secs(1), ..wait(3, Shared, 200) },
+        ];
+        let _queued = waits.map(|wait| queues.join(wait, &reign).unwrap());
+        let listed = queues.waits_for(TARGET, at(300));
+        let listed: Vec<_> =
+            listed.iter().map(|wait| (wait.client.raw(), wait.waited(at(300)).as_millis())).collect();
+        assert_eq!(listed, [(3, 1100), (1, 200)]);
+    }
+
+    #[test]
+    fn call_wakes_after_an_unlock_a_refusal_and_the_end_of_a_rival() {
+        let (queues, reign) = (LockQueues::default(), reign(1, 0));
+        let rival = queues.join(wait(2, Exclusive, 0), &reign).unwrap();
+        let mut own = queues.join(wait(1, Exclusive, 0), &reign).unwrap();
+        own.recall(&[(HOLDER, 7)].into());
+        let mut is_woken = || own.until_change().now_or_never().is_some();
+        queues.wake_waits(LockTarget { kind: LockKind::Fcntl, ..TARGET });
+        assert!(!is_woken());
+        queues.wake_waits(TARGET);
+        assert!(is_woken() && !is_woken());
+        queues.note_in_use(HOLDER, queues.recalls_of(HOLDER)[0].id, LockRange::whole(Shared));
+        assert!(is_woken() && !is_woken());
+        drop(rival);
+        assert!(is_woken());
+    }
+
+    #[test]
+    fn recall_wakes_a_holder_that_watches_already() {
+        let (queues, reign) = (LockQueues::default(), reign(1, 0));
+        let queued = queues.join(wait(1, Exclusive, 0), &reign).unwrap();
+        let mut watching = Box::pin(queues.wait_for_recall(HOLDER, 0));
+        assert!((&mut watching).now_or_never().is_none());
+        assert!(queues.wait_for_recall(HOLDER, 0).now_or_never().is_none(), "a second call gives up");
+        queued.recall(&[(ClientId::from_raw(8), 7)].into());
+        assert!((&mut watching).now_or_never().is_none());
+        queued.recall(&[(HOLDER, 7)].into());
+        assert!(watching.now_or_never().is_some());
+        assert_eq!(queues.recalls_of(ClientId::from_raw(8)), [], "that holder is no longer in the way");
+    }
+
+    #[test]
+    fn recalls_of_a_later_leader_have_higher_ids() {
+        let newest_id = |term, recalls| {
+            let (queues, reign) = (LockQueues::default(), reign(term, 0));
+            let queued = queues.join(wait(1, Exclusive, 0), &reign).unwrap();
+            (0..recalls).for_each(|token| queued.recall(&[(HOLDER, token)].into()));
+            queues.recalls_of(HOLDER)[0].id
+        };
+        assert!(newest_id(1, 100) < newest_id(2, 1));
+    }
+
+    #[test]
+    fn only_long_silent_clients_are_forgotten() {
+        let (queues, reign) = (LockQueues::default(), reign(1, 0));
+        let renew =
+            |client, now_ms| assert!(queues.try_renew(ClientId::from_raw(client), &reign, at(now_ms)));
+        (101..100 + HOLDERS_MAX as u64).for_each(|client| renew(client, 0));
+        renew(HOLDER.raw(), 60_000);
+        renew(1, 70_000);
+        assert_eq!(queues.state.lock().heard.len(), 2);
+        assert!(!queues.try_give_up(HOLDER, &reign, at(70_000)));
+        assert!(queues.try_give_up(ClientId::from_raw(101), &reign, at(70_000)));
     }
 }

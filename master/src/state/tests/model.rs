@@ -238,6 +238,9 @@ impl Model {
             | Command::ResumeDeletions { .. }
             | Command::NoteBackup { .. }
             | Command::SetBackupPeriod { .. }
+            | Command::Lock { .. }
+            | Command::Unlock { .. }
+            | Command::FreeLocks { .. }
             | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }

@@ -6,11 +6,14 @@ use gfs_fuzz::hex;
 use gfs_proto::id::{
     ChunkHandle, ChunkIndex, ChunkVersion, ClientId, EntryId, LogIndex, MasterId, ServerId, Uuid,
 };
+use gfs_proto::lock_ranges::{LockMode, Span};
+use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::time::UnixMs;
 
 use super::golden_level_1::{self, golden, golden_enum};
 use crate::state::schema::checks::{Acquittal, Alarm, BackupPeriod, Backups, Fault, Round, RowPosition};
 use crate::state::schema::format::{self, system};
+use crate::state::schema::locks::{self, HolderInfo, LastGrant, LockHolder, LockSummary};
 use crate::state::schema::reply::{Limit, Quota};
 use crate::state::tests::script::path;
 use crate::state::{
@@ -25,6 +28,7 @@ const HANDLE: ChunkHandle = ChunkHandle::from_raw(1);
 const VERSION: ChunkVersion = ChunkVersion::from_raw(1);
 const POINT: Point = Point { version: VERSION, serial: 300 };
 const TIME: UnixMs = UnixMs::from_raw(1_000_000);
+const TARGET: LockTarget = LockTarget { file: FILE, kind: LockKind::Fcntl };
 
 fn at(text: &str) -> Address {
     Address { base: EntryId::default(), path: path(text), follow: true }
@@ -132,7 +136,29 @@ pub(in crate::state::tests) fn commands() -> Vec<Command> {
     let changes = Changes { mode: Some(0o600), ..Changes::default() };
     let file =
         Framed(SmallFile { at: at("/a/n"), id: Some(FILE), length: 300, handle: HANDLE, members, changes });
-    [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }], checks()].concat()
+    [all, claims(), vec![open, Command::PublishAll { files: vec![file.clone(), file] }], checks(), locks()]
+        .concat()
+}
+fn locks() -> Vec<Command> {
+    let flock = LockTarget { kind: LockKind::Flock, ..TARGET };
+    vec![
+        Command::Lock { client: CLIENT, target: TARGET, range: ranges()[0], widens: true, about: about() },
+        Command::Unlock {
+            client: CLIENT,
+            kept: vec![(TARGET, ranges()), (flock, Vec::new())],
+            changes_mark: true,
+        },
+        Command::FreeLocks { client: CLIENT },
+    ]
+}
+fn ranges() -> Vec<LockRange> {
+    vec![
+        LockRange { span: Span::new(1, 300).unwrap(), mode: LockMode::Exclusive },
+        LockRange { span: Span::new(300, Span::END).unwrap(), mode: LockMode::Shared },
+    ]
+}
+fn about() -> HolderInfo {
+    HolderInfo { name: "a".to_owned(), process: "b".to_owned(), user: "c".to_owned(), keeps_unused: true }
 }
 fn checks() -> Vec<Command> {
     vec![
@@ -228,6 +254,9 @@ fn applied() -> Vec<Applied> {
         Applied::Stepped { more: true },
         Applied::Claimed { first: FILE, is_empty: true },
         Applied::Published { files: vec![Some(Framed(file())), None] },
+        Applied::Locked { ranges: ranges(), token: 300, mark: 2, others_released: 3 },
+        Applied::LockInUse {},
+        Applied::Unlocked { mark: 300 },
     ]
 }
 
@@ -291,6 +320,9 @@ fn newer_commands_keep_their_golden_bytes() {
         ResumeDeletions      015a
         NoteBackup           015b
         SetBackupPeriod      015cac02
+        Lock                 015d06040101ac02010101610162016301
+        Unlock               015e060204010201ac0201ac02808080808080808080010004000001
+        FreeLocks            015f06
     "#]]
     .assert_eq(&encoded);
 }
@@ -311,6 +343,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Limit::Holders {},
         Limit::Drafts {},
         Limit::Ids {},
+        Limit::LockRanges {},
+        Limit::SessionLocks {},
+        Limit::LockHolders {},
     ];
     encoded += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
     let quotas = [Quota::Entries {}, Quota::Bytes {}, Quota::EntriesWithTrash {}, Quota::BytesWithTrash {}];
@@ -327,6 +362,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Stepped              011301
         Claimed              01140401
         Published            0115020136040102010166c0843dc0843d030201ac02020103c0843d040205ac0206a003070008e80709010a000b020c030d040e050f061007110100
+        Locked               01160201ac0201ac028080808080808080800100ac020203
+        LockInUse            0117
+        Unlocked             0118ac02
         TooEarly             011d
         Changed              011e04
         TooManyLinks         011f022f61
@@ -351,6 +389,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Holders              0110
         Drafts               0111
         Ids                  0112
+        LockRanges           0113
+        SessionLocks         0114
+        LockHolders          0115
         Entries              0101
         Bytes                0102
         EntriesWithTrash     0103
@@ -441,6 +482,32 @@ fn rows_of_level_10_keep_their_golden_bytes() {
         0e01                 01ac02010162
         0e02                 01040200ff0101c0843d
         0f                   0101c0843d01ac02c0843d
+    "#]]
+    .assert_eq(&encoded.concat());
+}
+
+#[test]
+fn rows_of_level_11_keep_their_golden_bytes() {
+    let summary = LockSummary {
+        marks_changed: 300,
+        holders: 2,
+        ended: vec![CLIENT],
+        released: 4,
+        released_by: CLIENT,
+        released_before: 3,
+    };
+    let held: Vec<_> = ranges().into_iter().map(|range| (CLIENT, range)).collect();
+    let encoded = [
+        golden(&hex(&locks::SUMMARY), &summary),
+        golden(&hex(&locks::holder_key(CLIENT)), &LockHolder { mark: 300, ranges: 2, about: about() }),
+        golden(&hex(&locks::target_key(TARGET)), &held),
+        golden(&hex(&locks::grant_key(CLIENT, TARGET)), &LastGrant { token: 300, at: TIME }),
+    ];
+    expect![[r#"
+        36                   01ac02020106040603
+        370000000000000006   01ac020201610162016301
+        38000000000000000401 01020601ac020106ac028080808080808080800100
+        390000000000000006000000000000000401 01ac02c0843d
     "#]]
     .assert_eq(&encoded.concat());
 }
