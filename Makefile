@@ -141,7 +141,7 @@ proof: build
 	$(PROOF) rot --corruptions 1000
 	$(PROOF) run --workload locks --nemesis leader --time 60s
 	$(PROOF) run --workload locks --nemesis holder-cut-10s --time 90s
-	$(PROOF) run --workload locks --nemesis holder-cut-60s --time 220s
+	$(PROOF) run --workload locks --nemesis holder-cut-60s --time 270s
 	$(PROOF) run --workload locks --nemesis holder-freeze-60s --time 135s
 	PROPTEST_CASES=5000 $(CARGO) test --locked --release --package gfs-master --lib state::tests
 	$(TEST) --test stories -- --ignored large_clusters_of_earlier_releases_open_whole

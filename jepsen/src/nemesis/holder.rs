@@ -26,14 +26,14 @@ impl Drop for Frozen {
 }
 
 impl Nemesis<'_> {
-    /// Cuts off each host in turn. Every other holder writes during the cut, the others when it has ended.
+    /// Cuts off each host in turn. The first holder writes when the cut has ended, the next one during the cut, and so on.
     pub(super) async fn cut_holder(&mut self, time: Duration) -> Result<()> {
         let Some((Host { name, .. }, caught)) = self.catch_holder(|_| true).await? else { return Ok(()) };
         let network = self.network()?;
         self.recorder.nemesis(&format!("cut of {name}, which has a lock, begins"))?;
         network.isolate(name)?;
         self.struck();
-        let _waits_for_the_end = Some(caught).filter(|_| self.holder_faults.is_multiple_of(2));
+        let _waits_for_the_end = Some(caught).filter(|_| !self.holder_faults.is_multiple_of(2));
         tokio::time::sleep(time).await;
         network.clear();
         self.recorder.nemesis(&format!("cut of {name} ends"))

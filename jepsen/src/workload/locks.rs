@@ -21,7 +21,8 @@ const LAST_ATTEMPTS: u32 = 5;
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: "locks",
-    minimum: Minimum { all_per_second: 3, quiet_per_second: 5 },
+    // A holder that is cut off makes all other clients wait.
+    minimum: Minimum { all_per_second: 1, quiet_per_second: 5 },
     prepare: |scene| prepare(scene).boxed_local(),
     client: |scene, number| -> BoxFuture<'static, Result<()>> { client(scene, number).boxed() },
     finish: |scene| finish(scene).boxed_local(),
