@@ -67,6 +67,15 @@ impl Mounted {
         ensure!(status.success(), "{status}");
         Ok(())
     }
+    /// Like [`Mounted::stop`], and returns what the mount has logged.
+    ///
+    /// # Errors
+    /// The mount does not stop cleanly.
+    pub fn stop_and_read_log(mut self) -> Result<String> {
+        let log = self.process.stderr.take().context("no stderr")?;
+        self.stop()?;
+        Ok(std::io::read_to_string(log)?)
+    }
     /// Sends a signal to the process of the mount.
     ///
     /// # Errors
