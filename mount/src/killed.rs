@@ -110,12 +110,17 @@ impl Drop for AbandonedChange<'_> {
     }
 }
 
+/// Whether the running call has been answered already, because its program was killed.
+pub(crate) fn is_abandoned() -> bool {
+    ABANDONED.try_with(|()| ()).is_ok()
+}
+
 /// Runs a part of a call that is safe to stop. Stops it and returns `None` if the call's program is killed.
 pub(crate) async fn stop_if_killed<T>(part: impl Future<Output = T>) -> Option<T> {
     let mut part = pin!(part);
-    std::future::poll_fn(|context| match ABANDONED.try_with(|()| ()) {
-        Ok(()) => Poll::Ready(None),
-        Err(_) => part.as_mut().poll(context).map(Some),
+    std::future::poll_fn(|context| match is_abandoned() {
+        true => Poll::Ready(None),
+        false => part.as_mut().poll(context).map(Some),
     })
     .await
 }

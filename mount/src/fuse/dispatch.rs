@@ -39,7 +39,13 @@ pub(crate) struct FuseHandler {
 }
 
 impl FuseHandler {
-    pub(crate) fn new(tree: Arc<SetOnce<Arc<Tree>>>, locks: Arc<LockTable>, has_local_locks: bool, patience: Duration, runtime: Handle) -> Self {
+    pub(crate) fn new(
+        tree: Arc<SetOnce<Arc<Tree>>>,
+        locks: Arc<LockTable>,
+        has_local_locks: bool,
+        patience: Duration,
+        runtime: Handle,
+    ) -> Self {
         Self {
             tree,
             patience,

@@ -12,15 +12,16 @@ use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags,
     INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, PollEvents,
     PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
-    ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll,
+    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow,
+    WriteFlags,
 };
 use gfs_client::fs::Remove;
 use gfs_proto::lock_ranges::Span;
 use gfs_proto::locks::LockKind;
 use gfs_proto::trail;
-use tokio::time::Instant;
 use rustix::fs::{FallocateFlags, OFlags};
+use tokio::time::Instant;
 
 use crate::attributes::conversion::{self, placeholder_attributes};
 use crate::attributes::update::AttributeUpdate;
@@ -30,10 +31,10 @@ use crate::fuse::capabilities::negotiate;
 use crate::fuse::directory_reply::{reply_names, reply_names_and_attributes};
 use crate::fuse::dispatch::FuseHandler;
 use crate::fuse::flags::{cache_flags, file_type_of_mode, to_open_flags};
+use crate::fuse::lock_calls::KernelLock;
 use crate::fuse::reply::{
     GENERATION, forget_unsent, reply_attributes, reply_empty, reply_entry, reply_xattr,
 };
-use crate::fuse::lock_calls::KernelLock;
 use crate::killed::Order;
 use crate::locks::Locks;
 use crate::locks::calls::{self, Locker};
@@ -82,7 +83,8 @@ impl Filesystem for FuseHandler {
                 // A reply with inode number 0 makes the kernel cache briefly that the name is missing. That saves
                 // calls, because programs look up a name several times before they create the file.
                 Err(Errno::ENOENT) => {
-                    let (missing, valid) = (placeholder_attributes(INodeNo(0)), tree.record_missing((id, name), began));
+                    let (missing, valid) =
+                        (placeholder_attributes(INodeNo(0)), tree.record_missing((id, name), began));
                     reply.entry_with_ttls(&valid, &valid, &missing, GENERATION);
                 }
                 shown => reply_entry(&tree, reply, shown),
@@ -431,9 +433,18 @@ impl Filesystem for FuseHandler {
             tree.calls.run(caller, order, reply, write, send).await;
         });
     }
-    fn flush(&self, request: &Request, ino: INodeNo, handle: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
+    fn flush(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
         let (caller, locks) = (Caller(request.pid()), self.locks.clone());
         self.answer("flush", caller, move |tree| async move {
+            let (locks, id) = (Locks::new(&tree, &locks), tree.view.entry_id(ino));
+            locks.begin_close(id, calls::LockOwner(owner.0));
             let save = async {
                 let handle = tree.files.handle(handle.0)?;
                 match tree.closes_fast {
@@ -443,7 +454,7 @@ impl Filesystem for FuseHandler {
             };
             let save = async {
                 let saved = save.await;
-                Locks::new(&tree, &locks).close_descriptor(tree.view.entry_id(ino), handle.0, calls::LockOwner(owner.0));
+                locks.end_close(id, handle.0);
                 saved
             };
             tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
@@ -475,17 +486,50 @@ impl Filesystem for FuseHandler {
         });
     }
 
-    fn getlk(&self, request: &Request, inode: INodeNo, handle: FileHandle, owner: LockOwner, first: u64, last: u64, how: i32, pid: u32, reply: ReplyLock) {
+    fn getlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        first: u64,
+        last: u64,
+        how: i32,
+        pid: u32,
+        reply: ReplyLock,
+    ) {
         let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
         let span = Span::inclusive(first, last);
         self.test_lock(request, KernelLock { inode, kind: LockKind::Fcntl, locker, span, how }, reply);
     }
-    fn setlk(&self, request: &Request, inode: INodeNo, handle: FileHandle, owner: LockOwner, first: u64, last: u64, how: i32, pid: u32, waits: bool, reply: ReplyEmpty) {
+    fn setlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        first: u64,
+        last: u64,
+        how: i32,
+        pid: u32,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
         let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
         let span = Span::inclusive(first, last);
         self.set_lock(request, KernelLock { inode, kind: LockKind::Fcntl, locker, span, how }, waits, reply);
     }
-    fn flock(&self, request: &Request, inode: INodeNo, handle: FileHandle, owner: LockOwner, how: i32, pid: u32, waits: bool, reply: ReplyEmpty) {
+    fn flock(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        how: i32,
+        pid: u32,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
         let locker = Locker { owner: calls::LockOwner(owner.0), pid, handle: handle.0 };
         let span = Some(Span::WHOLE);
         self.set_lock(request, KernelLock { inode, kind: LockKind::Flock, locker, span, how }, waits, reply);

@@ -102,7 +102,10 @@ impl FuseHandler {
 }
 
 /// Fails with `EINTR` if `signal` comes first.
-async fn unless<T>(signal: impl Future<Output = ()>, call: impl Future<Output = KernelResult<T>>) -> KernelResult<T> {
+async fn unless<T>(
+    signal: impl Future<Output = ()>,
+    call: impl Future<Output = KernelResult<T>>,
+) -> KernelResult<T> {
     tokio::select! {
         biased;
         result = call => result,

@@ -17,6 +17,7 @@ use super::program_locks::Conflict;
 pub(crate) use super::program_locks::{LockOwner, Locker};
 use super::{LockTable, Locks, TableState};
 use crate::errno::KernelResult;
+use crate::killed::is_abandoned;
 use crate::open_files::handles::ReportingCall;
 use crate::open_files::inode::SaveScope;
 
@@ -28,6 +29,8 @@ const DEADLOCK_DEPTH_MAX: usize = 10;
 const MOUNT_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a call waits for the mount to recover from the loss of its locks. That is quick if no program had one.
 const RECOVERY_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a call waits for holders that may be closing their files. One that closes descriptors all the time must not keep it.
+const CLOSING_PATIENCE: Duration = Duration::from_secs(1);
 /// SQLite's WAL mode maps a file with this ending into all its processes. No lock makes that safe between hosts.
 const SHARED_MEMORY_SUFFIX: &str = "-shm";
 
@@ -78,7 +81,11 @@ impl Drop for InterruptibleWait {
 }
 
 impl LockTable {
-    pub(crate) fn begin_wait(self: &Arc<Self>, request: u64, owner: LockOwner) -> KernelResult<InterruptibleWait> {
+    pub(crate) fn begin_wait(
+        self: &Arc<Self>,
+        request: u64,
+        owner: LockOwner,
+    ) -> KernelResult<InterruptibleWait> {
         let mut state = self.state.lock();
         if state.waits.len() >= WAITS_MAX {
             return Err(Errno::ENOLCK);
@@ -147,15 +154,17 @@ impl Locks {
             return Ok(Step::Done);
         }
         // As on Linux, `flock` gives up its shared lock if it can't have the exclusive one at once.
-        if target.kind == LockKind::Flock && range.mode == LockMode::Exclusive && (conflict.is_some() || !file.host.covers(needed)) {
+        if target.kind == LockKind::Flock
+            && range.mode == LockMode::Exclusive
+            && (conflict.is_some() || !file.host.covers(needed))
+        {
             self.unlock_file(target, file, locker.owner, Span::WHOLE)?;
         }
         let changed = file.changed.subscribe();
         match (conflict, waiting_request) {
             (Some(_), None) => {
                 let closing = file.programs.closing_until(Some(locker.owner), range, now);
-                // A program that closes descriptors all the time must not keep this call.
-                let until = closing.filter(|_| began.elapsed() < RECOVERY_PATIENCE).ok_or(Errno::EAGAIN)?;
+                let until = closing.filter(|_| began.elapsed() < CLOSING_PATIENCE).ok_or(Errno::EAGAIN)?;
                 Ok(Step::Wait(changed, Some(until)))
             }
             (Some(conflict), Some(request)) => {
@@ -168,7 +177,9 @@ impl Locks {
             // Guard locked_while_returned: the masters could apply the two requests in the wrong order.
             (None, None) if file.is_returning && now >= began + MOUNT_PATIENCE => Err(Errno::EIO),
             (None, None) if file.is_returning => Ok(Step::Wait(changed, Some(began + MOUNT_PATIENCE))),
-            (None, Some(_)) if file.is_returning || file.asks.values().any(|ask| ask.waits && ask.range == needed) => {
+            (None, Some(_))
+                if file.is_returning || file.asks.values().any(|ask| ask.waits && ask.range == needed) =>
+            {
                 Ok(Step::Wait(changed, None))
             }
             (None, _) => {
@@ -184,17 +195,23 @@ impl Locks {
         self.check_may_lock(locker).await?;
         let closing = |state: &TableState| {
             let file = state.files.get(&target)?;
-            Some((file.programs.closing_until(Some(locker.owner), range, Instant::now())?, file.changed.subscribe()))
+            Some((
+                file.programs.closing_until(Some(locker.owner), range, Instant::now())?,
+                file.changed.subscribe(),
+            ))
         };
-        let closing = closing(&self.table.state.lock());
-        if let Some((until, mut changed)) = closing {
+        let began = Instant::now();
+        while began.elapsed() < CLOSING_PATIENCE {
+            let Some((until, mut changed)) = closing(&self.table.state.lock()) else { break };
             timeout_at(until, changed.changed()).await.ok();
         }
         let needed = if self.is_for_one_host(target) { LockRange::whole(LockMode::Exclusive) } else { range };
         {
             let state = self.table.state.lock();
             let file = state.files.get(&target);
-            if let Some(Conflict { range, pid, .. }) = file.and_then(|file| file.programs.conflict(locker.owner, range)) {
+            if let Some(Conflict { range, pid, .. }) =
+                file.and_then(|file| file.programs.conflict(locker.owner, range))
+            {
                 return Ok(Some(FoundLock { range, pid }));
             }
             let is_covered = file.is_some_and(|file| file.host.covers(needed)) && self.host().is_valid();
@@ -217,8 +234,13 @@ impl Locks {
             true => handle.report_lost_writes(ReportingCall::Unlock),
             false => handle.save(ReportingCall::Unlock, SaveScope::Data).await,
         };
+        // The locks of a killed program end with its files, and another one may have its owner number by now.
+        if is_abandoned() {
+            return saved;
+        }
         let mut state = self.table.state.lock();
-        let unlocked = state.files.get_mut(&target).map(|file| self.unlock_file(target, file, locker.owner, span));
+        let unlocked =
+            state.files.get_mut(&target).map(|file| self.unlock_file(target, file, locker.owner, span));
         unlocked.unwrap_or(Ok(())).and(saved)
     }
 
@@ -243,14 +265,20 @@ impl Locks {
         self.table.lost_lock_ended.notify_one();
     }
 
-    /// A process has closed a descriptor. It loses its `fcntl` locks on the file, whichever descriptor it took them through.
-    pub(crate) fn close_descriptor(&self, id: EntryId, handle: u64, owner: LockOwner) {
-        let mut state = self.table.state.lock();
-        for (target, file) in state.files.range_mut(targets_of(id)) {
-            if target.kind == LockKind::Fcntl {
-                // Unlocking everything splits no range, so it can't fail.
-                self.unlock_file(*target, file, owner, Span::WHOLE).ok();
-            }
+    /// A process closes a descriptor. It loses its `fcntl` locks on the file, whichever descriptor it took them through.
+    ///
+    /// This must not wait for the file to be saved. A killed process ends meanwhile, and another one can get its owner number.
+    pub(crate) fn begin_close(&self, id: EntryId, owner: LockOwner) {
+        let target = LockTarget { file: id, kind: LockKind::Fcntl };
+        if let Some(file) = self.table.state.lock().files.get_mut(&target) {
+            // Unlocking everything splits no range, so it can't fail.
+            self.unlock_file(target, file, owner, Span::WHOLE).ok();
+        }
+    }
+
+    /// The `close` of a descriptor returns. If it was the last one, the kernel soon releases the handle.
+    pub(crate) fn end_close(&self, id: EntryId, handle: u64) {
+        for (_, file) in self.table.state.lock().files.range_mut(targets_of(id)) {
             file.programs.note_close(handle, Instant::now());
         }
     }
@@ -297,4 +325,56 @@ fn check_no_deadlock(state: &TableState, owner: LockOwner, first: Conflict) -> K
     };
     let mut chain = std::iter::successors(Some(first.owner), blocker_of).take(DEADLOCK_DEPTH_MAX + 1);
     if chain.any(|blocker| blocker == owner) { Err(Errno::EDEADLK) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TARGET: LockTarget = LockTarget { file: EntryId::ROOT, kind: LockKind::Fcntl };
+
+    fn byte(number: u64) -> LockRange {
+        LockRange { span: Span::new(number, number + 1).unwrap(), mode: LockMode::Exclusive }
+    }
+
+    /// Owner `n` has byte `n`, and owner 0 asks for byte 1. Each pair is an owner, and the byte that it waits for.
+    fn check_with_waits(waits: &[(u64, u64)]) -> KernelResult<()> {
+        let mut state = TableState::default();
+        let programs = &mut state.files.entry(TARGET).or_default().programs;
+        for number in 0..4 {
+            programs.lock(Locker { owner: LockOwner(number), pid: 1, handle: number }, byte(number)).unwrap();
+        }
+        let first = programs.conflict(LockOwner(0), byte(1)).unwrap();
+        state
+            .blocked
+            .extend(waits.iter().map(|(owner, wanted)| ((LockOwner(*owner), 7), (TARGET, byte(*wanted)))));
+        check_no_deadlock(&state, LockOwner(0), first)
+    }
+
+    #[test]
+    fn only_a_circle_through_the_caller_is_a_deadlock() {
+        assert_eq!(check_with_waits(&[(1, 0)]), Err(Errno::EDEADLK));
+        assert_eq!(check_with_waits(&[(1, 2), (2, 3), (3, 0)]), Err(Errno::EDEADLK));
+        assert_eq!(check_with_waits(&[(1, 2), (3, 0)]), Ok(()));
+        assert_eq!(check_with_waits(&[(1, 2), (2, 1)]), Ok(()));
+    }
+
+    #[test]
+    fn interrupt_ends_only_the_wait_that_it_names() {
+        let table = Arc::new(LockTable::default());
+        table.interrupt(1);
+        let waits = [1, 2].map(|request| table.begin_wait(request, LockOwner(1)).unwrap());
+        table.interrupt(2);
+        assert_eq!(waits.each_ref().map(|wait| wait.interrupted.is_cancelled()), [false, true]);
+    }
+
+    #[test]
+    fn ended_wait_makes_room_for_the_next_one() {
+        let table = Arc::new(LockTable::default());
+        let begin = |request| table.begin_wait(request, LockOwner(1));
+        let mut waits: Vec<_> = (1..).take(WAITS_MAX).map(|request| begin(request).unwrap()).collect();
+        assert_eq!(begin(0).err(), Some(Errno::ENOLCK));
+        waits.pop();
+        assert!(begin(0).is_ok());
+    }
 }

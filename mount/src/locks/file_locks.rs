@@ -34,7 +34,10 @@ pub(super) enum Duty {
     /// Save, and give back all but these ranges.
     GiveBack(Coverage),
     /// Tell the sender of a recall that this lock is in use.
-    Keep { recall: u64, range: LockRange },
+    Keep {
+        recall: u64,
+        range: LockRange,
+    },
     LookAgain(Instant),
 }
 
@@ -135,7 +138,11 @@ impl FileLocks {
             if recall.waits {
                 return true;
             }
-            let closing = self.programs.closing_until(None, if self.is_for_one_host { range } else { recall.range }, now);
+            let closing = self.programs.closing_until(
+                None,
+                if self.is_for_one_host { range } else { recall.range },
+                now,
+            );
             duties.push(closing.map_or(Duty::Keep { recall: recall.id, range }, Duty::LookAgain));
             closing.is_some()
         });
@@ -178,7 +185,10 @@ mod tests {
     #[test]
     fn unused_part_goes_back_at_once_and_the_rest_after_the_unlock() {
         let mut file = in_use();
-        assert_eq!(recall(&mut file, bytes(20, 30), true, 5), [Duty::GiveBack([bytes(0, 10)].into_iter().collect())]);
+        assert_eq!(
+            recall(&mut file, bytes(20, 30), true, 5),
+            [Duty::GiveBack([bytes(0, 10)].into_iter().collect())]
+        );
         file.is_returning = false;
         assert_eq!(recall(&mut file, bytes(5, 30), true, 5), []);
         file.programs.unlock(LOCKER.owner, Span::WHOLE).unwrap();

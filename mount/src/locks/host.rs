@@ -93,7 +93,9 @@ impl Locks {
             state.refreshed_token = state.refreshed_token.max(grant.token);
         }
         let is_same_session = state.losses == pending.losses && self.host().is_valid();
-        let Some(file) = state.files.get_mut(&target).filter(|_| is_same_session) else { return Ok(AskOutcome::Again) };
+        let Some(file) = state.files.get_mut(&target).filter(|_| is_same_session) else {
+            return Ok(AskOutcome::Again);
+        };
         if grant.token > file.token {
             (file.host, file.token) = (grant.ranges, grant.token);
         }
@@ -124,7 +126,9 @@ impl Locks {
     fn lock_on_this_host(&self, target: LockTarget, error: &Error) {
         let mut state = self.table.state.lock();
         let reach = if is_not_found(error) { Reach::Host } else { Reach::HostUntilUpgrade };
-        if reach == Reach::HostUntilUpgrade && state.old_cluster_until.replace(Instant::now() + OLD_CLUSTER_PAUSE).is_none() {
+        if reach == Reach::HostUntilUpgrade
+            && state.old_cluster_until.replace(Instant::now() + OLD_CLUSTER_PAUSE).is_none()
+        {
             tracing::warn!("locks hold only on this host until all masters are upgraded");
         }
         let file = state.files.entry(target).or_default();
@@ -256,7 +260,10 @@ impl Locks {
                 Ok(AskOutcome::Again | AskOutcome::Locked) => {}
                 Ok(AskOutcome::InUse) => {
                     let file = self.tree.files.shared.names.path(target.file, self.tree.view.root);
-                    tracing::warn!(file, "another host has locked this file before the upgrade too: both go on");
+                    tracing::warn!(
+                        file,
+                        "another host has locked this file before the upgrade too: both go on"
+                    );
                     self.table.state.lock().files.entry(target).or_default().reach = Reach::Host;
                     return;
                 }
@@ -269,7 +276,12 @@ impl Locks {
     pub(crate) async fn end(&self, is_all_saved: bool) {
         let targets: Vec<LockTarget> = {
             let state = self.table.state.lock();
-            state.files.iter().filter(|(_, file)| is_all_saved && file.is_registered).map(|(target, _)| *target).collect()
+            state
+                .files
+                .iter()
+                .filter(|(_, file)| is_all_saved && file.is_registered)
+                .map(|(target, _)| *target)
+                .collect()
         };
         self.host().end(&targets).await;
     }

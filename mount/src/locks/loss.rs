@@ -53,7 +53,11 @@ impl Locks {
             }
             if count < LOGGED_MAX {
                 let file = self.tree.files.shared.names.path(id, self.tree.view.root);
-                tracing::error!(file, pid, "a program has lost its lock: the mount refuses all changes until it closes the file or ends");
+                tracing::error!(
+                    file,
+                    pid,
+                    "a program has lost its lock: the mount refuses all changes until it closes the file or ends"
+                );
             }
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! `calls` answers programs, `host` takes host locks and gives them back, and `loss` stops the mount's changes when they are lost.
 //!
-//! May use: `errno`, `open_files`, `operations`.
+//! May use: `errno`, `killed`, `open_files`, `operations`.
 
 pub(crate) mod calls;
 mod file_locks;
@@ -71,6 +71,10 @@ impl Locks {
 
     /// Answers recalls, gives unused locks back, and recovers from losses. Never returns.
     pub(crate) async fn run(self) {
-        tokio::join!(self.follow_recalls(), self.return_idle_and_register_local(), self.recover_from_losses());
+        tokio::join!(
+            self.follow_recalls(),
+            self.return_idle_and_register_local(),
+            self.recover_from_losses()
+        );
     }
 }
