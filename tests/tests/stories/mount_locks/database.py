@@ -1,4 +1,4 @@
-"""Runs each line of its input on a SQLite database, and prints the first value of the result, `ok`, or the error."""
+"""Runs each line of its input on a SQLite database, and prints the first value, `ok`, or the error."""
 
 import sqlite3
 import sys

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use gfs_proto::locks::{HOLDER_SILENCE, LOCK_VALIDITY};
-use gfs_tests::{Cluster, Mounted, Shape};
+use gfs_tests::{Cluster, Mounted, Role, Shape};
 use rustix::process::Signal;
 
 use super::program::{Program, wait_until};
@@ -125,6 +125,21 @@ async fn holder_keeps_its_locks_through_a_restart_of_all_servers() {
     holder.run(&["lock f flock unlock"]);
     assert_eq!(stranger.answer(), "ok");
     stranger.check(&[("read f", "still"), ("cat file-other", "still")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_holder_loses_its_lock_before_its_file_is_saved() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let Some([host]) = mount(&cluster, [&[]]) else { return };
+    let [mut killed, mut next, mut neighbour] = [(); 3].map(|()| Program::with_file(host.point(), "file"));
+    killed.run(&["lock f fcntl exclusive", "sync f", "write f 0 unsaved"]);
+    let servers = cluster.names(Role::Chunkserver);
+    servers.iter().for_each(|name| cluster.pause(name).unwrap());
+    killed.kill();
+    next.run(&["lock f fcntl exclusive"]);
+    servers.iter().for_each(|name| cluster.resume(name).unwrap());
+    next.check(&[("sync f", "ok"), ("read f", "unsaved")]);
+    neighbour.check(&[("lock f fcntl shared", "EAGAIN")]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

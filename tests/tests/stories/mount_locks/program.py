@@ -1,4 +1,4 @@
-"""Makes one call on files for each line of its input, and prints the answer: `ok`, a value, or the name of an error.
+"""Makes one call on files for each line of its input, and prints `ok`, a value, or the name of an error.
 
 Descriptors have names, so that the same lines work on any file system.
 """
@@ -24,10 +24,12 @@ descriptors: dict[str, int] = {}
 
 
 def pack(mode: str, start: str, length: str) -> bytes:
+    """Makes a `struct flock`. A length of 0 reaches to the end of the file."""
     return FLOCK.pack(TYPES[mode], os.SEEK_SET, int(start), int(length), 0)
 
 
 def lock(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -> None:
+    """Locks or unlocks without waiting. `flock` ignores the range."""
     if kind == "flock":
         fcntl.flock(descriptors[name], FLOCK_TYPES[mode] | fcntl.LOCK_NB)
     else:
@@ -35,6 +37,7 @@ def lock(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -
 
 
 def wait(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -> None:
+    """Prints a line before its answer, so that the story knows that the call begins."""
     print("waiting", flush=True)
     if kind == "flock":
         fcntl.flock(descriptors[name], FLOCK_TYPES[mode])
@@ -42,8 +45,11 @@ def wait(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -
         fcntl.fcntl(descriptors[name], WAIT[kind], pack(mode, start, length))
 
 
-def test(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -> str:
-    found, _, first, count, pid = FLOCK.unpack(fcntl.fcntl(descriptors[name], TEST[kind], pack(mode, start, length)))
+def find_conflict(name: str, kind: str, mode: str, start: str = "0", length: str = "0") -> str:
+    """Returns `free`, or the mode, start, length and process of a lock that is in the way."""
+    found, _, first, count, pid = FLOCK.unpack(
+        fcntl.fcntl(descriptors[name], TEST[kind], pack(mode, start, length))
+    )
     if found == fcntl.F_UNLCK:
         return "free"
     return f"{'shared' if found == fcntl.F_RDLCK else 'exclusive'} {first} {count} {pid}"
@@ -62,6 +68,7 @@ def count(locked: str, other: str, kind: str, times: str) -> None:
 
 
 def interrupt(_signal: int, _frame: object) -> None:
+    """Fails the running call, which Python would otherwise repeat."""
     raise OSError(errno.EINTR, "a signal has come")
 
 
@@ -71,7 +78,7 @@ CALLS: dict[str, Callable[..., object]] = {
     "close": lambda name: os.close(descriptors.pop(name)),
     "lock": lock,
     "wait": wait,
-    "test": test,
+    "test": find_conflict,
     "count": count,
     "write": lambda name, offset, text: os.pwrite(descriptors[name], text.encode(), int(offset)),
     "read": lambda name: os.pread(descriptors[name], 4096, 0).decode(),
