@@ -22,6 +22,13 @@ pub(crate) const CORRUPTION: u8 = 6;
 /// No valid token, or its user may not do this.
 pub(crate) const DENIED: u8 = 7;
 
+/// Another client has the lock. `gfs lock` passes on the code of its command, so this one is far from the usual ones.
+pub(crate) const LOCKED: u8 = 75;
+pub(crate) const LOCK_LOST: u8 = 76;
+/// As in shells.
+pub(crate) const COMMAND_NOT_RUNNABLE: u8 = 126;
+pub(crate) const COMMAND_NOT_FOUND: u8 = 127;
+
 /// Interrupted by Ctrl-C, SIGTERM or SIGHUP.
 pub(crate) const INTERRUPTED: u8 = 130;
 
@@ -65,6 +72,13 @@ pub(crate) fn error_with_advice(code: u8, what: impl Display, step: impl Into<St
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted")]
 pub(crate) struct Interrupted;
+
+/// The command of `gfs lock` has failed. It has printed its own error.
+#[derive(Debug, thiserror::Error)]
+#[error("the command has ended with code {code}")]
+pub(crate) struct CommandFailed {
+    pub(crate) code: u8,
+}
 
 /// Whether a call failed with one of these causes. False after a timeout, even if the last attempt had such a cause.
 macro_rules! failed_with {
@@ -177,6 +191,8 @@ fn code_of_cluster_error(error: &Error) -> u8 {
         Error::NotFound { .. } | Error::Changed { .. } => NOT_FOUND,
         Error::AlreadyExists { .. } => EXISTS,
         Error::Denied { .. } | Error::NotLoggedIn { .. } => DENIED,
+        Error::Locked { .. } => LOCKED,
+        Error::LockLost { .. } => LOCK_LOST,
         _ if error.is_damage() => CORRUPTION,
         Error::DeadlineExceeded { .. } => UNAVAILABLE,
         _ if error.retry() != Retry::Never => UNAVAILABLE,
@@ -250,6 +266,9 @@ fn escape_and_indent(text: &str) -> String {
 pub(crate) fn report_error(error: &anyhow::Error, verbosity: Verbosity) -> ExitCode {
     if is_closed_pipe(error) {
         return ExitCode::from(OTHER);
+    }
+    if let Some(CommandFailed { code }) = error.downcast_ref() {
+        return ExitCode::from(*code);
     }
     print_to_stderr(&format!("gfs: {}", message_of(error)));
     // The advice is for users, not for the log of a server.
@@ -328,6 +347,8 @@ mod tests {
             (Error::NotValidated { handle: ChunkHandle::from_raw(1), damaged: false }.into(), UNAVAILABLE),
             (Error::Denied { what: "x".into() }.into(), DENIED),
             (Error::NotLoggedIn { what: "x".into() }.into(), DENIED),
+            (Error::Locked { what: "/x".into(), holder: "y".into() }.into(), LOCKED),
+            (Error::LockLost { client: gfs_proto::id::ClientId::from_raw(1) }.into(), LOCK_LOST),
             (usage_error("no"), USAGE),
             (Error::internal("x").into(), OTHER),
             (PartialFailure { failed: 1, all: 2, given_up: false, code: EXISTS }.into(), EXISTS),

@@ -12,6 +12,7 @@ mod diagnose;
 mod foreign_syntax;
 mod help_groups;
 mod listing;
+mod locks;
 #[cfg(test)]
 mod manual_tables;
 mod namespace;
@@ -47,6 +48,7 @@ pub(crate) use common_flags::{
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
+pub(crate) use locks::{Lock, Locks};
 pub(crate) use namespace::{Ln, Mkdir, Mv, Rm, Snapshot};
 pub(crate) use serve::dev::Dev;
 pub(crate) use serve::gateway::Gateway;
@@ -97,6 +99,8 @@ Exit codes:
   5  unavailable: no leader, no live replica, too few chunkservers, or the time limit passed
   6  corruption: no replica matches its checksum; fsck: also a chunk that is lost or needs a decision
   7  not allowed: no valid token, or its user may not do this
+  75  lock: another client has the lock
+  76  lock: the lock was lost while the command ran
   130  put, get or backup was interrupted: incomplete files were removed
 
 Environment:
@@ -188,6 +192,10 @@ pub(crate) enum Command {
     /// List or empty the trash
     #[command(subcommand)]
     Trash(Trash),
+    /// Run a command while holding a lock that excludes all hosts
+    Lock(Lock),
+    /// Show who holds and who waits for locks, or end a holder
+    Locks(Locks),
     /// Show the chunks of a file: handles, versions, replicas
     Chunks(Chunks),
     /// Find chunks with missing, lost or damaged replicas, and repair those that need a decision
@@ -249,6 +257,9 @@ pub(crate) enum Command {
     /// Tell the leader when the chunkserver that started this process has ended
     #[command(hide = true)]
     WatchChunkserver(WatchChunkserver),
+    /// End the command of the `gfs lock` that started this process, if that is killed
+    #[command(hide = true)]
+    WatchCommand,
 }
 
 impl Command {

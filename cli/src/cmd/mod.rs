@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 mod completions_and_man;
 mod diagnose;
 mod listing;
+mod locks;
 mod namespace;
 mod page;
 pub(crate) mod serve;
@@ -25,6 +26,7 @@ use self::backup::{backup_and_restore, key_files};
 use self::cluster::{chunks, chunkservers, compare, df, fsck, masters, settings, status};
 use self::diagnose::{bundle, calls, explain, log};
 use self::listing::{du, find, ls, stat};
+use self::locks::{command_watcher, list_and_end, lock};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
 use self::serve::{dev, gateway, master_and_chunkserver, mount};
 use self::trails::{slow, stats};
@@ -80,6 +82,9 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Trash(args::Trash::Empty(args)) => {
             run_connected(&top, &args.settings, trash::empty, &args).await
         }
+        Command::Lock(args) => run_connected(&top, &args.settings, lock::run, &args).await,
+        Command::Locks(args) => run_connected(&top, &args.settings, list_and_end::run, &args).await,
+        Command::WatchCommand => command_watcher::run().await,
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Explain(args) => run_connected(&top, &args.settings, explain::run, &args).await,

@@ -10,7 +10,7 @@ use gfs_proto::trail::{self, Failure, Timing};
 use crate::exit::{self, PartialFailure, print_to_stderr};
 
 /// Commands that run until they are stopped, or only watch. What they wait for is no news.
-const WITHOUT_TRAIL: [&str; 6] = ["mount", "top", "notify", "page", "slow", "watch-chunkserver"];
+const WITHOUT_TRAIL: [&str; 7] = ["mount", "lock", "top", "notify", "page", "slow", "watch-chunkserver"];
 /// A command on a terminal says that it was slow if it took this long, and one of its calls took that long.
 const SLOW_COMMAND: Duration = Duration::from_secs(1);
 const SLOW_CALL: Duration = Duration::from_millis(250);
@@ -36,13 +36,14 @@ impl CommandTrail {
         let took = self.began.elapsed();
         if error.and_then(fault_of).is_some() {
             print_to_stderr(&format!("     `gfs slow {trail}` shows the calls of this command"));
-        } else if let Some((call, time)) = self.timing.slowest_call()
+        } else if let Some((_, time)) = self.timing.slowest_call()
             && time >= SLOW_CALL
             && took >= SLOW_COMMAND
             && std::io::stderr().is_terminal()
         {
             let (took, time) = (show_precise_duration(took), show_precise_duration(time));
-            print_to_stderr(&format!("gfs: this took {took}; the slowest call was {call}, with {time}"));
+            // The server that was called is not named: it may have waited for another one.
+            print_to_stderr(&format!("gfs: this took {took}, and its slowest call {time}"));
             print_to_stderr(&format!("     `gfs slow {trail}` says why"));
         }
     }
@@ -59,7 +60,7 @@ fn fault_of(error: &anyhow::Error) -> Option<Failure> {
     let failure = error.chain().find_map(|cause| {
         if let Some(some) = cause.downcast_ref::<PartialFailure>() {
             return matches!(some.code, exit::UNAVAILABLE | exit::CORRUPTION)
-                .then(|| Failure::fault("some files failed"));
+                .then(|| Failure::fault("in part"));
         }
         let timeout = cause.downcast_ref().filter(|error| fs::Error::is_timeout(error));
         timeout

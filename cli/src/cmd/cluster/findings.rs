@@ -113,6 +113,8 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         "traffic": overview.traffic.map(traffic_as_json),
         "tasks": overview.tasks.iter().map(task).collect::<Vec<_>>(),
         "doors": overview.doors.iter().map(door).collect::<Vec<_>>(),
+        "lock_holders": overview.lock_holders,
+        "lock_waits": overview.lock_waits,
         "backup_at_ms": overview.backup_at_ms,
         "compared_at_ms": overview.compared_at_ms,
     })

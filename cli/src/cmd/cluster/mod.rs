@@ -1,6 +1,6 @@
 //! The commands with which operators inspect and change a running cluster.
 //!
-//! May use: `access`, `transfer`.
+//! May use: `access`, `locks`, `transfer`.
 
 pub(crate) mod chunks;
 pub(crate) mod chunkservers;

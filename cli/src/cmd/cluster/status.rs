@@ -13,6 +13,7 @@ use crate::cmd::access::closing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
 use crate::cmd::cluster::{chunkservers, df, findings};
+use crate::cmd::locks::list_and_end;
 use crate::connection::session::Session;
 
 /// The status warns if the cluster's own date, which decides when trash expires, is more than this ahead of the
@@ -34,6 +35,7 @@ pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Res
     }
     session.print(&value, || {
         let mut lines = vec![as_text(&details)];
+        lines.extend(list_and_end::describe_counts(&overview));
         lines.extend(findings::describe_tasks(&overview, args.tasks));
         lines.push(format!("the cluster is {}\n", closing::describe_mode(mode)));
         lines.extend(findings::describe_findings(&overview).iter().map(findings::Line::painted));
