@@ -19,6 +19,7 @@ pub(crate) enum Screen {
     Files,
     Buckets,
     Trash,
+    Locks,
     Keys,
     Users,
 }
@@ -31,6 +32,7 @@ impl Screen {
             Self::Files => "files",
             Self::Buckets => "buckets",
             Self::Trash => "trash",
+            Self::Locks => "locks",
             Self::Keys => "keys",
             Self::Users => "users",
         }
@@ -43,6 +45,7 @@ impl Screen {
             Self::Files => "Files",
             Self::Buckets => "Buckets",
             Self::Trash => "Trash",
+            Self::Locks => "Locks",
             Self::Keys => "Keys",
             Self::Users => "Users",
         }
@@ -83,7 +86,9 @@ impl Viewer {
     pub(crate) fn has(&self, screen: Screen) -> bool {
         match screen {
             Screen::Overview | Screen::Servers => true,
-            Screen::Files | Screen::Buckets | Screen::Trash => self.kind() != UserKind::Monitor,
+            Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks => {
+                self.kind() != UserKind::Monitor
+            }
             Screen::Keys => self.is_admin(),
             Screen::Users => self.knows_users() || self.is_in_open_cluster(),
         }

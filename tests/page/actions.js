@@ -302,6 +302,25 @@ async function users(person, cluster) {
   }
 }
 
+async function locks(person, cluster) {
+  const path = `/${ODD_NAMES[0]}.lock`;
+  const lock = (script) => cluster.start(["lock", path], ["--", "sh", "-c", script]);
+  await person.open("Locks");
+  await person.sees("No file is locked");
+  const { token, child } = await lock('echo "{\\"token\\": $GFS_LOCK_TOKEN}"; exec sleep 600');
+  const [ended, next] = [once(child, "exit"), lock('echo "{\\"token\\": $GFS_LOCK_TOKEN}"')];
+  await person.tab.locator("tr", { hasText: path }).getByText("waiting").waitFor();
+  await person.inspect("locks");
+  const session = `k${cluster.json("locks", path)[0].session}`;
+  await person.ask(`End the holder ${session}`, { typed: session });
+  await person.dialog.locator("#preview code", { hasText: `gfs locks --end=${session}` }).waitFor();
+  await person.inspect("end-holder");
+  await person.submit();
+  assert.equal((await ended)[0], 76);
+  assert.ok((await next).token > token);
+  await person.sees("No file is locked");
+}
+
 async function servers(person, cluster) {
   const listed = () => cluster.json("server", "list").find(({ server }) => server === 1);
   await person.open("Servers");
@@ -410,7 +429,7 @@ async function clickThrough(browser, { closed }) {
     const person = await Person.at(cluster.page, browser, cluster, closed ? "closed" : "open");
     // The screens look the same in both clusters, so the open one skips most screenshots.
     if (!closed) person.inspect = async (name) => name.startsWith("overview") && Person.prototype.inspect.call(person, name);
-    const steps = [strangers, files, oddNames, trash, buckets, keys, closed ? users : staleness, https, servers, masters, findings];
+    const steps = [strangers, files, oddNames, trash, locks, buckets, keys, closed ? users : staleness, https, servers, masters, findings];
     for (const step of steps) {
       console.log(`  ${step.name}`);
       await step(person, cluster, closed).catch(async (error) => {

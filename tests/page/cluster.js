@@ -47,9 +47,9 @@ class Cluster {
     }
   }
 
-  // Starts a command that keeps running. Returns its first line of JSON, and its process as `child`.
-  async start(args) {
-    const child = spawn(GFS_BIN, [...args.map(String), "--json"], { env: this.env, stdio: ["ignore", "pipe", "pipe"] });
+  // Starts a command that keeps running. Returns its first line of JSON, and its process as `child`. `last` follows all flags.
+  async start(args, last = []) {
+    const child = spawn(GFS_BIN, [...args.map(String), "--json", ...last], { env: this.env, stdio: ["ignore", "pipe", "pipe"] });
     this.children.push(child);
     let complaints = "";
     child.stderr.on("data", (text) => (complaints += text));

@@ -6,6 +6,7 @@
 mod access;
 mod dialog;
 mod files;
+mod locks;
 mod plan;
 mod servers;
 mod settings;
@@ -39,6 +40,7 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
         "set" => settings::change(context, fields).await,
         "restore" => trash::restore(fields),
         "empty" => trash::empty(fields),
+        "end-holder" => locks::end_holder(context, fields).await,
         "create-key" => access::create_key(context, fields).await,
         "remove-key" => access::remove_key(fields),
         "add-user" => access::add_user(context, fields).await,

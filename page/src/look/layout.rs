@@ -10,7 +10,15 @@ use crate::viewer::{Screen, Viewer};
 type Group = (&'static str, &'static [(Screen, Icon)]);
 const GROUPS: [Group; 3] = [
     ("Cluster", &[(Screen::Overview, Icon::Overview), (Screen::Servers, Icon::Server)]),
-    ("Data", &[(Screen::Files, Icon::Folder), (Screen::Buckets, Icon::Bucket), (Screen::Trash, Icon::Trash)]),
+    (
+        "Data",
+        &[
+            (Screen::Files, Icon::Folder),
+            (Screen::Buckets, Icon::Bucket),
+            (Screen::Trash, Icon::Trash),
+            (Screen::Locks, Icon::Lock),
+        ],
+    ),
     ("Access", &[(Screen::Keys, Icon::Key), (Screen::Users, Icon::User)]),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use gfs_client::fs::{EntryId, ListedLock};
 use gfs_proto::text::{escape_controls, show_bytes, show_count, show_rough_duration};
 use maud::{Markup, html};
 use time::UtcDateTime;
@@ -9,6 +10,15 @@ use time::UtcDateTime;
 /// Text that somebody else has chosen. It can't change the direction of the text around it.
 pub(crate) fn name(text: &str) -> Markup {
     html! { bdi { (escape_controls(text)) } }
+}
+
+/// The path of a locked file, or its id if it is deleted.
+pub(crate) fn locked_path(lock: &ListedLock) -> String {
+    if lock.path.is_empty() {
+        format!("{} (deleted)", EntryId::from_raw(lock.file))
+    } else {
+        lock.path.clone()
+    }
 }
 
 /// A sentence with names in it. Words between backticks are commands.

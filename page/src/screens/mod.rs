@@ -7,6 +7,7 @@ mod affected;
 mod buckets;
 mod entry_panel;
 mod files;
+mod locks;
 mod trash;
 
 use maud::{Markup, html};
@@ -22,7 +23,7 @@ pub(crate) use entry_panel::{IMAGE_BYTES_MAX, image_type};
 
 /// The place in the sidebar of the screen at this path.
 pub(crate) fn screen_at(path: &str) -> Option<Screen> {
-    let own = [Screen::Files, Screen::Buckets, Screen::Trash, Screen::Keys, Screen::Users];
+    let own = [Screen::Files, Screen::Buckets, Screen::Trash, Screen::Locks, Screen::Keys, Screen::Users];
     let is_behind_finding = ["affected", "quotas"].contains(&path);
     own.into_iter().find(|screen| screen.path() == path).or(is_behind_finding.then_some(Screen::Overview))
 }
@@ -40,6 +41,7 @@ pub(crate) async fn show(
         Screen::Files => files::show(context, query).await,
         Screen::Buckets => buckets::show(context, query).await,
         Screen::Trash => trash::show(context, query).await,
+        Screen::Locks => locks::show(context, query).await,
         Screen::Keys => access::keys(context, query).await,
         Screen::Users => access::users(context, query).await,
         Screen::Overview | Screen::Servers if path == "quotas" => affected::quotas(context).await,

@@ -1,6 +1,6 @@
 //! `gfs page`: serves the web page until a stop signal.
 //!
-//! May use: `access`, `attributes`, `cluster`, `namespace`, `transfer`.
+//! May use: `access`, `attributes`, `cluster`, `locks`, `namespace`, `transfer`.
 
 mod shell;
 

@@ -13,6 +13,7 @@ use crate::args::{self, Cli, Command};
 use crate::cmd::access::{s3_keys, user_and_invite};
 use crate::cmd::attributes::set;
 use crate::cmd::cluster::chunkservers;
+use crate::cmd::locks::list_and_end;
 use crate::cmd::namespace::{mkdir, rm, trash};
 use crate::cmd::transfer::put;
 use crate::exit::{self, IfFound, usage_error};
@@ -49,6 +50,9 @@ impl Commands {
             (Command::Rm(args), None) if let ([path], Some(id)) = (&args.paths[..], id) => {
                 rm::removal(fs, args, path).if_id(id).await?;
             }
+            (Command::Rm(args), None) if let ([path], Some(seen)) = (&args.paths[..], version) => {
+                rm::removal(fs, args, path).if_unchanged(seen).await?;
+            }
             (Command::Set(args), None) if let Some(id) = id => set::change_one(fs, args, id).await?,
             (Command::Undelete(args), None) if let Some(id) = args.id => {
                 trash::restore(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), EntryId::from_raw(id))
@@ -56,6 +60,9 @@ impl Commands {
             }
             (Command::Trash(args::Trash::Empty(args)), None) if let Some(id) = args.id => {
                 fs.remove_from_trash(EntryId::from_raw(id)).await.if_found()?;
+            }
+            (Command::Locks(args), None) if let Some(holder) = args.end => {
+                list_and_end::end_holder(fs, holder).await?;
             }
             (Command::Key(args::Key::Create(args)), None) => {
                 let Key { id, secret, .. } = s3_keys::create_key(fs, args).await?;
