@@ -15,6 +15,7 @@ use crate::convert::{
     parse_version, raise, time_from_ns, xattrs_of,
 };
 use crate::file::{File, SharedFile};
+use crate::lock::{Listed, Lock};
 use crate::log::Log;
 use crate::runtime::{ProcessLocal, block_if_pending, block_on};
 
@@ -132,6 +133,15 @@ struct CopyOptions {
     parents: bool,
 }
 
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct LockOptions {
+    shared: bool,
+    parents: bool,
+    wait: Option<f64>,
+    range: Option<(u64, Option<u64>)>,
+}
+
 /// A user of a closed cluster, as a `dict`.
 #[derive(IntoPyObject)]
 struct User {
@@ -161,6 +171,12 @@ pub(crate) fn masters_of_token(token: Option<&str>, token_file: Option<PathBuf>)
 #[pyclass(frozen, module = "gfs._native")]
 pub(crate) struct Connection(ProcessLocal<Gfs>, Arc<Notify>);
 
+impl Connection {
+    pub(crate) fn of(py: Python<'_>, fs: Gfs) -> PyResult<Self> {
+        Ok(Self(ProcessLocal::new(py, fs)?, Arc::default()))
+    }
+}
+
 #[pymethods]
 impl Connection {
     #[new]
@@ -179,7 +195,7 @@ impl Connection {
             .max_staleness(parse_seconds(options.max_staleness)?);
         let connect = with_values!(connect, options: host, token_file, acting_for => |value| value);
         let fs = block_on(py, with_values!(connect, options: token => |text| parse_token(&text)?))?;
-        Ok(Self(ProcessLocal::new(py, fs)?, Arc::default()))
+        Self::of(py, fs)
     }
 
     fn end_waiting(&self) {
@@ -245,6 +261,23 @@ impl Connection {
     fn log(&self, py: Python<'_>, path: Path, options: CreateOptions) -> PyResult<Log> {
         let open = with_flags!(self.0.get()?.log(path.0).changes(options.changes.0), options: parents);
         Log::new(py, block_on(py, open)?, self.1.clone())
+    }
+
+    fn lock(&self, py: Python<'_>, at: Location, options: LockOptions) -> PyResult<Lock> {
+        let lock = with_flags!(self.0.get()?.lock(at.0), options: shared, parents);
+        let lock = with_values!(lock, options: wait => |seconds| parse_seconds(seconds)?);
+        let lock = match options.range {
+            Some((start, Some(end))) => lock.range(start..end),
+            Some((start, None)) => lock.range(start..),
+            None => lock,
+        };
+        Lock::new(py, block_on(py, lock)?)
+    }
+
+    /// The flag says whether the list is complete.
+    fn locks(&self, py: Python<'_>, file_id: Option<u64>) -> PyResult<(Vec<Listed>, bool)> {
+        let list = block_on(py, self.0.get()?.locks(file_id.map(EntryId::from_raw)))?;
+        Ok((list.locks.into_iter().map(Into::into).collect(), !list.is_cut))
     }
 
     fn create_dir(&self, py: Python<'_>, at: Location, options: CreateOptions) -> PyResult<Attributes> {

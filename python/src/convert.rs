@@ -42,6 +42,8 @@ pub(crate) fn raise(error: fs::Error) -> PyErr {
         ErrorKind::Damaged => "DamagedError",
         ErrorKind::Unsupported => "UnsupportedError",
         ErrorKind::PermissionDenied => "PermissionDeniedError",
+        ErrorKind::Locked => "LockedError",
+        ErrorKind::LockLost => "LockLostError",
         _ => "InternalError",
     };
     new_exception(class, |class| {

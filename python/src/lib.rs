@@ -5,6 +5,7 @@ mod connection;
 mod convert;
 mod cursor;
 mod file;
+mod lock;
 mod log;
 mod runtime;
 
@@ -14,6 +15,8 @@ mod native {
     use crate::connection::{Connection, Entries, masters_of_token};
     #[pymodule_export]
     use crate::file::{File, Pieces, SharedFile};
+    #[pymodule_export]
+    use crate::lock::Lock;
     #[pymodule_export]
     use crate::log::{Log, Records};
     #[pymodule_export]

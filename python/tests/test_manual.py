@@ -85,6 +85,11 @@ def test_quickstart_and_table_can_run_twice():
         assert run(EXAMPLES / "table.py") == "50\n"
 
 
+def test_turns_count_each_run_once(start):
+    programs = [start("turns.py", stdout=subprocess.PIPE) for _ in range(4)]
+    assert sorted(program.stdout.read() for program in programs) == ["1\n", "2\n", "3\n", "4\n"]
+
+
 def test_events_count_once_whatever_is_killed(own_cluster, start):
     fs = gfs.Gfs()
     collectors = {word: start("collect.py", stdin=subprocess.PIPE) for word in ("red", "blue")}

@@ -21,6 +21,8 @@ from ._errors import (
     InternalError,
     InvalidInputError,
     IsDirectoryError,
+    LockedError,
+    LockLostError,
     NotDirectoryError,
     NotEmptyError,
     NotFoundError,
@@ -31,6 +33,7 @@ from ._errors import (
     UnsupportedError,
 )
 from ._file import File
+from ._lock import ListedLock, Lock, LockList
 from ._log import Log, Record, Records
 from ._native import VERSION
 from ._values import Attributes, Changes, Content, Found, Kind, Location, Trashed, Usage
@@ -54,7 +57,12 @@ __all__ = [
     "InvalidInputError",
     "IsDirectoryError",
     "Kind",
+    "ListedLock",
     "Location",
+    "Lock",
+    "LockList",
+    "LockLostError",
+    "LockedError",
     "Log",
     "NotDirectoryError",
     "NotEmptyError",

@@ -21,6 +21,7 @@ from ._errors import (
     NotFoundError,
 )
 from ._file import File, TextFile, discard_after_crash
+from ._lock import ListedLock, Lock, LockList, release_all
 from ._log import Log
 from ._opening import ask_for_user, begin_file, check_rights
 from ._process import PerProcess
@@ -101,9 +102,20 @@ class Gfs:
             "token": token,
             "acting_for": acting_for,
         }
-        self._user = functools.cache(functools.partial(ask_for_user, weakref.proxy(self)))
-        self._connection = PerProcess(functools.partial(_native.Connection, self.masters, self._options))
+        self._is_fenced = False
+        self._connect(functools.partial(_native.Connection, self.masters, self._options))
         _connections.add(self)
+
+    def _connect(self, make: Callable[[], _native.Connection]) -> None:
+        self._user = functools.cache(functools.partial(ask_for_user, weakref.proxy(self)))
+        self._connection = PerProcess(make)
+
+    def _fenced_by(self, lock: _native.Lock) -> Gfs:
+        """The connection of a lock. It never connects anew, because its changes would not be fenced then."""
+        fenced = object.__new__(Gfs)
+        fenced.masters, fenced._options, fenced._is_fenced = self.masters, self._options, True
+        fenced._connect(lock.connection)
+        return fenced
 
     @classmethod
     def _shared(cls, masters: str, options: dict[str, Any]) -> Gfs:
@@ -115,6 +127,8 @@ class Gfs:
         return f"gfs.Gfs({self.masters!r})"
 
     def __reduce__(self) -> tuple[Any, ...]:
+        if self._is_fenced:
+            raise TypeError("the connection of a lock can't be pickled: pass the ordinary one")
         return functools.partial(type(self), **self._options), (self.masters,)
 
     def __enter__(self) -> Self:
@@ -631,6 +645,46 @@ class Gfs:
         """
         self._connection.get().restore(path, to, id)
 
+    def lock(
+        self,
+        path: Location,
+        *,
+        shared: bool = False,
+        timeout: float | None = None,
+        range: tuple[int, int | None] | None = None,
+        parents: bool = False,
+    ) -> Lock:
+        """Locks a file against all other clients and mounts, and against other calls of this program.
+
+        The file is made if it is missing. The lock is advisory: it only keeps others from locking. Without
+        options it is the exclusive lock of `flock`.
+
+        Args:
+            path: The file to lock.
+            shared: Lets others have shared locks at the same time.
+            timeout: Gives up after so many seconds; with 0, at once. By default the call waits.
+            range: The first byte, and the byte after the last one or `None`. That is a lock of `fcntl`: as on
+                Linux, it does not meet the locks without a range.
+            parents: Also makes the missing directories of the path.
+
+        Raises:
+            LockedError: For `timeout`.
+            UnsupportedError: The cluster's version is below 11.
+            NotFoundError, IsDirectoryError.
+        """
+        options = {"shared": shared, "wait": timeout, "range": range, "parents": parents}
+        lock = self._connection.get().lock(path, options)
+        return Lock(lock, self._fenced_by(lock))
+
+    def locks(self, path: Location | None = None) -> LockList:
+        """Who holds and who waits for locks: on one file, or on all that the user may read or write.
+
+        A mount is one holder for all its programs, and keeps a lock for ten seconds after its last use.
+        """
+        file_id = path if path is None or isinstance(path, int) else self.stat(path).id
+        listed, complete = self._connection.get().locks(file_id)
+        return LockList([ListedLock(**fields) for fields in listed], complete)
+
 
 _connections: weakref.WeakSet[Gfs] = weakref.WeakSet()
 shared_connections: weakref.WeakValueDictionary[tuple[Any, ...], Gfs] = weakref.WeakValueDictionary()
@@ -640,6 +694,7 @@ shared_connections: weakref.WeakValueDictionary[tuple[Any, ...], Gfs] = weakref.
 def _close_all() -> None:
     """Otherwise the masters would keep each session for some minutes."""
     discard_after_crash()
+    release_all()
     for gfs in list(_connections):
         # Not `Gfs.close`: daemon threads that wait for records must not go on with their work.
         if connection := gfs._connection.get_if_made():

@@ -21,6 +21,8 @@ class ErrorKind(enum.StrEnum):
     UNSUPPORTED = "unsupported"
     INTERNAL = "internal"
     PERMISSION_DENIED = "permission_denied"
+    LOCKED = "locked"
+    LOCK_LOST = "lock_lost"
 
 
 class Error(OSError):
@@ -150,6 +152,20 @@ class PermissionDeniedError(Error, PermissionError):
 
     kind = ErrorKind.PERMISSION_DENIED
     _errno = errno.EACCES
+
+
+class LockedError(Error, BlockingIOError):
+    """Another client has kept the lock for as long as the call waited."""
+
+    kind = ErrorKind.LOCKED
+    _errno = errno.EAGAIN
+
+
+class LockLostError(Error):
+    """The lock was lost or released: take it again, and look at what others have done meanwhile."""
+
+    kind = ErrorKind.LOCK_LOST
+    _errno = errno.ENOLCK
 
 
 class InternalError(Error):
