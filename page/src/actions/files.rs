@@ -1,6 +1,9 @@
 //! Makes, uploads, renames and deletes files, directories and buckets.
 
-use gfs_client::fs::{Attributes, EntryId, Version};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use futures::{StreamExt, TryStreamExt};
+use gfs_client::fs::{Attributes, EntryId, Usage, Version};
 use gfs_proto::overview::Color;
 use gfs_proto::path::Name;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
@@ -12,6 +15,9 @@ use crate::context::{Context, checked_path};
 use crate::look::parts;
 use crate::look::values::{moment, ms_of, name};
 use crate::shell::{CommandLine, Expected, Failure};
+
+/// A directory with more entries than this is compared by its totals alone: each key that is typed repeats the search.
+const COMPARED_ENTRIES_MAX: usize = 2000;
 
 /// The path and the entry that an action is about. Fails if it is not the entry that the screen has shown.
 pub(super) async fn shown_entry<'a>(
@@ -126,6 +132,13 @@ pub(super) async fn delete(context: &Context<'_>, fields: &Fields) -> Result<Pla
     let (path, entry) = shown_entry(context, fields).await?;
     let may_count = entry.is_directory() && context.viewer.may_list(&entry);
     let below = if may_count { context.fs.usage(entry.id).await.ok() } else { None };
+    // The first request notes what the user is asked about. Later ones must find the same.
+    let seen = fingerprint(context, &entry, below).await?.to_string();
+    if fields.has("asked") && fields.text("seen") != seen {
+        return Err(Failure::new(format!(
+            "{path} has changed meanwhile. Look at it again. If it keeps changing, delete it with `gfs rm`."
+        )));
+    }
     let what = html! {
         p {
             strong { (name(path)) }
@@ -134,17 +147,38 @@ pub(super) async fn delete(context: &Context<'_>, fields: &Fields) -> Result<Pla
     };
     let title = if entry.is_directory() { "Delete this directory?" } else { "Delete this file?" };
     let command = CommandLine::new("rm").flag_if(entry.is_directory(), "-r");
-    Ok(Plan { title, ..removal(context, fields, &entry, command, what).await })
+    // Masters of an older release don't count changes.
+    let expected = if entry.change > 0 { Expected::Version(entry.version()) } else { Expected::Id(entry.id) };
+    let mut plan = removal(context, fields, &entry, command.expecting(Some(expected)), what).await;
+    plan.hidden.push(("seen", seen));
+    Ok(Plan { title, ..plan })
+}
+
+/// A number that changes with an entry, and with what is below it.
+async fn fingerprint(
+    context: &Context<'_>,
+    entry: &Attributes,
+    below: Option<Usage>,
+) -> Result<u64, Failure> {
+    let mut hasher = DefaultHasher::new();
+    (entry.version(), below.map(|below| (below.files, below.directories, below.bytes))).hash(&mut hasher);
+    if below.is_some_and(|below| below.files.saturating_add(below.directories) <= COMPARED_ENTRIES_MAX as u64)
+    {
+        // The directory itself is found, too.
+        let mut found = context.fs.find(entry.id).stream().take(COMPARED_ENTRIES_MAX + 1);
+        while let Some(found) = found.try_next().await? {
+            found.attributes.version().hash(&mut hasher);
+        }
+    }
+    Ok(hasher.finish())
 }
 
 pub(super) async fn delete_bucket(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (path, entry) = shown_entry(context, fields).await?;
     // Without `-r`, the masters refuse a bucket that is not empty, also if an object arrives at the last moment.
     let what = html! { p { strong { (name(last_name(path))) } " must be empty. To delete it with all it holds, use the screen Files." } };
-    Ok(Plan {
-        title: "Delete this bucket?",
-        ..removal(context, fields, &entry, CommandLine::new("rm"), what).await
-    })
+    let command = CommandLine::new("rm").expecting(Some(Expected::Id(entry.id)));
+    Ok(Plan { title: "Delete this bucket?", ..removal(context, fields, &entry, command, what).await })
 }
 
 async fn removal(
@@ -156,8 +190,7 @@ async fn removal(
 ) -> Plan {
     let path = fields.text("path");
     let (fate, typed) = fate(context, path, entry).await;
-    let command = command.operand(path).expecting(Some(Expected::Id(entry.id)));
-    let plan = Plan::new("", "Delete", command, format!("Deleted {path}."));
+    let plan = Plan::new("", "Delete", command.operand(path), format!("Deleted {path}."));
     Plan { body: html! { (what) (fate) }, typed, is_destructive: true, ..plan }
         .keeping(fields, &["path", "id"])
 }

@@ -1,5 +1,6 @@
 //! Streams files between the browser and the cluster. A transfer that is cut must never look complete.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use gfs_client::fs::{self, ErrorKind, Gfs};
+use gfs_client::fs::{self, ErrorKind, File, Gfs, Reader, Version};
 use gfs_proto::text::escape_controls;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -73,9 +74,11 @@ pub(super) async fn send_file(
             .filter(|_| length <= IMAGE_BYTES_MAX)
             .ok_or_else(|| (StatusCode::UNSUPPORTED_MEDIA_TYPE, Failure::new("This file has no preview.")))?,
     };
-    let frames = file.reader_within(0..length).stream().map_ok(move |bytes| {
-        // The hold on the file and the turn last as long as the body.
-        let _kept = (&file, &turn);
+    let (reader, sent) = (file.reader_within(0..length), DefaultHasher::new());
+    let download = Download { file, seen: entry.version(), length, reader, sent };
+    let frames = futures::stream::try_unfold(download, Download::next).map_ok(move |bytes| {
+        // The turn lasts as long as the body.
+        let _kept = &turn;
         Frame::data(bytes)
     });
     let mut response =
@@ -85,6 +88,38 @@ pub(super) async fn send_file(
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(responses::SANDBOX));
     headers.insert(CONTENT_DISPOSITION, attachment(last_name(path)));
     Ok(response)
+}
+
+/// Reads a file for a browser. It ends before the last bytes if the file was changed in place, so that a mixture of old and
+/// new content is shorter than announced, and the browser reports a failure.
+struct Download {
+    file: File,
+    seen: Version,
+    length: u64,
+    reader: Reader,
+    /// The hash of the bytes so far.
+    sent: DefaultHasher,
+}
+
+impl Download {
+    async fn next(mut self) -> fs::Result<Option<(Bytes, Self)>> {
+        let Some(bytes) = self.reader.next().await? else { return Ok(None) };
+        self.sent.write(&bytes);
+        let may_go_on = self.reader.position() < self.length || self.is_content_the_same().await?;
+        Ok(may_go_on.then_some((bytes, self)))
+    }
+
+    /// A file that may have changed is read again: one that has only grown, or got another mode, is still good.
+    async fn is_content_the_same(&mut self) -> fs::Result<bool> {
+        if self.file.attributes().await.is_ok_and(|now| now.settled && now.version() == self.seen) {
+            return Ok(true);
+        }
+        let (mut reader, mut present) = (self.file.reader_within(0..self.length), DefaultHasher::new());
+        while let Some(bytes) = reader.next().await? {
+            present.write(&bytes);
+        }
+        Ok(present.finish() == self.sent.finish())
+    }
 }
 
 fn attachment(name: &str) -> HeaderValue {

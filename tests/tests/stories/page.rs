@@ -205,6 +205,70 @@ async fn actions_spare_what_the_user_has_not_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn delete_spares_content_that_came_after_its_dialog() {
+    let cluster = Cluster::start(small()).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    fs.write("/top/deep/file", "old").parents().await.unwrap();
+    let file = fs.open("/top/deep/file").await.unwrap();
+    let dialog = async |path: &str| {
+        format!("do=delete&path={path}&id={}", fs.attributes(path).await.unwrap().id.raw())
+    };
+    let check_refused = |form: String| {
+        let answer = page.post("act", form.as_bytes());
+        assert!(answer.status == 422 && answer.body.contains("changed"), "{answer:?}");
+    };
+
+    // The writer has not even told the masters.
+    let form = page.form(&dialog("/top/deep/file").await).unwrap();
+    file.write_at(0, "new").await.unwrap();
+    check_refused(form);
+
+    // The totals of the directory stay the same.
+    let form = page.form(&dialog("/top").await).unwrap();
+    fs.write("/top/deep/file", "two").await.unwrap();
+    check_refused(form);
+
+    let form = page.form(&dialog("/top").await).unwrap();
+    fs.write("/top/deep/unseen", "more").await.unwrap();
+    check_refused(form);
+
+    assert_eq!(fs.read_to_string("/top/deep/file").await.unwrap(), "two");
+    page.act(&dialog("/top").await, "").unwrap();
+    assert!(!fs.exists("/top").await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn download_is_cut_only_if_its_content_is_overwritten() {
+    // Far more than the sockets hold, so that the download stands until the browser reads on.
+    const BYTES: usize = 40 << 20;
+    let cluster = Cluster::start(Shape { chunk_bytes: 4 << 20, ..small() }).await.unwrap();
+    let fs = cluster.connect().await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    fs.write("/large", vec![b'a'; BYTES]).await.unwrap();
+    let file = fs.open("/large").await.unwrap();
+    let length_of = |socket| visitor::Answer::read(socket).body.len();
+
+    let download = page.begin_download("/large");
+    file.write_at(0, "b").await.unwrap();
+    assert!(length_of(download) < BYTES);
+
+    let download = page.begin_download("/large");
+    file.write_at(BYTES as u64, "c").await.unwrap();
+    assert_eq!(length_of(download), BYTES, "the file has only grown");
+
+    // As `cp` does on a mount.
+    let download = page.begin_download("/large");
+    file.truncate(0).await.unwrap();
+    file.write_at(0, vec![b'd'; BYTES + 1]).await.unwrap();
+    assert!(length_of(download) <= BYTES);
+
+    let download = page.begin_download("/large");
+    fs.write("/large", "another file").await.unwrap();
+    assert_eq!(length_of(download), BYTES + 1, "the replaced file is whole");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn change_without_an_answer_is_not_offered_again() {
     let mut cluster = Cluster::start(small()).await.unwrap();
     // The first change must succeed in this time, and the second fails after it.

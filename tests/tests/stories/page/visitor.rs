@@ -96,6 +96,18 @@ impl Visitor {
         request(&self.address, &format!("GET {}{path}", self.directory), &[("cookie", self.cookie())], b"")
     }
 
+    /// Asks for a file, and waits until its first bytes have come.
+    pub(super) fn begin_download(&self, path: &str) -> TcpStream {
+        let line = format!("GET {}download?path={path}", self.directory);
+        let socket = begin(&self.address, &line, &[("cookie", self.cookie())], 0);
+        let (mut start, deadline) = ([0; 4096], std::time::Instant::now() + PATIENCE);
+        while socket.peek(&mut start).unwrap() < start.len() {
+            assert!(std::time::Instant::now() < deadline, "{}", String::from_utf8_lossy(&start));
+            std::thread::yield_now();
+        }
+        socket
+    }
+
     pub(super) fn begin_post(&self, path: &str, length: usize) -> TcpStream {
         let origin = format!("http://{}", self.address);
         begin(
