@@ -41,6 +41,8 @@ impl Monitored for Service {
                     update_finding_metrics(&[])
                 }
                 Ok(Err(_)) | Err(_) => {
+                    // A leader that has lost its majority does not step down.
+                    gauge!("gfs_master_leads").set(0.0);
                     update_finding_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")])
                 }
             }

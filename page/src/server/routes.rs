@@ -59,6 +59,11 @@ fn refusal(status: StatusCode, text: &str) -> Response<String> {
 
 impl Page {
     pub(super) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        // Screens refresh all the time. With trails, they would fill `gfs slow` whenever the cluster is unwell.
+        Timing::of_nobody().scope(self.route(request)).await
+    }
+
+    async fn route(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let (request, body) = request.into_parts();
         let path = match self.guard.admit(&request) {
             Ok(path) => path,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use gfs_tests::{Cluster, Mounted, Shape, eventually};
+use gfs_tests::{Cluster, Mounted, Role, Shape, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,7 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::access::{PATIENCE, operate};
 use crate::gateway_keys::{Gateway, Key};
-use crate::{chunkserver_at, json_lines};
+use crate::monitoring::page_at;
+use crate::page::visitor::Visitor;
+use crate::{chunkserver_at, json_lines, until_printed};
 
 /// What a slow link adds in each direction.
 const DELAY: Duration = Duration::from_millis(200);
@@ -220,6 +222,42 @@ async fn slow_link_is_named_behind_each_door() {
 
     to_master.is_slow.store(true, Ordering::Relaxed);
     doors.check_listing(&cluster, ["a slow link", " and master m"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn master_that_waits_for_others_is_not_called_busy() {
+    let mut cluster = Cluster::start(Shape { masters: 3, ..Shape::default() }).await.unwrap();
+    let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
+    let frozen = chunkserver_at(&cluster, &cluster.address_of("chunkserver-3").unwrap()).await;
+    cluster.pause("chunkserver-3").unwrap();
+    try_a_few_times(async |_| {
+        cluster.run_gfs(&["log"])?;
+        let parts = ["a server that does not answer", &format!("the wait for chunkserver {frozen},")];
+        check_verdict(&cluster, |row| row["call"] == "gfs log", parts, PATIENCE / 6).await
+    })
+    .await;
+    cluster.resume("chunkserver-3").unwrap();
+
+    let fs = cluster.connect().patience(Duration::from_secs(8)).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    for follower in cluster.names(Role::Master).iter().filter(|name| **name != leader) {
+        cluster.kill(follower).unwrap();
+    }
+    let trail = fs.create_dir("/late").await.unwrap_err().trail().unwrap().to_string();
+    // The master refuses at once, or after a wait for the others. Each way has its own verdict.
+    let shown =
+        until_printed(&cluster, &format!("slow {trail}"), &["Verdict: ", "`gfs cluster status"]).await;
+    assert!(!shown.contains("a busy master"), "{shown}");
+    assert!(page.get("").body.contains("data-light=\"no_leader\""));
+    let listed = operate(&cluster, &["slow", "--limit", "100"]);
+    assert!(!listed.contains("Insight/"), "{listed}");
+    eventually("the metrics show no leader", PATIENCE, async || {
+        let (_, metrics) = page_at(&cluster.address_of(&leader).unwrap(), "/metrics").await?;
+        ensure!(metrics.contains("\ngfs_master_leads 0"), "{metrics}");
+        Ok(())
+    })
+    .await
+    .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,10 @@
 //! `gfs slow --follow`. What can't be posted now stays with the servers and is fetched again, so this process queues nothing.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use gfs_client::fs::TrailNotes;
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
 use super::operation::Operation;
@@ -17,6 +18,8 @@ use crate::process::stop_signal::StopSignal;
 const PERIOD: Duration = Duration::from_secs(2);
 /// Each question reaches this much further back than the last one, for notes that were on their way.
 const OVERLAP: Duration = Duration::from_secs(10);
+/// How long the calls of an operation are held back, so that its client can tell about the whole.
+const CLIENT_PATIENCE: Duration = Duration::from_secs(4);
 /// Maximum number of notes that are remembered as done. After that the oldest may be sent twice.
 const REMEMBERED_MAX: usize = 200_000;
 
@@ -42,13 +45,15 @@ struct Follower<'a> {
     session: &'a Session,
     collector: Option<&'a Collector>,
     printed: Remembered,
+    /// The lines that wait for [`CLIENT_PATIENCE`], by trail: at most those of three rounds.
+    held: BTreeMap<u64, (Instant, String)>,
     posted: Remembered,
 }
 
 pub(super) async fn follow(session: &Session, since: Duration, collector: Option<&Collector>) -> Result<()> {
     let mut stop = StopSignal::listen()?;
-    let mut follower =
-        Follower { session, collector, printed: Remembered::default(), posted: Remembered::default() };
+    let (printed, held, posted) = Default::default();
+    let mut follower = Follower { session, collector, printed, held, posted };
     let rounds = async {
         let (mut done_at, mut before, mut is_failing) = (Instant::now(), since, false);
         loop {
@@ -79,22 +84,40 @@ pub(super) async fn follow(session: &Session, since: Duration, collector: Option
 }
 
 impl Follower<'_> {
+    fn print_each_trail_once(&mut self, all: &[Operation], found: &TrailNotes) -> Result<()> {
+        for operation in all {
+            let trail = operation.trail.raw();
+            if self.printed.all.contains(&trail) {
+                continue;
+            }
+            let line = if self.session.json {
+                report::to_json(operation, found).to_string()
+            } else {
+                report::table(&[report::list_row(operation)], &[]).concat()
+            };
+            let since = self.held.remove(&trail).map_or_else(Instant::now, |(since, _)| since);
+            if operation.main.is_operation {
+                self.printed.add(trail);
+                print_line(&line)?;
+            } else {
+                self.held.insert(trail, (since, line));
+            }
+        }
+        for (trail, (_, line)) in self.held.extract_if(.., |_, (since, _)| since.elapsed() >= CLIENT_PATIENCE)
+        {
+            self.printed.add(trail);
+            print_line(&line)?;
+        }
+        Ok(())
+    }
+
     /// Prints and posts what is new. False if more is left to post.
     async fn round(&mut self, age: Duration) -> Result<bool> {
         let admin = self.session.fs.admin();
         let found = admin.slow_calls(age).await?;
         let mut all = Operation::all_of(found.notes.clone());
         all.sort_by_key(|operation| operation.main.began_us);
-        // An operation that still runs is printed once for its calls, and once more when its client has told about it.
-        let id = |it: &Operation| it.trail.raw() ^ u64::from(it.main.is_operation);
-        for operation in all.iter().filter(|operation| self.printed.add(id(operation))) {
-            let row = || report::table(&[report::list_row(operation)], &[]).concat();
-            print_line(&if self.session.json {
-                report::to_json(operation, &found).to_string()
-            } else {
-                row()
-            })?;
-        }
+        self.print_each_trail_once(&all, &found)?;
         let Some(collector) = self.collector else { return Ok(true) };
         all.retain(|operation| operation.notes.iter().any(|note| !self.posted.all.contains(&span_id(note))));
         let is_done = all.len() <= TRAILS_ASKED_MAX;

@@ -4,10 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use gfs_client::fs::{Place, TrailId, TrailNote};
-use gfs_proto::trail::SENDING;
+use gfs_proto::trail::{SENDING, SLOW};
 
+pub(super) const SLOW_US: u64 = SLOW.subsec_micros() as u64;
 /// A caller gives up no sooner than this.
 const UNANSWERED_US: u64 = 250_000;
+
+/// The error in the note of a call whose caller did not wait for the answer.
+pub(super) const CALLER_LEFT: &str = "the caller left";
 
 /// Time that went to one place, with the names of its processes.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,6 +21,16 @@ pub(super) struct Share {
     /// Empty unless the place is a link or a silent peer.
     pub(super) peer: String,
     pub(super) time_us: u64,
+}
+
+/// The place that is to blame, and what the other notes of the operation say about it.
+#[derive(Clone, Debug)]
+pub(super) struct Cause {
+    pub(super) share: Share,
+    /// Of a link: the process that is at an end of all slow links, if there are several.
+    pub(super) common_end: Option<String>,
+    /// Of a commit, or of pauses after one: whether a master's wait for the others ended without a majority.
+    pub(super) lacks_majority: bool,
 }
 
 pub(super) fn shares_of(note: &TrailNote) -> Vec<Share> {
@@ -80,6 +94,13 @@ impl Operation {
                 }
             }
         }
+        // A server takes data only as fast as it can forward it, which its client took for their own link.
+        let onward: Vec<Share> = shares.iter().filter(|share| share.place == Place::Link).cloned().collect();
+        for first in shares.iter_mut().filter(|share| share.place == Place::Link && share.at == self.main.by)
+        {
+            let next = onward.iter().filter(|next| next.at == first.peer).map(|next| next.time_us);
+            first.time_us = first.time_us.saturating_sub(next.max().unwrap_or(0));
+        }
         shares.retain(|share| share.time_us > 0);
         shares.sort_by_key(|share| Reverse(share.time_us));
         shares
@@ -87,12 +108,40 @@ impl Operation {
 
     /// The place that is to blame. A slow disk holds up the calls behind it, which then wait in queues and sockets for about
     /// as long. So a disk wins if it is close.
-    pub(super) fn cause(&self) -> Option<Share> {
+    pub(super) fn cause(&self) -> Option<Cause> {
         let shares = self.shares();
         let longest = shares.first()?;
         let is_close =
             |share: &&Share| share.place == Place::Disk && share.time_us >= longest.time_us / 4 * 3;
-        Some(shares.iter().find(is_close).unwrap_or(longest).clone())
+        let share = shares.iter().find(is_close).unwrap_or(longest).clone();
+        let has_given_up = |note: &TrailNote| {
+            let is_commit = |first: &Share| first.place == Place::Commit;
+            (note.is_fault || note.error == CALLER_LEFT) && shares_of(note).first().is_some_and(is_commit)
+        };
+        let lacks_majority =
+            matches!(share.place, Place::Commit | Place::Retries) && self.notes.iter().any(has_given_up);
+        let common_end = (share.place == Place::Link).then(|| self.common_end(&share)).flatten();
+        Some(Cause { share, common_end, lacks_majority })
+    }
+
+    /// The end of the slowest link that the other slow links have, too.
+    fn common_end(&self, slowest: &Share) -> Option<String> {
+        let all: Vec<Share> =
+            self.notes.iter().flat_map(shares_of).filter(|it| it.place == Place::Link).collect();
+        let is_held_up = |link: &Share| {
+            let is_onward = |next: &Share| next.at == link.peer && next.time_us >= SLOW_US;
+            link.at == self.main.by && all.iter().any(is_onward)
+        };
+        // If there is none, a second look leaves out the links that were only a little slow.
+        [SLOW_US, SLOW_US.max(slowest.time_us / 4)].into_iter().find_map(|least_us| {
+            let slow = || all.iter().filter(|link| link.time_us >= least_us && !is_held_up(link));
+            let is_common = |end: &String| slow().all(|link| link.at == *end || link.peer == *end);
+            match (is_common(&slowest.at), is_common(&slowest.peer)) {
+                (true, false) => Some(slowest.at.clone()),
+                (false, true) => Some(slowest.peer.clone()),
+                (true, true) | (false, false) => None,
+            }
+        })
     }
 }
 
@@ -117,7 +166,7 @@ pub(super) mod tests {
     }
 
     fn cause(notes: Vec<TrailNote>) -> (Place, String) {
-        let cause = Operation::all_of(notes)[0].cause().unwrap();
+        let cause = Operation::all_of(notes)[0].cause().unwrap().share;
         (cause.place, cause.at)
     }
 
@@ -136,6 +185,41 @@ pub(super) mod tests {
         let browse = |ms| note("m1", "Files/Browse", &[(Place::Disk, "", "", ms)]);
         assert_eq!(cause(vec![list.clone(), browse(3300)]), (Place::Disk, "m1".into()));
         assert_eq!(cause(vec![list, browse(20)]).0, Place::Silence);
+    }
+
+    #[test]
+    fn commit_that_was_given_up_lacks_a_majority() {
+        let lacks_majority = |place, error: &str| {
+            let mut make = note("m1", "Files/Make", &[(Place::Commit, "", "", 2000)]);
+            make.error = error.to_owned();
+            let mkdir = note("client a", "gfs mkdir", &[(place, "m1", "", 5000)]);
+            Operation::all_of(vec![mkdir, make])[0].cause().unwrap().lacks_majority
+        };
+        assert!(lacks_majority(Place::Commit, CALLER_LEFT) && lacks_majority(Place::Retries, CALLER_LEFT));
+        assert!(!lacks_majority(Place::Commit, "") && !lacks_majority(Place::Commit, "exists"));
+    }
+
+    #[test]
+    fn first_hop_is_not_blamed_for_the_second() {
+        let put =
+            note("client a", "gfs put", &[(Place::Link, "", "s1", 1100), (Place::Link, "s1", "s2", 1000)]);
+        let operation = Operation::all_of(vec![put]).remove(0);
+        let times: Vec<_> = operation.shares().into_iter().map(|it| (it.peer, it.time_us / 1000)).collect();
+        assert_eq!(times, [("s2".to_owned(), 1000), ("s1".to_owned(), 100)]);
+        assert_eq!(operation.cause().unwrap().common_end, None);
+    }
+
+    #[test]
+    fn server_on_all_slow_links_is_named() {
+        let put =
+            note("client a", "gfs put", &[(Place::Link, "", "s1", 900), (Place::Link, "s1", "s2", 1000)]);
+        let common_end = |by, peer| {
+            let other = note(by, "Write", &[(Place::Link, "", peer, 400)]);
+            Operation::all_of(vec![put.clone(), other])[0].cause().unwrap().common_end
+        };
+        assert_eq!(common_end("m1", "s2").as_deref(), Some("s2"));
+        assert_eq!(common_end("s1", "s3").as_deref(), Some("s1"));
+        assert_eq!([common_end("s1", "s2"), common_end("m1", "s3")], [None, None]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use gfs_client::fs::{TrailNote, TrailNotes};
 use gfs_proto::text::{escape_controls, show_bytes, show_precise_duration, show_rough_duration};
 use serde_json::{Value, json};
 
-use super::operation::{Operation, Share, shares_of};
+use super::operation::{CALLER_LEFT, Cause, Operation, SLOW_US, Share, shares_of};
 use super::verdict::place_name;
 
 /// The text about one operation lists at most this many calls: the failed and the slowest ones.
@@ -49,9 +49,19 @@ pub(super) fn list_row(operation: &Operation) -> [String; 6] {
     [trail, began, took, main.call.clone(), main.by.clone(), cause]
 }
 
+/// `None` after a success. Many refusals are expected: `gfs put` learns from one that a directory is missing.
+fn describe_error(note: &TrailNote) -> Option<String> {
+    match note.error.as_str() {
+        "" => None,
+        error if note.is_fault => Some(format!("failed: {error}")),
+        CALLER_LEFT => Some(CALLER_LEFT.to_owned()),
+        answer => Some(format!("answered \"{answer}\" (no fault)")),
+    }
+}
+
 fn call_row(note: &TrailNote, began_us: u64) -> [String; 5] {
     let mut facts = Vec::new();
-    facts.extend((!note.error.is_empty()).then(|| format!("error: {}", note.error)));
+    facts.extend(describe_error(note));
     facts.extend((note.chunk > 0).then(|| format!("c{}", note.chunk)));
     facts.extend((note.bytes > 0).then(|| show_bytes(note.bytes)));
     facts.extend((note.index > 0).then(|| format!("log index {}", note.index)));
@@ -65,7 +75,7 @@ fn call_row(note: &TrailNote, began_us: u64) -> [String; 5] {
 /// One operation in full. It ends with the verdict.
 pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     let main = &operation.main;
-    let outcome = if main.error.is_empty() { String::new() } else { format!(", and failed: {}", main.error) };
+    let outcome = describe_error(main).map(|error| format!(", and {error}")).unwrap_or_default();
     let (age, took) = (show_age(main.began_us), show_us(main.took_us));
     let mut lines =
         vec![format!("{}: {} by {}, {age}, took {took}{outcome}", operation.trail, main.call, main.by)];
@@ -108,8 +118,8 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     lines.push(String::new());
     match operation.cause().filter(|_| main.is_operation || main.took_us >= SLOW_US) {
         Some(cause) => {
-            let (verdict, time) = (cause.verdict(&found.older), show_us(cause.time_us));
-            lines.push(format!("Verdict: {verdict}. {time} of {took} went to {}.", cause.describe()));
+            let (verdict, time) = (cause.verdict(&found.older), show_us(cause.share.time_us));
+            lines.push(format!("Verdict: {verdict}. {time} of {took} went to {}.", cause.share.describe()));
             lines.push(format!("Next: {}.", cause.next_step()));
         }
         None if main.is_fault => {
@@ -119,8 +129,6 @@ pub(super) fn explain(operation: &Operation, found: &TrailNotes) -> String {
     }
     lines.iter().map(|line| escape_controls(line)).collect::<Vec<_>>().join("\n")
 }
-
-const SLOW_US: u64 = gfs_proto::trail::SLOW.subsec_micros() as u64;
 
 fn share_json(share: &Share) -> Value {
     let peer = Some(&share.peer).filter(|peer| !peer.is_empty());
@@ -150,9 +158,10 @@ pub(super) fn to_json(operation: &Operation, found: &TrailNotes) -> Value {
     all["told_by_client"] = json!(operation.main.is_operation);
     all["failed"] = json!(operation.main.is_fault);
     all["spent"] = operation.shares().iter().map(share_json).collect();
-    all["cause"] = json!(cause.as_ref().map(share_json));
+    all["cause"] = json!(cause.as_ref().map(|cause| share_json(&cause.share)));
+    all["common_end"] = json!(cause.as_ref().and_then(|cause| cause.common_end.as_ref()));
     all["verdict"] = json!(cause.as_ref().map(|cause| cause.verdict(&found.older)));
-    all["next_step"] = json!(cause.as_ref().map(Share::next_step));
+    all["next_step"] = json!(cause.as_ref().map(Cause::next_step));
     all["calls"] = calls.map(note_json).collect();
     all
 }

@@ -8,7 +8,7 @@ use gfs_proto::text::show_rough_duration;
 use gfs_proto::trail::TRAILS_ASKED_MAX;
 
 use super::follow::follow;
-use super::operation::Operation;
+use super::operation::{Operation, SLOW_US};
 use super::otlp::Collector;
 use super::report;
 use crate::args::{self, TopSettings};
@@ -70,8 +70,10 @@ async fn list(session: &Session, args: &args::Slow, collector: Option<&Collector
         print_line(&format!("\n{more}`gfs slow {}` says what to do about the first.", first.trail))?;
     } else if all.is_empty() {
         print_line(&format!(
-            "No operation was slow or failed in the last {}.",
-            show_rough_duration(args.since)
+            "No operation failed in the last {}, and no call took {} or more.\n\
+             Many quicker calls can add up: `gfs stats DIR` counts those of a mount, and `gfs top` shows the load.",
+            show_rough_duration(args.since),
+            report::show_us(SLOW_US)
         ))?;
     }
     let Some(collector) = collector else { return Ok(()) };

@@ -2,7 +2,10 @@
 
 use gfs_client::fs::Place;
 
-use super::operation::Share;
+use super::operation::{Cause, Share};
+
+/// What notes call a master that a client has asked outside its usual connections.
+const UNNAMED_MASTER: &str = "a master";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Process {
@@ -23,8 +26,8 @@ fn kind_of(name: &str) -> Process {
 fn full_name(name: &str) -> String {
     match kind_of(name) {
         Process::Chunkserver => format!("chunkserver {name}"),
-        Process::Master => format!("master {name}"),
-        Process::Client => name.to_owned(),
+        Process::Master if name != UNNAMED_MASTER => format!("master {name}"),
+        Process::Master | Process::Client => name.to_owned(),
     }
 }
 
@@ -39,6 +42,40 @@ pub(super) fn place_name(place: Place) -> &'static str {
         Place::Silence => "silence",
         Place::Retries => "retries",
         Place::ShortCalls => "short_calls",
+    }
+}
+
+impl Cause {
+    /// As in `the links of chunkserver s2`.
+    pub(super) fn describe(&self) -> String {
+        match &self.common_end {
+            Some(end) => format!("the links of {}", full_name(end)),
+            None if self.lacks_majority => "the wait for a majority of the masters".to_owned(),
+            None => self.share.describe(),
+        }
+    }
+
+    /// The verdict in a few words. `older` are the servers that don't say where their time goes.
+    pub(super) fn verdict(&self, older: &[String]) -> String {
+        match (&self.common_end, self.share.verdict(older)) {
+            (Some(end), verdict) => format!("{verdict}: {} is at an end of all slow links", full_name(end)),
+            (None, _) if self.lacks_majority => "no majority of the masters answered in time".to_owned(),
+            (None, verdict) => verdict.to_owned(),
+        }
+    }
+
+    pub(super) fn next_step(&self) -> String {
+        match &self.common_end {
+            Some(end) => format!(
+                "look at the network of the machine of {end}: `ip -s link` there shows errors, and `ping` and `iperf3` from \
+                 another machine show delay and speed"
+            ),
+            None if self.lacks_majority => {
+                "`gfs cluster status --timeout 3s` says which masters answer; more than half of them must"
+                    .to_owned()
+            }
+            None => self.share.next_step(),
+        }
     }
 }
 
@@ -58,26 +95,27 @@ impl Share {
         }
     }
 
-    /// The verdict in a few words. `older` are the servers that don't say where their time goes.
-    pub(super) fn verdict(&self, older: &[String]) -> &'static str {
+    fn verdict(&self, older: &[String]) -> &'static str {
         match (self.place, kind_of(&self.at)) {
             (Place::Disk, _) => "a slow disk",
             (Place::Link, _) if older.contains(&self.peer) => {
                 "a slow link, or a slow server of an older release"
             }
             (Place::Link, _) => "a slow link",
-            (Place::Queue | Place::Work, Process::Master) => "a busy master",
+            (Place::Queue, Process::Master) => "a busy master",
+            // A master does not time its waits for work that another call has begun, such as a grant.
+            (Place::Work, Process::Master) => "long work of a master, or its wait for another server",
             (Place::Queue | Place::Work, Process::Chunkserver) => "a busy chunkserver",
             (Place::Queue, Process::Client) => "a busy client",
             (Place::Work, Process::Client) => "the client, not the cluster",
-            (Place::Commit, _) => "a busy master, or slow other masters",
+            (Place::Commit, _) => "masters that were slow to confirm",
             (Place::Silence, _) => "a server that does not answer",
             (Place::Retries, _) => "calls that the cluster refused for a while",
             (Place::ShortCalls, _) => "no slow call",
         }
     }
 
-    pub(super) fn next_step(&self) -> String {
+    fn next_step(&self) -> String {
         let at = &self.at;
         let look_at_disk = format!(
             "on the machine of {at}, `iostat -x 1` and `dmesg` show whether the disk is overloaded or failing"
@@ -92,7 +130,10 @@ impl Share {
                 "measure the network between the two machines with `ping` and `iperf3`; `gfs cluster status` has the address of {}",
                 self.peer
             ),
-            (Place::Queue | Place::Work, Process::Master) => format!("{look_at_load}; {hand_over}"),
+            (Place::Queue, Process::Master) => format!("{look_at_load}; {hand_over}"),
+            (Place::Work, Process::Master) => {
+                format!("`gfs cluster status` shows whether a server is silent or slow; if none is: {look_at_load}")
+            }
             (Place::Queue, _) | (Place::Work, Process::Chunkserver) => look_at_load,
             (Place::Work, Process::Client) => {
                 "look at what it reads from or writes to, such as a local disk, a pipe or an S3 client; a mount may also \

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use gfs_proto::access::Role;
-use gfs_proto::id::ClusterId;
+use gfs_proto::id::{ClusterId, ServerId};
 use gfs_proto::pb::process_client::ProcessClient;
 use gfs_proto::process::{Described, RELAY_PATIENCE, answer_question, parse_log_change};
 use gfs_proto::size::MESSAGE_BYTES_MAX;
+use gfs_proto::trail::{Callee, OutgoingCall};
 use gfs_proto::{Error, Result, net, pb};
 use tonic::{Code, Request, Response};
 
@@ -44,7 +45,16 @@ impl pb::diagnosis_server::Diagnosis for Service {
         let answer = if process.id == self.node.id().to_string() {
             answer_question(Arc::new(self.clone()), question).await.map_err(|error| error.to_string())
         } else {
-            self.ask_process(role, &process.address, question).await
+            // Notes know a master by its address, and a chunkserver by its id.
+            let server =
+                process.id.strip_prefix('s').and_then(|number| number.parse().ok()).map(ServerId::from_raw);
+            let callee =
+                server.map_or_else(|| Callee::Master(process.address.as_str().into()), Callee::Chunkserver);
+            let timed = OutgoingCall::begin(None, "Process/Ask", &callee);
+            let answer = self.ask_process(role, &process.address, question).await;
+            // A report does not say where its time went. Without one, the time counts as the server's silence.
+            timed.into_iter().filter(|_| answer.is_ok()).for_each(OutgoingCall::refused);
+            answer
         };
         Ok(Response::new(match answer {
             Ok(report) => pb::RelayReply { report: Some(report), failure: String::new() },

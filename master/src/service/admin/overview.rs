@@ -9,6 +9,7 @@ use gfs_proto::leader::Master;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, TrafficCurve};
 use gfs_proto::task::every;
 use gfs_proto::time::{Moment, UnixMs};
+use gfs_proto::trail::{self, Place};
 use gfs_proto::{Error, Result, pb};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
@@ -122,7 +123,10 @@ impl Service {
         latest: &tokio::sync::Mutex<Option<Arc<Measured>>>,
         measure: impl Future<Output = Result<Measured>>,
     ) -> Result<Arc<Measured>> {
+        // The caller ahead holds the lock for long only while it waits for a majority.
+        let waiting = trail::waiting(Place::Commit);
         let mut latest = latest.lock().await;
+        drop(waiting);
         match latest.clone().filter(|latest| self.moment().since(latest.at) < SHARED_FOR) {
             Some(shared) => Ok(shared),
             None => Ok(latest.insert(Arc::new(Box::pin(measure).await?)).clone()),
