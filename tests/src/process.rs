@@ -105,6 +105,7 @@ impl Process {
             .env("GFS_PARENT_PID", std::process::id().to_string())
             .env_remove("GFS_MASTERS")
             .env_remove("GFS_CONFIG")
+            .env_remove("GFS_TOKEN_FILE")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);

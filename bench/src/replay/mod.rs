@@ -16,11 +16,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use futures::TryStreamExt;
 use gfs_client::fs::Gfs;
 use gfs_tests::{Cluster, Shape};
+use tokio::signal::unix::{SignalKind, signal};
 
 use player::Player;
 use report::Report;
@@ -46,18 +47,41 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
-    let report = replay(arguments).await?;
+    let script = Script::read(&arguments.paths)?;
+    // From here on a signal must not end the process at once, which would leave the cluster's directory.
+    let [mut interrupt, mut terminate] = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let stop = async {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    let report = replay(script, arguments, stop).await?;
     let text = if arguments.json { serde_json::to_string(&report)? } else { report.to_text() };
     Ok(writeln!(std::io::stdout(), "{text}")?)
 }
 
-async fn replay(arguments: &Arguments) -> Result<Report> {
-    let Script { steps, chunk_bytes, skipped, gaps } = Script::read(&arguments.paths)?;
-    ensure!(!steps.is_empty(), "the logs have no calls about files: add the logs of the masters");
-    let chunkservers = arguments.chunkservers.into();
-    let cluster =
-        Cluster::start(Shape { masters: 3, chunkservers, chunk_bytes, closed: false, ..Shape::default() })
-            .await?;
+async fn replay(script: Script, arguments: &Arguments, stop: impl Future<Output = ()>) -> Result<Report> {
+    ensure!(!script.steps.is_empty(), "the logs have no calls about files: add the logs of the masters");
+    let (chunkservers, chunk_bytes) = (arguments.chunkservers.into(), script.chunk_bytes);
+    let mut cluster =
+        Cluster::prepare(Shape { masters: 3, chunkservers, chunk_bytes, closed: false, ..Shape::default() })?;
+    let report = tokio::select! {
+        biased;
+        () = stop => Err(anyhow!("interrupted")),
+        report = start_and_play(&mut cluster, script, arguments) => report,
+    };
+    if report.is_err() {
+        // Ctrl-C also ends the servers. A panic about that would hide the error.
+        cluster.judge_elsewhere();
+    }
+    report
+}
+
+async fn start_and_play(cluster: &mut Cluster, script: Script, arguments: &Arguments) -> Result<Report> {
+    let Script { steps, skipped, gaps, .. } = script;
+    cluster.restart_all()?;
+    cluster.wait_until_up().await?;
     let fs = cluster.connect().await?;
     let player = Arc::new(Player::new(fs.clone(), &cluster.masters())?);
     let existing = existing::find_existing(&steps);

@@ -147,7 +147,13 @@ pub(super) fn found_in_listing(reply: pb::BrowseReply) -> Vec<(String, pb::Attri
 }
 
 pub(super) fn found_in_search(reply: pb::FindReply) -> Vec<(String, pb::Attributes)> {
-    reply.found.into_iter().filter_map(|found| Some((found.path, found.file?))).collect()
+    // A directory that the user could not enter is no match, and the replay has no permissions.
+    reply
+        .found
+        .into_iter()
+        .filter(|found| !found.closed)
+        .filter_map(|found| Some((found.path, found.file?)))
+        .collect()
 }
 
 pub(super) fn attributes_of(entry: pb::Entry) -> pb::Attributes {

@@ -77,8 +77,9 @@ async fn replay_builds_the_same_tree() {
     std::fs::write(&paths[0], records).unwrap();
     cluster.kill_all().unwrap();
 
-    let report =
-        replay(&Arguments { paths, speed: 0, chunkservers: 3, tree: true, json: false }).await.unwrap();
+    let script = Script::read(&paths).unwrap();
+    let arguments = Arguments { paths, speed: 0, chunkservers: 3, tree: true, json: false };
+    let report = replay(script, &arguments, std::future::pending()).await.unwrap();
     assert!(report.differences.is_empty(), "{}", report.to_text());
     assert_eq!(report.tree.as_ref(), Some(&tree));
     assert!(

@@ -61,9 +61,9 @@ impl Cluster {
         Ok(Environment { net: token_net(real.net.clone(), vec![token], None)?, ..real })
     }
 
-    /// A connection of the SDK, not made yet.
+    /// A connection of the SDK, not made yet. It never takes the tokens of this machine, which are for other clusters.
     pub fn connect(&self) -> Connect {
-        let connect = Gfs::connect(self.masters());
+        let connect = Gfs::connect(self.masters()).environment(&Environment::real());
         self.token_file().into_iter().fold(connect, Connect::token_file)
     }
 
@@ -72,7 +72,9 @@ impl Cluster {
     /// # Errors
     /// No master answers.
     pub async fn client_with(&self, masters: &[String], options: Options) -> Result<Client> {
-        let Some(file) = self.token_file() else { return Ok(Client::connect(masters, options).await?) };
+        let Some(file) = self.token_file() else {
+            return Ok(Client::connect_with(&Environment::real(), masters, options).await?);
+        };
         let Options { patience, durability, window, host, max_staleness } = options;
         let connect = Gfs::connect(masters).patience(patience).durability(durability).window(window);
         let connect = host.into_iter().fold(connect, Connect::host).max_staleness(max_staleness);
