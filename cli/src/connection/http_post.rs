@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
+use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -70,17 +71,14 @@ impl HttpTarget {
 
     /// Succeeds if the answer has a status of 2xx. Follows no redirection, and uses no proxy.
     pub(crate) async fn post_json(&self, json: impl Into<Bytes>, patience: Duration) -> Result<()> {
-        let why = match tokio::time::timeout(patience, self.connect_and_post(json.into())).await {
+        let error = match tokio::time::timeout(patience, self.connect_and_post(json.into())).await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => format!("{error:#}"),
-            Err(_) => format!("no answer within {} s", patience.as_secs()),
+            Ok(Err(error)) => error,
+            Err(_) => anyhow!("no answer within {} s", patience.as_secs()),
         };
+        let (why, step) = explain(&error);
         let what = gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.authority));
-        Err(error_with_advice(
-            UNAVAILABLE,
-            what,
-            "check the address; for a private authority, name its certificate in SSL_CERT_FILE",
-        ))
+        Err(error_with_advice(UNAVAILABLE, what, step))
     }
 
     async fn connect_and_post(&self, json: Bytes) -> Result<()> {
@@ -137,7 +135,36 @@ impl HttpTarget {
     }
 }
 
+/// Why a post has failed, and the next step.
+fn explain(error: &anyhow::Error) -> (String, &'static str) {
+    let of_tls = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
+    match of_tls {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => (
+            "its certificate is from an unknown authority".to_owned(),
+            "name the certificate of that authority in SSL_CERT_FILE",
+        ),
+        // rustls has no variant of its own for this error.
+        Some(rustls::Error::InvalidCertificate(other))
+            if format!("{other:?}").contains("CaUsedAsEndEntity") =>
+        {
+            (
+                "its certificate is that of an authority, as self-signed ones often are".to_owned(),
+                "give the receiver a certificate made with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE ..`, \
+             and name that in SSL_CERT_FILE",
+            )
+        }
+        Some(rustls::Error::InvalidCertificate(_)) => (
+            format!("{error:#}"),
+            "the receiver needs a certificate that is valid today, for the host in the address",
+        ),
+        Some(_) | None => (format!("{error:#}"), "check the address, and the log of the receiver"),
+    }
+}
+
 fn system_tls() -> Result<TlsConnector> {
+    if let Some(file) = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()) {
+        std::fs::File::open(&file).with_context(|| format!("SSL_CERT_FILE {}", file.display()))?;
+    }
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     ensure!(
@@ -194,6 +221,14 @@ mod tests {
             let error = post_to(answer).await.1.unwrap_err().to_string();
             assert!(error.contains(said) && !error.contains("secret") && !error.contains("ann"), "{error}");
         }
+    }
+
+    #[test]
+    fn only_certificates_get_advice_about_certificates() {
+        let unknown =
+            std::io::Error::other(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer));
+        assert!(explain(&unknown.into()).1.contains("SSL_CERT_FILE"));
+        assert!(!explain(&anyhow!("it answers 404 Not Found")).1.contains("SSL_CERT_FILE"));
     }
 
     #[test]

@@ -16,8 +16,12 @@ pub(super) struct LastingChanges {
 }
 
 impl LastingChanges {
-    pub(super) fn new(after: Duration) -> Self {
-        Self { after, reported: Vec::new(), differing: BTreeMap::new() }
+    pub(super) fn new(after: Duration, reported: Vec<Finding>) -> Self {
+        Self { after, reported, differing: BTreeMap::new() }
+    }
+
+    pub(super) fn reported(&self) -> &[Finding] {
+        &self.reported
     }
 
     /// Takes the findings of this moment. Returns those to report, and counts them as reported. One that has ended is green.
@@ -49,7 +53,7 @@ mod tests {
 
     /// What is reported each second, with a wait of two seconds, if these lights are on.
     fn reports(seconds: &[&[Light]]) -> Vec<String> {
-        let mut changes = LastingChanges::new(Duration::from_secs(2));
+        let mut changes = LastingChanges::new(Duration::from_secs(2), Vec::new());
         let mut reports = Vec::new();
         for (second, lights) in (0..).zip(seconds) {
             let findings: Vec<_> = lights.iter().map(|light| Finding::new(*light, Color::Red, "")).collect();

@@ -3,6 +3,7 @@
 //! May use: `cluster`.
 
 mod changes;
+mod known_findings;
 pub(crate) mod notify;
 mod overview_source;
 mod screen;

@@ -12,12 +12,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::changes::LastingChanges;
+use super::known_findings::KnownFindings;
 use super::overview_source::OverviewSource;
 use crate::args::{Notify, TopSettings};
 use crate::cmd::cluster::findings::finding_as_json;
 use crate::config::CommandSettings;
 use crate::connection::http_post::HttpTarget;
-use crate::exit::{self, print_to_stderr};
+use crate::exit::{self, print_to_stderr, usage_error};
 use crate::output::print_value;
 use crate::process::stop_signal::StopSignal;
 
@@ -45,8 +46,19 @@ struct Report {
 pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
     let settings = CommandSettings::merge(top, &args.settings)?;
     let url = args.url.clone().or_else(|| std::env::var("GFS_NOTIFY_URL").ok().filter(|url| !url.is_empty()));
+    let known = args.run.as_ref().or(url.as_ref()).and_then(|to| KnownFindings::of(&settings.masters, to));
     let receiver = match (&args.run, url) {
-        (Some(command), _) => Receiver::Command(command.clone()),
+        (Some(command), _) if command.trim().is_empty() => {
+            return Err(usage_error("--run is empty, so reports would go nowhere: give it a command"));
+        }
+        (Some(command), url) => {
+            if url.is_some() {
+                print_to_stderr(
+                    "gfs: nothing is posted to GFS_NOTIFY_URL, because --run is given; for both, run two notifiers",
+                );
+            }
+            Receiver::Command(command.clone())
+        }
         (None, Some(url)) => Receiver::Webhook(HttpTarget::parse(&url)?),
         (None, None) => Receiver::Output { is_json: settings.json },
     };
@@ -57,14 +69,19 @@ pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
     }
     let mut stop = StopSignal::listen()?;
     tokio::select! {
-        ended = watch(source, &receiver, args.after) => ended,
+        ended = watch(source, &receiver, args.after, known) => ended,
         () = stop.wait() => Ok(()),
     }
 }
 
-async fn watch(mut source: OverviewSource, receiver: &Receiver, after: Duration) -> Result<()> {
+async fn watch(
+    mut source: OverviewSource,
+    receiver: &Receiver,
+    after: Duration,
+    known: Option<KnownFindings>,
+) -> Result<()> {
     let clock = Environment::real().clock;
-    let mut changes = LastingChanges::new(after);
+    let mut changes = LastingChanges::new(after, known.as_ref().map(KnownFindings::load).unwrap_or_default());
     let mut waiting = VecDeque::new();
     let (mut pause, mut not_before) = (PERIOD, clock.moment());
     loop {
@@ -75,11 +92,14 @@ async fn watch(mut source: OverviewSource, receiver: &Receiver, after: Duration)
                 waiting.pop_front();
                 print_to_stderr(&format!("gfs: {WAITING_MAX} reports are waiting: dropping the oldest"));
             }
-            waiting.push_back(Report::new(&overview, &due));
+            waiting.push_back((Report::new(&overview, &due), changes.reported().to_vec()));
         }
-        while let Some(report) = waiting.front().filter(|_| clock.moment() >= not_before) {
+        while let Some((report, reported)) = waiting.front().filter(|_| clock.moment() >= not_before) {
             match receiver.deliver(report).await {
-                Ok(()) => (_, pause) = (waiting.pop_front(), PERIOD),
+                Ok(()) => {
+                    known.iter().for_each(|known| known.save(reported));
+                    (_, pause) = (waiting.pop_front(), PERIOD);
+                }
                 Err(error) if exit::is_closed_pipe(&error) && matches!(receiver, Receiver::Output { .. }) => {
                     return Err(error);
                 }

@@ -16,7 +16,10 @@ async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
     see_green(&cluster).await;
     let as_monitor = |arguments: &[&str]| {
         let mut command = cluster.gfs(arguments).unwrap();
-        command.env("GFS_TOKEN_FILE", &token).current_dir(cluster.directory());
+        command
+            .env("GFS_TOKEN_FILE", &token)
+            .env("XDG_STATE_HOME", cluster.directory())
+            .current_dir(cluster.directory());
         command
     };
     eventually("the monitor sees traffic", PATIENCE, async || {
@@ -52,4 +55,44 @@ async fn notifier_outlives_the_cluster_and_a_broken_receiver() {
     notifier.kill().unwrap();
     notifier.wait().unwrap();
     outcome.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn finding_that_ends_during_a_restart_is_reported() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let directory = cluster.directory();
+    // Runs a notifier until it has reported this, and its file has the finding or has lost it.
+    let notify_until = async |part: &str, is_kept: bool| {
+        let mut command =
+            cluster.gfs(&["notify", "--after", "0s", "--run", "echo \"$GFS_TEXT\" >> reports"])?;
+        let mut notifier = command.env("XDG_STATE_HOME", directory).current_dir(directory).spawn()?;
+        let outcome = eventually(part, PATIENCE, async || {
+            let reports = std::fs::read_to_string(directory.join("reports"))?;
+            ensure!(
+                reports.lines().any(|line| line.starts_with(part) && line.contains("backup")),
+                "{reports}"
+            );
+            let mut files = std::fs::read_dir(directory.join("gfs"))?.flatten();
+            let has_finding = |file: std::fs::DirEntry| {
+                file.file_name().to_string_lossy().starts_with("notify-")
+                    && std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains("old_backup"))
+            };
+            ensure!(files.any(has_finding) == is_kept);
+            Ok(())
+        })
+        .await;
+        notifier.kill()?;
+        notifier.wait()?;
+        outcome
+    };
+    operate(&cluster, "cluster set --backup-every 1s");
+    notify_until("warning: ", true).await.unwrap();
+    operate(&cluster, "cluster set --backup-every 0s");
+    see_green(&cluster).await;
+    notify_until("over: ", false).await.unwrap();
+
+    assert_eq!(cluster.run_gfs(&["notify", "--test", "--run", " "]).unwrap().status.code(), Some(2));
+    let mut both = cluster.gfs(&["notify", "--test", "--run", "true"]).unwrap();
+    let both = both.env("GFS_NOTIFY_URL", format!("http://{}/", cluster.masters()[0])).output().unwrap();
+    assert!(both.status.success() && crate::complaint(&both).contains("GFS_NOTIFY_URL"), "{both:?}");
 }
