@@ -19,13 +19,23 @@ Examples:
 #[command(after_help = TOP_HELP)]
 pub(crate) struct Top {
     /// Time between two overviews
-    #[arg(long, value_name = "TIME", value_parser = parse_timeout, default_value = "2s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_interval, default_value = "2s")]
     pub(crate) interval: Duration,
     /// End after this many overviews
     #[arg(long, short = 'n', value_name = "N", value_parser = parse_number::<u64>)]
     pub(crate) count: Option<u64>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
+}
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    match parse_timeout(text) {
+        Err(_) if text.trim() == "0" || parse_duration(text).is_ok() => {
+            Err("overviews need a pause between them: write 1s, the time for which the leader keeps one"
+                .to_owned())
+        }
+        parsed => parsed,
+    }
 }
 
 const NOTIFY_HELP: &str = "\

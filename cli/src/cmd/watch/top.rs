@@ -12,7 +12,7 @@ use gfs_client::fs::{
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count, show_rough_duration};
 
 use super::overview_source::OverviewSource;
-use super::screen::Screen;
+use super::screen::{Picture, Screen};
 use crate::args::{Top, TopSettings};
 use crate::cmd::cluster::findings::{Line, describe_findings, overview_as_json};
 use crate::config::CommandSettings;
@@ -37,11 +37,15 @@ pub(crate) async fn run(top: &TopSettings, args: &Top) -> Result<()> {
         for shown in 1..=args.count.unwrap_or(u64::MAX) {
             curve.push_back(overview.traffic);
             curve.drain(..curve.len().saturating_sub(CURVE_POINTS));
-            let lines = describe(&overview, &curve);
+            let picture =
+                Picture { findings: describe_findings(&overview), details: describe(&overview, &curve) };
             match &screen {
-                Some(screen) => screen.draw(&lines)?,
+                Some(screen) => screen.show(picture)?,
                 None if is_json => print_json(&overview_as_json(&overview))?,
-                None => print_line(&lines.iter().flat_map(|line| [&line.text, "\n"]).collect::<String>())?,
+                None => {
+                    let lines = picture.findings.iter().chain(&picture.details);
+                    print_line(&lines.flat_map(|line| [&line.text, "\n"]).collect::<String>())?;
+                }
             }
             if Some(shown) != args.count {
                 tokio::time::sleep(args.interval).await;
@@ -53,12 +57,13 @@ pub(crate) async fn run(top: &TopSettings, args: &Top) -> Result<()> {
     tokio::select! {
         ended = watch => ended,
         () = stop.wait() => Ok(()),
-        () = Screen::until_quit_key(), if is_live => Ok(()),
+        Some(ended) = async { Some(screen.as_ref()?.until_quit().await) } => ended,
     }
 }
 
+/// The traffic and the servers.
 fn describe(overview: &ClusterOverview, curve: &VecDeque<Option<TrafficPoint>>) -> Vec<Line> {
-    let mut lines = describe_findings(overview);
+    let mut lines = Vec::new();
     if overview.leader.is_empty() {
         return lines;
     }
