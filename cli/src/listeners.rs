@@ -8,6 +8,7 @@ use gfs_proto::net::Listener;
 use tokio::net::TcpListener;
 
 use crate::args;
+use crate::exit::usage_error;
 
 /// The port of a master or chunkserver.
 pub(crate) async fn listen_as_server(
@@ -48,6 +49,11 @@ pub(crate) async fn bind_listener(flag: &str, address: &str) -> Result<TcpListen
         },
     };
     listener.map_err(|error| {
+        if error.kind() == ErrorKind::InvalidInput {
+            return usage_error(format!(
+                "{flag} {address}: write HOST:PORT, as in 127.0.0.1:7080, or :PORT for every address"
+            ));
+        }
         let why = if error.kind() == ErrorKind::AddrInUse {
             ": another program uses the port"
         } else if error.kind() == ErrorKind::AddrNotAvailable {

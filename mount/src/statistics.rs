@@ -3,12 +3,14 @@
 
 use std::fmt::Write;
 use std::io;
-use std::path::Path;
+use std::path::{Component, Path};
 use std::time::Duration;
 
 use gfs_client::fs::{Door, TrailId};
 use gfs_proto::trail::keep_worst;
 use serde::{Deserialize, Serialize};
+
+use crate::mount_table;
 
 /// The extended attribute that has the statistics as JSON. The kernel checks no permission for `system.`, so it does not ask
 /// for the directory's mode, which would wait for the masters.
@@ -102,7 +104,16 @@ impl MountStatistics {
     /// it has not reached its cluster yet.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut value = vec![0; VALUE_BYTES_MAX];
-        match rustix::fs::getxattr(path, STATISTICS_ATTRIBUTE, &mut value[..]) {
+        // A path below the mount point would be looked up in the cluster, which may be down.
+        let path = std::path::absolute(path)?;
+        let mount_at = |point| Some((point, mount_table::mount_at(point).ok()??));
+        let is_plain = path.components().all(|name| name != Component::ParentDir);
+        let nearest = path.ancestors().find_map(mount_at).filter(|(_, mount)| is_plain && mount.is_gfs());
+        match rustix::fs::getxattr(
+            nearest.map_or(&*path, |(point, _)| point),
+            STATISTICS_ATTRIBUTE,
+            &mut value[..],
+        ) {
             Ok(length) => Ok(serde_json::from_slice(&value[..length])?),
             Err(rustix::io::Errno::NODATA | rustix::io::Errno::NOTSUP) => {
                 Err(io::ErrorKind::Unsupported.into())

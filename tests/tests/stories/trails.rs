@@ -166,7 +166,7 @@ async fn mount_counts_its_requests_and_losses_without_a_cluster() {
     let stats = eventually("the loss is counted", PATIENCE, counted).await.unwrap();
     let writes = stats["requests"].as_array().unwrap().iter().find(|row| row["request"] == "write").unwrap();
     assert_eq!((&writes["count"], &writes["bytes"]), (&2.into(), &11.into()));
-    let text = operate(&cluster, &["stats", &point]);
+    let text = operate(&cluster, &["stats", &format!("{point}/not/looked/up")]);
     assert!(
         text.contains("1 file with lost writes") && text.contains("EIO") && !text.contains("secret"),
         "{text}"

@@ -9,13 +9,15 @@ use gfs_proto::trail::TrailId;
 use serde_json::{Value, json};
 
 use crate::args::{Calls, TopSettings};
-use crate::exit::print_to_stderr;
+use crate::exit::{print_to_stderr, usage_error};
 use crate::output::print_value;
 use crate::values::date::show_date_from_ms;
 
 pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
     let mut records = MergedRecords::open(&args.paths)?;
+    let mut has_records = false;
     while let Some(record) = records.next_record()? {
+        has_records = true;
         let began = UNIX_EPOCH + Duration::from_micros(record.began_us);
         if args.since.is_some_and(|since| began < since) || args.until.is_some_and(|until| began >= until) {
             continue;
@@ -24,6 +26,11 @@ pub(crate) fn run(top: &TopSettings, args: &Calls) -> Result<()> {
         if is_wanted(args, &record, &messages) {
             print_value(args.json || top.json, &to_json(&record, &messages), || to_text(&record, &messages))?;
         }
+    }
+    if !has_records && records.gaps().damaged_bytes > 0 {
+        return Err(usage_error(
+            "this is no call log that this release can read: name the data directory of a server that runs with --call-log",
+        ));
     }
     if let Some(gaps) = records.gaps().describe() {
         print_to_stderr(&format!("gfs: {gaps}"));

@@ -20,7 +20,8 @@ pub(crate) async fn run(top: &TopSettings, args: &args::Stats) -> Result<()> {
     let reading = tokio::task::spawn_blocking(move || MountStatistics::read(&mount));
     let refuse = |code, what: &str, step| Err(error_with_advice(code, format!("{shown}: {what}"), step));
     let Ok(read) = tokio::time::timeout(PATIENCE, reading).await else {
-        return refuse(exit::UNAVAILABLE, "the mount does not answer", "see whether its process is stopped");
+        let step = "name the mount point itself, which needs no cluster; if you have, see whether its process is stopped";
+        return refuse(exit::UNAVAILABLE, "the mount does not answer", step);
     };
     match read? {
         Ok(statistics) => print_value(args.json || top.json, &statistics, || to_text(&statistics)),
