@@ -53,9 +53,6 @@ impl Commands {
             (Command::Rm(args), None) if let ([path], Some(seen)) = (&args.paths[..], version) => {
                 rm::removal(fs, args, path).if_unchanged(seen).await?;
             }
-            (Command::Rm(args), None) if let ([path], Some(seen)) = (&args.paths[..], version) => {
-                rm::removal(fs, args, path).if_unchanged(seen).await?;
-            }
             (Command::Set(args), None) if let Some(id) = id => set::change_one(fs, args, id).await?,
             (Command::Undelete(args), None) if let Some(id) = args.id => {
                 trash::restore(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), EntryId::from_raw(id))
