@@ -202,7 +202,9 @@ impl UnsyncedMutations {
             match step {
                 RetryStep::NextChunk => return Err(error),
                 // This error already says that the outcome is unknown.
-                RetryStep::Fail if matches!(error, Error::SessionExpired { .. } | Error::LockLost { .. }) => return Err(error),
+                RetryStep::Fail if matches!(error, Error::SessionExpired { .. } | Error::LockLost { .. }) => {
+                    return Err(error);
+                }
                 // Return a timeout, which means "outcome unknown": an earlier attempt may have succeeded.
                 RetryStep::Fail if outcome_unknown => return Err(backoff.deadline_error(&error)),
                 RetryStep::Fail => return Err(error),
@@ -337,7 +339,9 @@ impl PendingMutation {
         self.sent = true;
         let was_in_doubt = self.request.set_in_doubt(self.kind != MutationKind::Sync);
         let reply = match self.kind {
-            MutationKind::Write => links.write(primary, &mutation, self.payload.offset, &source, patience).await,
+            MutationKind::Write => {
+                links.write(primary, &mutation, self.payload.offset, &source, patience).await
+            }
             MutationKind::Append => links.append(primary, &mutation, &source, patience).await,
             // Clients send no seals, so this is a sync.
             MutationKind::Sync | MutationKind::Seal | MutationKind::Unspecified => {
@@ -346,6 +350,13 @@ impl PendingMutation {
         };
         if !reply.as_ref().is_err_and(|error| was_in_doubt || may_have_happened(error)) {
             self.request.set_in_doubt(false);
+        }
+        // A chunkserver can learn of the session's end before this client does.
+        if let Err(Error::SessionExpired { client }) = reply
+            && core.sessions.has_locks()
+        {
+            core.sessions.expire(client);
+            core.sessions.check_not_lost()?;
         }
         let reply = reply?;
         fault::try_reach("client::mutation_answered").await?;
