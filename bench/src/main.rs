@@ -11,6 +11,7 @@ mod baselines;
 mod closed_cluster;
 mod empty_fuse;
 mod large_objects;
+mod locks;
 mod machine;
 mod many_files;
 mod metadata;
@@ -132,6 +133,8 @@ enum Workload {
     /// Writes and reads a large file through `gfs mount`. With --rivals, also compares the mount with
     /// MooseFS, for a large file and for many small ones.
     Mount,
+    /// Locks a file on one mount, and on two mounts in turns.
+    Locks,
     /// Stores and reads objects of 64 MiB through the S3 gateway.
     Objects,
     /// Stores and reads objects of 4 and 64 KiB through the S3 gateway. With --rivals, also with SeaweedFS and MinIO.

@@ -5,7 +5,7 @@ use gfs_tests::Cluster;
 
 use crate::table::Table;
 use crate::timing::Calls;
-use crate::{Arguments, Bench, Workload, append, large_objects, metadata, mount, sdk, stream};
+use crate::{Arguments, Bench, Workload, append, large_objects, locks, metadata, mount, sdk, stream};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
@@ -15,6 +15,7 @@ pub(crate) enum Step {
     Sdk,
     Objects { streams: u64 },
     Mount,
+    Locks,
 }
 
 impl Step {
@@ -36,6 +37,7 @@ impl Step {
         add(&[Workload::Sdk], &[Self::Sdk]);
         add(&[Workload::Objects], &[1, 4].map(|streams| Self::Objects { streams }));
         add(&[Workload::Mount], &[Self::Mount]);
+        add(&[Workload::Locks], &[Self::Locks]);
         steps
     }
 
@@ -51,11 +53,11 @@ impl Step {
                 let lookups = arguments.wants(Workload::Lookup).then(|| callers.lookup_calls());
                 creates.into_iter().chain(lookups).collect()
             }
-            Self::Streams { .. } | Self::Sdk | Self::Objects { .. } | Self::Mount => Vec::new(),
+            Self::Streams { .. } | Self::Sdk | Self::Objects { .. } | Self::Mount | Self::Locks => Vec::new(),
         })
     }
 
-    /// `cluster` is `None` if the user gave `--masters`. The step `Mount` is then skipped.
+    /// `cluster` is `None` if the user gave `--masters`. The steps with mounts are then skipped.
     pub(crate) async fn run(
         self,
         arguments: &Arguments,
@@ -72,7 +74,8 @@ impl Step {
             (Self::Sdk, _) => sdk::run(bench, table).await,
             (Self::Objects { streams }, _) => large_objects::run(bench, streams, table).await,
             (Self::Mount, Some(cluster)) => mount::run(bench, cluster, round, table).await,
-            (Self::Mount, None) => Ok(()),
+            (Self::Locks, Some(cluster)) => locks::run(bench, cluster, round, table).await,
+            (Self::Mount | Self::Locks, None) => Ok(()),
         }
     }
 }
