@@ -19,6 +19,7 @@ help:
 	@echo "make package  a .deb and a .tar.gz in target/package"
 	@echo "make check-package  installs and uses the .deb on a temporary copy of this system (root)"
 	@echo "make posix    tests the mount with pjdfstest, fsx, fio and a build while servers are killed; needs root, /dev/fuse"
+	@echo "              with XFSTESTS=DIRECTORY, a clone of xfstests, also its tests of locks"
 	@echo "              posix and doors use closed clusters; with OPEN=1, open ones"
 	@echo "make verify   formatting and lints, changes nothing"
 	@echo "make fix      formats, and applies what the lints can correct"
