@@ -297,10 +297,9 @@ async fn locks_are_refused_until_the_masters_are_upgraded() {
         cluster.upgrade(name).await.unwrap();
         cluster.wait_until_up().await.unwrap();
     }
-    cluster.stop_cleanly(&masters[2]).await.unwrap();
-    assert_unsupported(&cluster).await;
-    cluster.restart(&masters[2]).unwrap();
+    cluster.restart_cleanly(&masters[2]).await.unwrap();
     cluster.wait_until_up().await.unwrap();
+    assert_unsupported(&cluster).await;
     for name in masters[2..].iter().chain(&cluster.names(Role::Chunkserver)) {
         cluster.upgrade(name).await.unwrap();
         cluster.wait_until_up().await.unwrap();
