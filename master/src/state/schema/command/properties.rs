@@ -1,0 +1,143 @@
+//! What decides whether a command may be proposed: its level, its condition, and whether it grows the state or deletes.
+
+use gfs_proto::id::ClientId;
+
+use super::{
+    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, COPIES_LEVEL, Command, GROUPS_LEVEL,
+    KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL,
+};
+use crate::state::schema::attributes::Condition;
+
+impl Command {
+    /// Whether the command lets a client grow the state. Such commands are refused while the masters' disks are nearly
+    /// full (decision 0025). Commands that free room, or keep existing data readable and writable, are still accepted.
+    pub(crate) fn grows_state(&self) -> bool {
+        match self {
+            Self::Mkdir { .. }
+            | Self::Create { .. }
+            | Self::AddChunk { .. }
+            | Self::Snapshot { .. }
+            | Self::BeginSnapshot { .. }
+            | Self::BuildSnapshot { .. }
+            | Self::Make { .. }
+            | Self::Link { .. }
+            | Self::Publish { .. }
+            | Self::PublishInto { .. }
+            | Self::PublishAll { .. }
+            | Self::Claim { .. }
+            | Self::Add { .. }
+            | Self::SetExtended { value: Some(_), .. } => true,
+            Self::Bootstrap { .. }
+            | Self::OpenSession { .. }
+            | Self::OpenUserSession { .. }
+            | Self::RenewSession { .. }
+            | Self::ExpireSessions { .. }
+            | Self::CloseSession { .. }
+            | Self::Delete { .. }
+            | Self::Rename { .. }
+            | Self::Undelete { .. }
+            | Self::Expedite { .. }
+            | Self::CollectTrash { .. }
+            | Self::PrepareGrant { .. }
+            | Self::ConfirmGrant { .. }
+            | Self::ExtendLeases { .. }
+            | Self::RegisterServer { .. }
+            | Self::NoteDirectories { .. }
+            | Self::RegisterMaster { .. }
+            | Self::ReserveChunk { .. }
+            | Self::CopyChunk { .. }
+            | Self::AbandonSnapshot { .. }
+            | Self::AcceptReplica { .. }
+            | Self::RaiseLevel { .. }
+            | Self::ConfirmUnasked { .. }
+            | Self::PrepareOlder { .. }
+            | Self::AcceptOlder { .. }
+            | Self::SetMinReplicas { .. }
+            | Self::SkipIds { .. }
+            | Self::ReleaseSkipped { .. }
+            | Self::ReadmitServer { .. }
+            | Self::Remove { .. }
+            | Self::Move { .. }
+            | Self::MoveIf { .. }
+            | Self::Change { .. }
+            | Self::SetExtended { value: None, .. }
+            | Self::NoteWrites { .. }
+            | Self::Truncate { .. }
+            | Self::Hold { .. }
+            | Self::Release { .. }
+            | Self::Fill { .. }
+            | Self::FollowGoal { .. }
+            | Self::OpenDrafts { .. }
+            | Self::ExpectWrites { .. }
+            | Self::PlanServer { .. }
+            | Self::SetLostAfter { .. }
+            | Self::SetRepairRate { .. }
+            | Self::ChangeAccess { .. }
+            | Self::Compare { .. }
+            | Self::NoteRound { .. }
+            | Self::StopDeletions { .. }
+            | Self::ResumeDeletions { .. }
+            | Self::NoteBackup { .. }
+            | Self::SetBackupPeriod { .. }
+            | Self::Unclaim { .. }
+            // Locks are few, and programs need them to free room.
+            | Self::Lock { .. }
+            | Self::Unlock { .. }
+            | Self::FreeLocks { .. }
+            | Self::ReplaceLost { .. } => false,
+        }
+    }
+
+    /// Whether the command gives up data that is still there. Such commands are refused while deletions are stopped.
+    pub(crate) fn deletes_for_good(&self) -> bool {
+        matches!(
+            self,
+            Self::CollectTrash { .. }
+                | Self::Expedite { .. }
+                | Self::ReleaseSkipped {}
+                | Self::ReplaceLost { .. }
+        )
+    }
+
+    /// The session that this command renews or closes; `None` for other commands.
+    pub(crate) fn session_to_renew_or_close(&self) -> Option<ClientId> {
+        if let Self::RenewSession { client } | Self::CloseSession { client } = self {
+            Some(*client)
+        } else {
+            None
+        }
+    }
+
+    /// The condition on the entry that the command removes, replaces or changes; empty if there is none.
+    pub(crate) fn condition(&self) -> Condition {
+        if let Self::Remove { condition, .. }
+        | Self::Move { condition, .. }
+        | Self::MoveIf { condition, .. }
+        | Self::Change { condition, .. }
+        | Self::Publish { condition, .. } = self
+        {
+            *condition
+        } else {
+            Condition::default()
+        }
+    }
+
+    /// The lowest level at which the command may be proposed.
+    pub fn required_level(&self) -> u32 {
+        match self.tag() {
+            0..=25 => 0,
+            26..=49 => 1,
+            50..=70 => ATTRIBUTES_LEVEL,
+            71 => 3,
+            72..=79 => CLAIMS_LEVEL,
+            80 => COPIES_LEVEL,
+            81 => MOVE_IF_LEVEL,
+            82 if matches!(self, Self::ChangeAccess { change } if change.tag() >= 12) => KEY_CHANGES_LEVEL,
+            82..=85 => ACCESS_LEVEL,
+            86 => GROUPS_LEVEL,
+            87..=92 => CHECKS_LEVEL,
+            93..=95 => LOCKS_LEVEL,
+            _ => LEVEL,
+        }
+    }
+}
