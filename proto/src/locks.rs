@@ -162,7 +162,9 @@ impl Coverage {
             let strongest = if now.exclusive >= depth { LockMode::Exclusive } else { LockMode::Shared };
             let mode = (now.all >= depth).then_some(strongest);
             if open.map(|(_, mode)| mode) != mode {
-                found.extend(open.and_then(|(start, mode)| Some(LockRange { span: Span::new(start, at)?, mode })));
+                found.extend(
+                    open.and_then(|(start, mode)| Some(LockRange { span: Span::new(start, at)?, mode })),
+                );
                 open = mode.map(|mode| (at, mode));
             }
         }

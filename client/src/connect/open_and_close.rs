@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use gfs_proto::id::ClusterId;
-use gfs_proto::size::ChunkBytes;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::link::Links;
+use gfs_proto::size::ChunkBytes;
 use gfs_proto::{Environment, Result};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +33,9 @@ pub(crate) async fn connect(
     links.set_identity(cluster, None);
     links.set_notebook(masters.notebook());
     let (core, stop) = start(sessions, links, options, cluster, chunk_bytes);
-    tokio::spawn(stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), masters.notebook())));
+    tokio::spawn(
+        stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), masters.notebook())),
+    );
     Ok(core)
 }
 
@@ -44,7 +46,13 @@ pub(crate) fn with_own_session(core: &Core) -> Arc<Core> {
 }
 
 /// The token is cancelled when the client's last clone is dropped.
-fn start(sessions: Arc<Sessions>, links: Links, options: Options, cluster: ClusterId, chunk_bytes: ChunkBytes) -> (Arc<Core>, CancellationToken) {
+fn start(
+    sessions: Arc<Sessions>,
+    links: Links,
+    options: Options,
+    cluster: ClusterId,
+    chunk_bytes: ChunkBytes,
+) -> (Arc<Core>, CancellationToken) {
     let (environment, masters) = (sessions.environment().clone(), sessions.masters().clone());
     let stop = CancellationToken::new();
     let background = {

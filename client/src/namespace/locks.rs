@@ -34,7 +34,9 @@ impl Core {
         let _watched = (!request.only_tests).then(|| WatchAfter::begin(self));
         let ask = |master: Master| {
             let (request, asked) = (request.clone(), self.now());
-            async move { Ok((unimplemented_to_not_upgraded(master.locks().lock(request).await)?.into_inner(), asked)) }
+            async move {
+                Ok((unimplemented_to_not_upgraded(master.locks().lock(request).await)?.into_inner(), asked))
+            }
         };
         let (reply, asked) = match trail::scope(None, self.masters.call(self.patience(), ask)).await {
             Err(Error::SessionExpired { client }) => {
@@ -59,7 +61,10 @@ impl Core {
     }
 
     /// Like [`Core::request_lock`], and asks again in a new session if the old one has ended without locks.
-    pub(crate) async fn request_lock_in_any_session(&self, request: pb::LockRequest) -> Result<pb::LockReply> {
+    pub(crate) async fn request_lock_in_any_session(
+        &self,
+        request: pb::LockRequest,
+    ) -> Result<pb::LockReply> {
         match self.request_lock(request.clone()).await {
             Err(Error::SessionExpired { .. }) => self.request_lock(request).await,
             answer => answer,
@@ -71,12 +76,17 @@ impl Core {
     /// # Cancel safety
     /// Not cancel safe: the next call could give locks back although a write may still land.
     #[gfs_proto::boxed]
-    pub(crate) async fn give_back_locks(&self, kept: &[(LockTarget, Coverage)], patience: Duration) -> Result<u64> {
+    pub(crate) async fn give_back_locks(
+        &self,
+        kept: &[(LockTarget, Coverage)],
+        patience: Duration,
+    ) -> Result<u64> {
         {
             let _one_at_a_time = self.lock_watch.fencing.lock().await;
             // Guard returned_after_timeout: a write without an answer must not land when the next holder has the lock.
             if self.sessions.take_doubt() {
-                let changed = self.send_unlock(pb::UnlockRequest { changes_mark: true, ..Default::default() }, patience);
+                let changed = self
+                    .send_unlock(pb::UnlockRequest { changes_mark: true, ..Default::default() }, patience);
                 changed.await.inspect_err(|_| self.sessions.restore_doubt())?;
                 tokio::time::sleep(OLD_MARK_LASTS).await;
             }
@@ -86,17 +96,27 @@ impl Core {
             target: Some((*target).into()),
             ranges: ranges.to_message(),
         };
-        self.send_unlock(pb::UnlockRequest { kept: kept.iter().map(to_message).collect(), ..Default::default() }, patience)
-            .await
+        self.send_unlock(
+            pb::UnlockRequest { kept: kept.iter().map(to_message).collect(), ..Default::default() },
+            patience,
+        )
+        .await
     }
 
     /// Ends the session, and with it the locks. They pass on at once if they are on these targets, and no change can still land.
-    pub(crate) async fn end_session_with_locks(&self, targets: &[LockTarget], patience: Duration) -> Result<()> {
+    pub(crate) async fn end_session_with_locks(
+        &self,
+        targets: &[LockTarget],
+        patience: Duration,
+    ) -> Result<()> {
         let Some(session) = self.sessions.abandon() else { return self.sessions.check_not_lost() };
         let ended = match session.last_request.filter(|_| !targets.is_empty()) {
             Some(id) => {
-                let kept = targets.iter().map(|target| pb::KeptLocks { target: Some((*target).into()), ranges: Vec::new() });
-                let request = pb::UnlockRequest { request: Some(id), kept: kept.collect(), changes_mark: false };
+                let kept = targets
+                    .iter()
+                    .map(|target| pb::KeptLocks { target: Some((*target).into()), ranges: Vec::new() });
+                let request =
+                    pb::UnlockRequest { request: Some(id), kept: kept.collect(), changes_mark: false };
                 let unlock = |master: Master| {
                     let request = request.clone();
                     async move { master.locks().unlock(request).await }
@@ -107,7 +127,9 @@ impl Core {
             }
             None => self.sessions.close_at_masters(session.client, patience).await,
         };
-        ended.map_err(|error| if let Error::SessionExpired { client } = error { Error::LockLost { client } } else { error })
+        ended.map_err(|error| {
+            if let Error::SessionExpired { client } = error { Error::LockLost { client } } else { error }
+        })
     }
 
     async fn send_unlock(&self, request: pb::UnlockRequest, patience: Duration) -> Result<u64> {
@@ -141,12 +163,19 @@ impl Core {
 
     pub(crate) async fn end_lock_holder(&self, session: u64) -> Result<()> {
         let request = pb::EndHolderRequest { client: session };
-        self.ask_upgraded_leader(|master| async move { master.locks().end_holder(request).await }).await.map(drop)
+        self.ask_upgraded_leader(|master| async move { master.locks().end_holder(request).await })
+            .await
+            .map(drop)
     }
 }
 
 /// A request for a lock, with the time that one call may wait.
-pub(crate) fn lock_request(target: LockTarget, range: LockRange, wait: Duration, waited: Duration) -> pb::LockRequest {
+pub(crate) fn lock_request(
+    target: LockTarget,
+    range: LockRange,
+    wait: Duration,
+    waited: Duration,
+) -> pb::LockRequest {
     pb::LockRequest {
         target: Some(target.into()),
         range: Some(range.into()),
@@ -198,7 +227,9 @@ async fn watch_locks(sessions: Arc<Sessions>, watch: Arc<LockWatch>) {
                     sessions.note_mark(client, reply.mark, reply.rev, Some(asked));
                 }
                 newest_recall = reply.recalls.iter().map(|recall| recall.id).max().unwrap_or(0);
-                watch.recalls.send_if_modified(|recalls| std::mem::replace(recalls, reply.recalls) != *recalls);
+                watch
+                    .recalls
+                    .send_if_modified(|recalls| std::mem::replace(recalls, reply.recalls) != *recalls);
                 if reply.is_confirmed && !sessions.has_locks() && watch.try_stop(requests) {
                     return;
                 }
@@ -231,5 +262,6 @@ fn has_crashed(process: &str) -> bool {
         return false;
     };
     let id = id.parse().ok().filter(|id| *id > 0).and_then(rustix::process::Pid::from_raw);
-    place == our_place && id.is_some_and(|id| rustix::process::test_kill_process(id) == Err(rustix::io::Errno::SRCH))
+    place == our_place
+        && id.is_some_and(|id| rustix::process::test_kill_process(id) == Err(rustix::io::Errno::SRCH))
 }

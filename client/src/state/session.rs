@@ -214,7 +214,9 @@ impl Sessions {
             // Guard new_session: chunkservers and masters could not tell what comes in another session from a lost holder.
             self.check_not_lost()?;
             if self.has_locks() {
-                deadline.pause(&Error::unavailable("the session with this client's locks gets no answer")).await?;
+                deadline
+                    .pause(&Error::unavailable("the session with this client's locks gets no answer"))
+                    .await?;
                 continue;
             }
             let turn = self.opening.lock();

@@ -97,7 +97,8 @@ pub(crate) fn unlock(
     } else if changes_mark {
         (holder.mark, all.marks_changed) = (now, now);
     }
-    change.put_or_remove_lock_row(locks::holder_key(client), Some(&holder).filter(|holder| holder.ranges > 0));
+    change
+        .put_or_remove_lock_row(locks::holder_key(client), Some(&holder).filter(|holder| holder.ranges > 0));
     put_summary(change, &all);
     Ok(Applied::Unlocked { mark: holder.mark })
 }

@@ -7,13 +7,13 @@ use gfs_proto::time::UnixMs;
 
 use crate::state::change::{self, Change};
 use crate::state::lookup::{self, read};
-use crate::state::{id_skip, locks};
 use crate::state::schema::actor::{Actor, Ownership};
 use crate::state::schema::codec::encode;
 use crate::state::schema::command::Proposal;
 use crate::state::schema::format::{self, Session, StoredReply, system};
 use crate::state::schema::reply::{Applied, Denial, Limit, Rejected, Reply};
 use crate::state::schema::table::{Overlay, Table, View};
+use crate::state::{id_skip, locks};
 
 /// Maximum number of unacknowledged requests of a session. This also limits the stored replies.
 pub(crate) const WINDOW_REQUESTS: u32 = gfs_proto::limits::SESSION_REQUESTS_MAX;

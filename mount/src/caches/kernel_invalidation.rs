@@ -111,7 +111,9 @@ impl KernelCacheInvalidator {
     /// change the directory are answered.
     pub(crate) fn try_expire_name(&self, directory: INodeNo, name: &str) -> bool {
         let expired = self.notifier.get().map(|notifier| notifier.expire_entry(directory, name.as_ref()));
-        expired.is_some_and(|expired| expired.err().is_none_or(|error| error.kind() == std::io::ErrorKind::NotFound))
+        expired.is_some_and(|expired| {
+            expired.err().is_none_or(|error| error.kind() == std::io::ErrorKind::NotFound)
+        })
     }
     fn send(&self, inode: INodeNo, offset: i64) {
         let Some(notifier) = self.notifier.get() else { return };

@@ -177,7 +177,11 @@ impl KernelNames {
         // Threads that can't be told apart are refused only once, or they would take each other's second attempts.
         let former =
             names.former_name(hash, entry, Instant::now()).filter(|_| lookup.caller != Caller::UNKNOWN);
-        let valid = if lookup.is_contended || former.is_some() { Duration::ZERO } else { names.limit(valid, lookup.began) };
+        let valid = if lookup.is_contended || former.is_some() {
+            Duration::ZERO
+        } else {
+            names.limit(valid, lookup.began)
+        };
         names.insert(lookup.at, entry, valid, former, 1);
         names.record_answer(hash, entry.id, lookup.began);
         if lookup.revalidated.is_some_and(|known| known != entry.id) {
@@ -337,7 +341,11 @@ impl KernelNames {
 impl Names {
     /// How long the kernel may use the answer to a lookup that began at this time: at most `valid`.
     fn limit(&self, valid: Duration, began: Instant) -> Duration {
-        if self.sent_taken.is_some_and(|taken| began <= taken) { Duration::ZERO } else { self.sent.limit(valid) }
+        if self.sent_taken.is_some_and(|taken| began <= taken) {
+            Duration::ZERO
+        } else {
+            self.sent.limit(valid)
+        }
     }
     /// The names of an entry and of the directories above it.
     fn upwards(&self, id: EntryId) -> impl Iterator<Item = &GivenName> {

@@ -184,7 +184,13 @@ impl Mount {
     ) -> Result<Self, MountError> {
         let found = Arc::new(SetOnce::new());
         let locks = Arc::new(LockTable::default());
-        let kernel = FuseHandler::new(found.clone(), locks.clone(), options.has_local_locks, patience, Handle::current());
+        let kernel = FuseHandler::new(
+            found.clone(),
+            locks.clone(),
+            options.has_local_locks,
+            patience,
+            Handle::current(),
+        );
         let closes_fast = options.closes_fast;
         let source = options.source.clone();
         let is_read_only = options.flags.contains(MountFlags::RDONLY);
@@ -227,7 +233,8 @@ impl Mount {
             Ok(place)
         });
         let place = place.await.map_err(refused)?;
-        let ticks = AbortOnDropHandle::new(tokio::spawn(run_ticks(found.clone(), locks.clone(), notifier.clone())));
+        let ticks =
+            AbortOnDropHandle::new(tokio::spawn(run_ticks(found.clone(), locks.clone(), notifier.clone())));
         let tasks = Some([ticks, finding]);
         Ok(Self { tree: found, locks, place, notifier, served, over: None, tasks })
     }

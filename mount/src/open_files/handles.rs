@@ -291,7 +291,9 @@ impl OpenFiles {
         let inode = inodes.entry(id).or_insert_with(new).clone();
         inode.apply_report(report);
         let mut cached = self.pages.lock().remove(&id).unwrap_or(0);
-        if let Some(distrusted) = self.shared.distrusted.lock().filter(|distrusted| report.asked <= *distrusted) {
+        if let Some(distrusted) =
+            self.shared.distrusted.lock().filter(|distrusted| report.asked <= *distrusted)
+        {
             inode.distrust_answers_before(distrusted);
             cached = 0;
         }
@@ -374,7 +376,8 @@ impl OpenFiles {
     /// Cancel safe: the saves go on.
     pub(crate) async fn try_save_all(&self) -> KernelResult<()> {
         let save = |file: Arc<Inode>| tokio::spawn(async move { file.save_now().await });
-        let saves: Vec<_> = self.all().into_iter().filter(|file| file.has_or_gets_changes()).map(save).collect();
+        let saves: Vec<_> =
+            self.all().into_iter().filter(|file| file.has_or_gets_changes()).map(save).collect();
         let mut all = Ok(());
         for saved in saves {
             all = all.and(saved.await.unwrap_or(Err(Errno::EIO)));

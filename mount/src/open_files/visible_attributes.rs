@@ -90,7 +90,13 @@ impl UnsavedChanges {
 impl FileState {
     pub(crate) fn new(report: AttributeReport) -> Self {
         let AttributeReport { entry, asked } = report;
-        Self { stored: entry, asked: Some(asked), distrusted: None, unsaved: UnsavedChanges::default(), epoch: 0 }
+        Self {
+            stored: entry,
+            asked: Some(asked),
+            distrusted: None,
+            unsaved: UnsavedChanges::default(),
+            epoch: 0,
+        }
     }
 
     /// Takes an answer of the masters, unless a newer one is known.
@@ -181,7 +187,8 @@ impl FileState {
     }
     /// How much longer the cached attributes are valid: zero if fetched over [`FRESH`] ago, or before `since`.
     pub(crate) fn time_left_valid(&self, since: Option<Instant>) -> Duration {
-        let asked = self.asked.filter(|asked| !self.is_distrusted() && since.is_none_or(|since| *asked >= since));
+        let asked =
+            self.asked.filter(|asked| !self.is_distrusted() && since.is_none_or(|since| *asked >= since));
         asked.map_or(Duration::ZERO, |asked| FRESH.saturating_sub(asked.elapsed()))
     }
     pub(crate) fn report_age(&self) -> Duration {

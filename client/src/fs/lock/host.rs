@@ -63,7 +63,12 @@ impl HostLocks {
     ///
     /// # Errors
     /// As [`Gfs::lock`].
-    pub async fn take(&self, target: LockTarget, range: LockRange, waited: Option<Duration>) -> Result<LockAnswer> {
+    pub async fn take(
+        &self,
+        target: LockTarget,
+        range: LockRange,
+        waited: Option<Duration>,
+    ) -> Result<LockAnswer> {
         let wait = waited.map_or(Duration::ZERO, |_| Duration::MAX);
         self.request(lock_request(target, range, wait, waited.unwrap_or_default())).await
     }
@@ -81,10 +86,17 @@ impl HostLocks {
         let core = self.0.core();
         let request = pb::LockRequest { keeps_unused: true, name: core.name_in_notes(), ..request };
         Ok(match core.request_lock_in_any_session(request).await? {
-            pb::LockReply { grant: Some(pb::LockGrant { ranges, token, others_released, rev, .. }), .. } => {
-                LockAnswer::Granted(HostGrant { ranges: Coverage::parse(&ranges)?, token, others_released, rev })
+            pb::LockReply {
+                grant: Some(pb::LockGrant { ranges, token, others_released, rev, .. }), ..
+            } => LockAnswer::Granted(HostGrant {
+                ranges: Coverage::parse(&ranges)?,
+                token,
+                others_released,
+                rev,
+            }),
+            pb::LockReply { obstacle: Some(obstacle), .. } => {
+                LockAnswer::InTheWay(LockRange::parse(obstacle.range)?)
             }
-            pb::LockReply { obstacle: Some(obstacle), .. } => LockAnswer::InTheWay(LockRange::parse(obstacle.range)?),
             pb::LockReply { .. } => LockAnswer::Free,
         })
     }
@@ -108,7 +120,13 @@ impl HostLocks {
         let mut recalls: watch::Receiver<Vec<pb::LockRecall>> = self.0.core().lock_watch.recalls.subscribe();
         let parse = |recall: &pb::LockRecall| {
             let &pb::LockRecall { id, target, range, waits, token } = recall;
-            Some(HostRecall { id, target: target?.into(), range: LockRange::parse(range).ok()?, waits, token })
+            Some(HostRecall {
+                id,
+                target: target?.into(),
+                range: LockRange::parse(range).ok()?,
+                waits,
+                token,
+            })
         };
         while recalls.changed().await.is_ok() {
             let present = recalls.borrow_and_update().iter().filter_map(parse).collect();

@@ -72,12 +72,16 @@ impl TakeLock {
             Some((start, end)) => (LockKind::Fcntl, Span::new(start, end)),
             None => (LockKind::Flock, Some(Span::WHOLE)),
         };
-        let span = span.ok_or_else(|| Error::invalid_input("the range of a lock must have a byte below 2^63"))?;
+        let span =
+            span.ok_or_else(|| Error::invalid_input("the range of a lock must have a byte below 2^63"))?;
         let began = self.fs.core().now();
         for _ in 0..REPLACEMENTS_MAX {
             let open = self.fs.open_or_create(self.at.clone());
             let file = if self.parents { open.parents().await? } else { open.await? }.id();
-            let lock = match self.take(LockTarget { file, kind }, LockRange { span, mode: self.mode }, began).await {
+            let lock = match self
+                .take(LockTarget { file, kind }, LockRange { span, mode: self.mode }, began)
+                .await
+            {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 lock => lock?,
             };
@@ -105,10 +109,18 @@ impl TakeLock {
             if let Some(grant) = reply.grant {
                 self.fs.core().observe_rev(grant.rev);
                 let held = Some(Gfs::new(core.clone()));
-                return Ok(Lock { fs: Gfs::new(core), held, _parent: self.fs.clone(), target, token: grant.token, path });
+                return Ok(Lock {
+                    fs: Gfs::new(core),
+                    held,
+                    _parent: self.fs.clone(),
+                    target,
+                    token: grant.token,
+                    path,
+                });
             }
             if is_last {
-                let holder = reply.obstacle.map_or_else(|| "another client".to_owned(), |obstacle| obstacle.name);
+                let holder =
+                    reply.obstacle.map_or_else(|| "another client".to_owned(), |obstacle| obstacle.name);
                 return Err(Error::from(Cause::Locked { what: path.clone(), holder }).with_path(&path));
             }
         }
@@ -176,7 +188,9 @@ impl Lock {
         let Some(held) = self.held.take() else { return Ok(()) };
         let (target, path) = (self.target, self.path.clone());
         // A task of its own finishes the release if this future is dropped.
-        let releasing = tokio::spawn(async move { run_change(&path, held.core().end_session_with_locks(&[target], held.core().patience())).await });
+        let releasing = tokio::spawn(async move {
+            run_change(&path, held.core().end_session_with_locks(&[target], held.core().patience())).await
+        });
         releasing.await.map_err(|error| Error::from(Cause::internal(error)))?
     }
 }
@@ -216,7 +230,14 @@ impl Gfs {
     /// [`NotFound`](ErrorKind::NotFound) if the directory of the file is missing; [`Unsupported`](ErrorKind::Unsupported) below
     /// cluster version 11.
     pub fn lock(&self, at: impl Into<At>) -> TakeLock {
-        TakeLock { fs: self.clone(), at: at.into(), mode: LockMode::Exclusive, range: None, wait: Duration::MAX, parents: false }
+        TakeLock {
+            fs: self.clone(),
+            at: at.into(),
+            mode: LockMode::Exclusive,
+            range: None,
+            wait: Duration::MAX,
+            parents: false,
+        }
     }
 
     /// Who holds and who waits for locks: on one file, or with `None` on all files that the caller may read or write. A mount is

@@ -82,7 +82,9 @@ impl Sessions {
             return Err(Error::LockLost { client });
         }
         if window.locks.mark != 0 && self.environment.clock.moment() >= window.locks.valid_until {
-            return Err(Error::Busy { what: "the leader, which has to confirm the locks of this client,".to_owned() });
+            return Err(Error::Busy {
+                what: "the leader, which has to confirm the locks of this client,".to_owned(),
+            });
         }
         Ok(window.locks.mark)
     }

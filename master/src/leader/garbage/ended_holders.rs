@@ -30,7 +30,11 @@ impl EndedHolders {
             let mut seen = self.0.lock();
             *seen = ended.iter().map(|client| (*client, seen.get(client).copied().unwrap_or(now))).collect();
             // Guards passed_on_early and fence_forgotten: by then each chunkserver has a newer answer, or none that is valid.
-            seen.iter().filter(|(_, at)| now.since(**at) >= FENCE).map(|(client, _)| *client).take(COMMANDS_MAX).collect()
+            seen.iter()
+                .filter(|(_, at)| now.since(**at) >= FENCE)
+                .map(|(client, _)| *client)
+                .take(COMMANDS_MAX)
+                .collect()
         };
         let free = |client| async move {
             context.log.propose(Command::FreeLocks { client }).await?.map(drop).map_err(Error::from)

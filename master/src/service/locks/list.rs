@@ -31,10 +31,13 @@ impl Service {
         let _permit = self.acquire_call_permit()?;
         self.node.require_level(LOCKS_LEVEL).await?;
         self.catch_up_with_leader().await?;
-        let (now, date, view) = (self.environment.clock.moment(), self.environment.clock.wall(), self.caller_view());
+        let (now, date, view) =
+            (self.environment.clock.moment(), self.environment.clock.wall(), self.caller_view());
         let targets: BTreeSet<LockTarget> = match file {
             0 => locks::targets(&view, SEARCHED_MAX)?.into_iter().collect(),
-            file => [LockKind::Flock, LockKind::Fcntl].map(|kind| LockTarget { file: EntryId::from_raw(file), kind }).into(),
+            file => [LockKind::Flock, LockKind::Fcntl]
+                .map(|kind| LockTarget { file: EntryId::from_raw(file), kind })
+                .into(),
         };
         let mut list = pb::LockList::default();
         list.is_cut = targets.len() >= SEARCHED_MAX;
@@ -43,7 +46,8 @@ impl Service {
             let Some(path) = visible_path(&view, target.file)? else { continue };
             let mut found = Vec::new();
             for (client, range) in locks::held_ranges(&view, target)? {
-                let (Some(holder), Some(grant)) = (locks::holder(&view, client)?, locks::last_grant(&view, client, target)?)
+                let (Some(holder), Some(grant)) =
+                    (locks::holder(&view, client)?, locks::last_grant(&view, client, target)?)
                 else {
                     continue;
                 };

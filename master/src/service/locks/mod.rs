@@ -31,7 +31,8 @@ impl pb::locks_server::Locks for Service {
         let parse = |kept: &pb::KeptLocks| {
             Ok((kept.target.unwrap_or_default().into(), Coverage::parse(&kept.ranges)?.iter().collect()))
         };
-        let kept: Vec<(LockTarget, Vec<LockRange>)> = request.kept.iter().map(parse).collect::<Result<_>>()?;
+        let kept: Vec<(LockTarget, Vec<LockRange>)> =
+            request.kept.iter().map(parse).collect::<Result<_>>()?;
         let targets: Vec<LockTarget> = kept.iter().map(|(target, _)| *target).collect();
         let command = Command::Unlock { client, kept, changes_mark: request.changes_mark };
         let done = self.propose_mutation(request.request, command).await?;
@@ -51,7 +52,8 @@ impl pb::locks_server::Locks for Service {
         let has_news = tokio::time::timeout(LOCK_POLL, waiting).await.is_ok();
         let mut reply = pb::WatchLocksReply::default();
         // A recall must not wait for the other masters, unless the holder needs their word too.
-        if !has_news || self.lock_queues.silence(client, &reign, self.environment.clock.moment()) >= LOCK_POLL {
+        if !has_news || self.lock_queues.silence(client, &reign, self.environment.clock.moment()) >= LOCK_POLL
+        {
             // Guard deposed_answers: the next leader may have ended the session.
             let confirmed = self.node.leader_read_index().await?;
             self.node.until_applied(confirmed.index).await?;
@@ -124,7 +126,9 @@ impl Service {
             if latest.changed != marks.changed {
                 let mut ended = all.ended;
                 ended.sort_unstable();
-                let open = locks::holders(&view)?.into_iter().filter(|(client, _)| ended.binary_search(client).is_err());
+                let open = locks::holders(&view)?
+                    .into_iter()
+                    .filter(|(client, _)| ended.binary_search(client).is_err());
                 let found = open.map(|(_, holder)| holder.mark).collect();
                 view.check()?;
                 *latest = pb::LockMarks { changed: marks.changed, marks: found };

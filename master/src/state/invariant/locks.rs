@@ -19,12 +19,15 @@ pub(super) fn check(view: &dyn View) -> Result<(), String> {
         let held = locks::held_ranges(view, target).map_err(text)?;
         ensure(!held.is_empty(), || format!("{target} has a row, but no locks"))?;
         for (client, range) in &held {
-            ensure(locks::obstacles(&held, *client, *range).next().is_none(), || format!("{target}: {held:?} conflict"))?;
+            ensure(locks::obstacles(&held, *client, *range).next().is_none(), || {
+                format!("{target}: {held:?} conflict")
+            })?;
             *counted.entry(*client).or_default() += 1;
             grants.insert(grant_key(*client, target));
         }
     }
-    let listed = view.scan(Table::System, &[GRANTS], &[GRANTS + 1], usize::MAX).into_iter().map(|(key, _)| key);
+    let listed =
+        view.scan(Table::System, &[GRANTS], &[GRANTS + 1], usize::MAX).into_iter().map(|(key, _)| key);
     ensure(listed.eq(grants), || "the grants don't match the locks".to_owned())?;
     let (all, holders) = (locks::summary(view).map_err(text)?, locks::holders(view).map_err(text)?);
     let stored = holders.iter().map(|(client, holder)| (*client, holder.ranges));
@@ -34,7 +37,8 @@ pub(super) fn check(view: &dyn View) -> Result<(), String> {
     ensure(holders.iter().all(|(_, holder)| (1..=all.marks_changed).contains(&holder.mark)), || {
         format!("{holders:?} have a mark that was never given out")
     })?;
-    let ended = holders.iter().map(|(client, _)| *client).filter(|client| read::session(view, *client).is_err());
+    let ended =
+        holders.iter().map(|(client, _)| *client).filter(|client| read::session(view, *client).is_err());
     let ended: BTreeSet<ClientId> = ended.collect();
     ensure(ended.len() == all.ended.len() && all.ended.iter().all(|client| ended.contains(client)), || {
         format!("the holders {ended:?} have no session, but {all:?}")

@@ -47,7 +47,11 @@ pub(crate) fn last_grant(
 }
 
 /// The first targets on which a session has locks.
-pub(crate) fn targets_of(view: &dyn View, client: ClientId, limit: usize) -> Result<Vec<LockTarget>, Rejected> {
+pub(crate) fn targets_of(
+    view: &dyn View,
+    client: ClientId,
+    limit: usize,
+) -> Result<Vec<LockTarget>, Rejected> {
     let from = locks::grants_prefix(client);
     targets_between(view, &from, &[&from[..], &[0xff; 10]].concat(), limit)
 }
@@ -57,7 +61,12 @@ pub(crate) fn targets(view: &dyn View, limit: usize) -> Result<Vec<LockTarget>, 
     targets_between(view, &[locks::TARGETS], &[locks::TARGETS + 1], limit)
 }
 
-fn targets_between(view: &dyn View, from: &[u8], until: &[u8], limit: usize) -> Result<Vec<LockTarget>, Rejected> {
+fn targets_between(
+    view: &dyn View,
+    from: &[u8],
+    until: &[u8],
+    limit: usize,
+) -> Result<Vec<LockTarget>, Rejected> {
     let rows = view.scan(Table::System, from, until, limit);
     rows.iter().map(|(key, _)| locks::target_of_key(key).ok_or(Rejected::Damaged {})).collect()
 }

@@ -265,7 +265,9 @@ impl Inode {
     /// they are marked.
     pub(crate) async fn fence_unsaved(&self) -> bool {
         let mut content = self.content.lock().await;
-        let Some(error) = self.shared.locks.check_not_lost().err().filter(|_| self.is_unsaved()) else { return false };
+        let Some(error) = self.shared.locks.check_not_lost().err().filter(|_| self.is_unsaved()) else {
+            return false;
+        };
         content.end_stream_keeping_unstored();
         let has_data = content.has_positioned_writes() || content.appended_bytes() > 0;
         if has_data && (self.shared.closes_fast || !self.is_open()) {

@@ -120,7 +120,9 @@ impl MountRequest {
             "replace" => options.replace(),
             _ => options,
         };
-        if ["allow_other", "fast_close", "local_locks", "replace"].contains(&option) || self.options.flag(option) {
+        if ["allow_other", "fast_close", "local_locks", "replace"].contains(&option)
+            || self.options.flag(option)
+        {
             return Ok(());
         }
         match option.split_once('=') {
