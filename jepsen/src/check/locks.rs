@@ -18,7 +18,7 @@ use anyhow::Result;
 use gfs_proto::locks::HOLDER_SILENCE;
 use serde::{Deserialize, Serialize};
 
-use super::{History, count, doubt_without, read};
+use super::{History, count, read};
 use crate::history::Operation;
 use crate::outcome::Outcome;
 use crate::timeline::{self, Band, SECOND_NS};
@@ -145,18 +145,14 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
             check_counter(&operations, &format!("{kind:?}/{place:?}"), place, healed_ns, &mut verdict);
         }
     }
-    let ways = [Way::Sdk, Way::FirstMount, Way::SecondMount];
-    for way in ways.into_iter().filter(|way| operations.iter().any(|operation| operation.call.way == *way)) {
-        let is_raise = |Op { call, .. }: &&Op| call.way == way && matches!(call.action, Action::Raise { .. });
-        doubt_without(
-            &mut verdict,
-            &format!("increment through {way:?}"),
-            operations.iter().filter(is_raise),
-            healed_ns,
-        );
+    for way in [Way::Sdk, Way::FirstMount, Way::SecondMount] {
+        let mut own = operations.iter().filter(|operation| operation.call.way == way).peekable();
+        let is_raise = |operation: &Op| matches!(operation.call.action, Action::Raise { .. });
+        if own.peek().is_some() && !own.any(|operation| is_raise(operation) && is_confirmed(operation)) {
+            verdict.doubt(format!("too little load: no increment through {way:?} was acknowledged"));
+        }
     }
-    let first_fault_ns = bands.iter().map(|band| band.from_ns).min();
-    for Op { call, outcome, called_at_ns, .. } in operations.iter().filter(|_| first_fault_ns.is_none()) {
+    for Op { call, outcome, called_at_ns, .. } in operations.iter().filter(|_| bands.is_empty()) {
         if let Outcome::Fail { reason, .. } | Outcome::Info { reason } = outcome {
             verdict.finding(format!("failed without a fault: {call:?} at {called_at_ns} ns: {reason}"));
         }
