@@ -180,7 +180,7 @@ async fn local_locks_exclude_only_programs_of_their_host() {
 async fn locks_reach_other_hosts_once_the_cluster_is_upgraded() {
     let Some(old) = OldProgram::find_version_8().unwrap() else { return };
     // `Cluster::upgrade` waits for a log line of this level.
-    let mut cluster = Cluster::prepare(Shape { log: Some("info"), ..Shape::default() }).unwrap();
+    let mut cluster = Cluster::prepare(Shape { masters: 3, log: Some("info"), ..Shape::default() }).unwrap();
     cluster.use_program(old.path());
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
@@ -192,7 +192,22 @@ async fn locks_reach_other_hosts_once_the_cluster_is_upgraded() {
     neighbour.check(&locks.map(|lock| (lock, "EAGAIN")));
     Program::with_file(there.point(), "file").run(&locks);
 
-    for name in [cluster.names(Role::Master), cluster.names(Role::Chunkserver)].concat() {
+    // The leader can't know the version of a master that has been down since its start.
+    let upgraded = ["master-1", "master-2"];
+    for name in upgraded {
+        cluster.upgrade(name).await.unwrap();
+    }
+    for name in cluster.names(Role::Master) {
+        cluster.kill(&name).unwrap();
+    }
+    upgraded.iter().for_each(|name| cluster.restart(name).unwrap());
+    cluster.leader().await.unwrap();
+    let late = Mounted::start(&cluster, "late", &[]).unwrap().unwrap();
+    Program::with_file(late.point(), "file").run(&locks);
+
+    cluster.restart("master-3").unwrap();
+    cluster.wait_until_up().await.unwrap();
+    for name in [vec!["master-3".to_owned()], cluster.names(Role::Chunkserver)].concat() {
         cluster.upgrade(&name).await.unwrap();
     }
     listed(&cluster, "/file", |lock| lock.is_fcntl).await;

@@ -49,8 +49,11 @@ impl Service {
             about: holder_info(&request),
         };
         self.check_wait(&wait).await?;
-        let patience =
-            if wait.waits { LOCK_POLL.min(Duration::from_millis(request.wait_ms.into())) } else { RECALL_PATIENCE };
+        let patience = if wait.waits {
+            LOCK_POLL.min(Duration::from_millis(request.wait_ms.into()))
+        } else {
+            RECALL_PATIENCE
+        };
         let mut queued = self.lock_queues.join(wait.clone(), &reign)?;
         // A client that met a holder gets only what it wants. Otherwise two hosts would take the whole file from each other.
         let mut widens = wait.about.keeps_unused && wait.waited_before.is_zero();
@@ -59,7 +62,8 @@ impl Service {
                 return Err(self.leader.not_leader_error());
             }
             let held = locks::held_ranges(&self.node.view(), wait.target)?;
-            let obstacles: BTreeMap<ClientId, LockRange> = locks::obstacles(&held, wait.client, wait.range).collect();
+            let obstacles: BTreeMap<ClientId, LockRange> =
+                locks::obstacles(&held, wait.client, wait.range).collect();
             let obstacle = self.recall_or_end_holders(&queued, &obstacles, &reign).await?;
             if obstacle.is_none() && wait.only_tests {
                 return Ok(pb::LockReply::default());
@@ -72,7 +76,8 @@ impl Service {
             }
             widens = false;
             let left = patience.saturating_sub(self.environment.clock.moment().since(began));
-            if left.is_zero() || (!wait.waits && obstacle.as_ref().is_some_and(|obstacle| obstacle.is_in_use)) {
+            if left.is_zero() || (!wait.waits && obstacle.as_ref().is_some_and(|obstacle| obstacle.is_in_use))
+            {
                 return Ok(pb::LockReply { grant: None, obstacle: obstacle.map(|obstacle| obstacle.found) });
             }
             tokio::time::timeout(left.min(LOOK_PERIOD), queued.until_change()).await.ok();
@@ -81,7 +86,8 @@ impl Service {
 
     /// Checks the rights before any holder is asked: a user who may not lock must not make others save.
     async fn check_wait(&self, wait: &Wait) -> Result<()> {
-        self.node.require_level(LOCKS_LEVEL).await?;
+        // A mount then locks on its own host, as it did before the upgrade began.
+        self.node.require_level_now(LOCKS_LEVEL).await?;
         self.check_session_is_callers(wait.client).await?;
         self.note_lookup_by_id("lock", wait.target.file);
         // A test shows other locks, so it needs only the right to take the weakest one.
@@ -116,7 +122,9 @@ impl Service {
                     silent.push(client);
                 }
                 let can_give_back = is_open && holder.about.keeps_unused;
-                if let Some(grant) = locks::last_grant(&view, client, queued.target())?.filter(|_| can_give_back) {
+                if let Some(grant) =
+                    locks::last_grant(&view, client, queued.target())?.filter(|_| can_give_back)
+                {
                     recalled.insert(client, grant.token);
                 }
                 let used = if can_give_back { queued.used_by(client) } else { Some(range) };
@@ -157,5 +165,10 @@ fn holder_info(request: &pb::LockRequest) -> HolderInfo {
         text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
     };
     let user = if let Caller::User(user) = current_call().caller { user.name.clone() } else { String::new() };
-    HolderInfo { name: plain(&request.name), process: plain(&request.process), user, keeps_unused: request.keeps_unused }
+    HolderInfo {
+        name: plain(&request.name),
+        process: plain(&request.process),
+        user,
+        keeps_unused: request.keeps_unused,
+    }
 }
