@@ -136,6 +136,22 @@ impl Process<'_> {
         operation: impl Future<Output = Outcome<R>>,
     ) -> Result<Outcome<R>> {
         let turn = self.recorder.shared.turn.read().await;
+        let outcome = self.record(call, operation).await?;
+        drop(turn);
+        let think = self.recorder.shared.think;
+        if !think.is_zero() {
+            tokio::time::sleep(think).await;
+        }
+        Ok(outcome)
+    }
+
+    /// Like [`Process::perform`], for an operation that writes nothing and waits for other processes. [`Recorder::quiet`]
+    /// doesn't wait for it, because it holds those processes back.
+    pub(crate) async fn record<C: Serialize, R: Serialize + Clone>(
+        &mut self,
+        call: C,
+        operation: impl Future<Output = Outcome<R>>,
+    ) -> Result<Outcome<R>> {
         let process = self.number;
         self.performed += 1;
         self.recorder.write(|at_ns| Event::<C, R>::Call { process, at_ns, call })?;
@@ -145,11 +161,6 @@ impl Process<'_> {
         if matches!(outcome, Outcome::Info { .. }) {
             // The operation of unknown outcome stays open, so the process needs a new number.
             self.number = self.recorder.next_number();
-        }
-        drop(turn);
-        let think = self.recorder.shared.think;
-        if !think.is_zero() {
-            tokio::time::sleep(think).await;
         }
         Ok(outcome)
     }

@@ -61,7 +61,12 @@ impl<'a> Client<'a> {
             Caller::Task(task) => task.perform(call).boxed(),
             Caller::Program(program) => program.perform(call).boxed(),
         };
-        if let Outcome::Ok { value } = self.process.perform(call, operation).await? {
+        let outcome = if let Action::Lock { .. } = action {
+            self.process.record(call, operation).await?
+        } else {
+            self.process.perform(call, operation).await?
+        };
+        if let Outcome::Ok { value } = outcome {
             return Ok(Some(value));
         }
         tokio::time::sleep(AGAIN).await;
