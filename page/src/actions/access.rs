@@ -103,30 +103,38 @@ pub(super) async fn add_user(context: &Context<'_>, fields: &Fields) -> Result<P
     Ok(Plan { body, lack, warning, ..Plan::new("Add a user", "Add", command, format!("{user} is added.")) })
 }
 
-/// The user whom an action is about. The page would lock itself out by ending its own token.
-fn other_user(context: &Context<'_>, fields: &Fields) -> Result<String, Failure> {
-    match fields.required::<String>("user")? {
-        user if context.viewer.name() == Some(&user) => {
-            Err(Failure::new(format!("You are {user}, and would lock yourself out. Use the shell for that.")))
-        }
-        user => Ok(user),
+/// The name of the user whom an action is about, and the field that notes who that was when the dialog opened.
+async fn other_user(
+    context: &Context<'_>,
+    fields: &Fields,
+) -> Result<(String, (&'static str, String)), Failure> {
+    let user: String = fields.required("user")?;
+    if context.viewer.name() == Some(&user) {
+        return Err(Failure::new(format!(
+            "You are {user}, and would lock yourself out. Use the shell for that."
+        )));
     }
+    // `user add --replace` would make a user who is missing.
+    let found = context.fs.admin().list_users().await?.into_iter().find(|known| known.name == user);
+    let found = found.ok_or_else(|| Failure::new(format!("{user} was removed meanwhile.")))?;
+    let seen = format!("{} {} {} {:?} {}", found.kind.name(), found.uid, found.gid, found.groups, found.root);
+    if fields.has("asked") && fields.text("seen") != seen {
+        return Err(Failure::new(format!("{user} has got other rights meanwhile. Look at the users again.")));
+    }
+    Ok((user, ("seen", seen)))
 }
 
 pub(super) async fn new_token(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
-    let user = other_user(context, fields)?;
-    // The command would make a user who is missing.
-    if !context.fs.admin().list_users().await?.iter().any(|known| known.name == user) {
-        return Err(Failure::new(format!("{user} was removed meanwhile.")));
-    }
+    let (user, seen) = other_user(context, fields).await?;
     let body = html! { p { "The present token of " strong { (name(&user)) } " ends at once, wherever it is used." } };
     let command = CommandLine::new("user add").operand(&user).flag_if(true, "--replace");
     let plan = Plan::new("Make a new token?", "New token", command, format!("{user} has a new token."));
-    Ok(Plan { body, typed: Some(user), is_destructive: true, ..plan }.keeping(fields, &["user"]))
+    Ok(Plan { body, hidden: vec![seen], typed: Some(user), is_destructive: true, ..plan }
+        .keeping(fields, &["user"]))
 }
 
-pub(super) fn remove_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
-    let user = other_user(context, fields)?;
+pub(super) async fn remove_user(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
+    let (user, seen) = other_user(context, fields).await?;
     let body = html! { p { "The token and the keys of " strong { (name(&user)) } " end. The files stay." } };
     let plan = Plan::new(
         "Remove this user?",
@@ -134,5 +142,6 @@ pub(super) fn remove_user(context: &Context<'_>, fields: &Fields) -> Result<Plan
         CommandLine::new("user remove").operand(&user),
         format!("Removed {user}."),
     );
-    Ok(Plan { body, typed: Some(user), is_destructive: true, ..plan }.keeping(fields, &["user"]))
+    Ok(Plan { body, hidden: vec![seen], typed: Some(user), is_destructive: true, ..plan }
+        .keeping(fields, &["user"]))
 }

@@ -1,12 +1,13 @@
 //! Restores deleted entries, or deletes them for good.
 
+use futures::TryStreamExt;
 use gfs_client::fs::EntryId;
 use gfs_proto::text::count_of;
 use maud::html;
 
 use super::plan::{Plan, input};
 use crate::address::{Fields, last_name};
-use crate::context::checked_path;
+use crate::context::{Context, checked_path};
 use crate::look::parts::ROWS_MAX;
 use crate::look::values::name;
 use crate::shell::{CommandLine, Failure};
@@ -24,7 +25,7 @@ pub(super) fn restore(fields: &Fields) -> Result<Plan, Failure> {
 }
 
 /// Deletes only the ids that the screen has shown, and nothing that came into the trash later.
-pub(super) fn empty(fields: &Fields) -> Result<Plan, Failure> {
+pub(super) async fn empty(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let ids: Vec<u64> = fields.all("id").filter_map(|id| id.parse().ok()).take(ROWS_MAX).collect();
     fields.required::<u64>("id")?;
     let command =
@@ -43,5 +44,23 @@ pub(super) fn empty(fields: &Fields) -> Result<Plan, Failure> {
         done: format!("Deleted {what} for good."),
         ..Plan::default()
     };
-    Ok(plan.keeping(fields, &["path", "id"]))
+    // This reads the whole trash, so not for each key that is typed.
+    if let Some(newest_ms) = fields.parsed("deleted").filter(|_| plan.check(fields).is_ok()) {
+        check_not_deleted_again(context, &ids, newest_ms).await?;
+    }
+    Ok(plan.keeping(fields, &["path", "id", "deleted"]))
+}
+
+/// An entry keeps its id when it is restored, changed and deleted again.
+async fn check_not_deleted_again(context: &Context<'_>, ids: &[u64], newest_ms: u64) -> Result<(), Failure> {
+    let mut all = context.fs.trash("/").stream();
+    while let Some(trashed) = all.try_next().await? {
+        if ids.contains(&trashed.entry.id.raw()) && trashed.deleted.raw() > newest_ms {
+            let path = trashed.path;
+            return Err(Failure::new(format!(
+                "{path} was restored and deleted again meanwhile. Look at it again."
+            )));
+        }
+    }
+    Ok(())
 }

@@ -33,6 +33,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     };
     rows.truncate(ROWS_MAX);
     let all = rows.iter().fold(Link::ask("empty"), |link, trashed| link.with("id", trashed.entry.id.raw()));
+    let all = all.with("deleted", rows.iter().map(|trashed| trashed.deleted.raw()).max().unwrap_or(0));
     let buttons = html! { @if !rows.is_empty() { (parts::button(Icon::Trash, label, &all)) } };
     Ok(html! {
         (parts::heading("Trash", "Deleted and replaced files keep their space until they expire.", buttons))
@@ -63,7 +64,7 @@ fn row(trashed: &Trashed, now_ms: u64) -> Markup {
             td.number.wide.muted { (moment(trashed.until.raw(), now_ms)) }
             td.actions {
                 (parts::row_button(Icon::Restore, "Restore", &trashed.path, &ask("restore")))
-                (parts::row_button(Icon::Cross, "Delete for good", &trashed.path, &ask("empty")))
+                (parts::row_button(Icon::Cross, "Delete for good", &trashed.path, &ask("empty").with("deleted", trashed.deleted.raw())))
             }
         }
     }

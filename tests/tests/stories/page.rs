@@ -202,6 +202,24 @@ async fn actions_spare_what_the_user_has_not_seen() {
     page.act("do=add-user", "name=ann&uid=1001").unwrap();
     assert!(page.act("do=add-user", "name=bob&uid=1001").unwrap_err().contains("ann has the uid 1001"));
     page.act("do=add-user", "name=bob&uid=1001&accepted=on").unwrap();
+
+    let forms =
+        ["new-token", "remove-user"].map(|action| page.form(&format!("do={action}&user=bob")).unwrap());
+    operate(&cluster, &["user", "remove", "bob"]);
+    operate(&cluster, &["user", "add", "bob", "--admin"]);
+    for form in forms {
+        assert!(refusal("act", &format!("{form}&typed=bob")).contains("other rights meanwhile"));
+    }
+
+    operate(&cluster, &["set", "/", "trash=1h"]);
+    fs.write("/draft/old", "").parents().await.unwrap();
+    operate(&cluster, &["rm", "-r", "/draft"]);
+    let shown = fs.trash("/draft").newest().await.unwrap().unwrap();
+    let form = page.form(&format!("do=empty&id={}&deleted={}", shown.entry.id.raw(), shown.deleted.raw()));
+    operate(&cluster, &["undelete", "/draft"]);
+    fs.write("/draft/unseen", "").await.unwrap();
+    operate(&cluster, &["rm", "-r", "/draft"]);
+    assert!(refusal("act", &format!("{}&typed=trash", form.unwrap())).contains("deleted again"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
