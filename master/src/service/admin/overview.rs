@@ -23,6 +23,8 @@ use crate::service::{Answer, Service, to_millis};
 use crate::state::Rejected;
 use crate::state::lookup::{locks, read};
 
+/// Until the other masters have answered a new leader, their whole log counts as lag.
+const LAG_KNOWN_AFTER: Duration = Duration::from_secs(5);
 /// All who ask within this time get the same overview.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// How often the leader makes an overview if nobody asks, and the other masters report to it.
@@ -191,7 +193,9 @@ impl Service {
             let report = reports.report_of(master.id);
             let has_in_log = master.lag.map(|lag| self.node.applied_index().raw().saturating_sub(lag));
             // The lag counts entries that the leader has not applied yet, so it errs only upwards by a few.
-            let lacks_entries = has_in_log.is_some_and(|index| index < overdue) && master.lag > Some(0);
+            let lacks_entries = facts.reign >= LAG_KNOWN_AFTER
+                && has_in_log.is_some_and(|index| index < overdue)
+                && master.lag > Some(0);
             let faults = MasterFaults {
                 is_behind: lacks_entries || report.is_some_and(|report| report.applied < overdue),
                 clock_ahead_ms: self.node.wrong_clock_ms(MasterId::from_raw(master.id)),
