@@ -21,6 +21,12 @@ pub(crate) fn is_too_large(error: &Error) -> bool {
 pub(crate) fn is_denied(error: &Error) -> bool {
     matches!(cause_of_refusal(error), Some(Cause::Denied { .. }))
 }
+/// Whether the cluster works, but won't take a change until somebody acts.
+pub(crate) fn is_refused_change(error: &Error) -> bool {
+    let is_over_quota = matches!(cause_of_refusal(error), Some(Cause::OverQuota { .. }));
+    let is_full = matches!(error.cause(), Some(Cause::DiskFull { .. } | Cause::MastersFull { .. }));
+    is_over_quota || is_full || is_denied(error) || is_too_large(error) || is_not_found(error)
+}
 /// Whether another host has taken the name, or has changed the file.
 pub(crate) fn is_conflict(error: &Error) -> bool {
     matches!(cause_of_refusal(error), Some(Cause::AlreadyExists { .. } | Cause::Changed { .. }))

@@ -164,7 +164,7 @@ impl Locks {
         while self.table.state.lock().losses == losses {
             // Guard returned_unsaved: programs lock one file and change others.
             self.tree.calls.wait_for_abandoned_changes().await;
-            let saved = self.tree.files.try_save_all().await;
+            let saved = self.tree.files.save_all_for_next_holder().await;
             if self.host().is_lost() {
                 break;
             }

@@ -370,12 +370,19 @@ impl OpenFiles {
     fn unsaved_files(&self) -> Vec<Arc<Inode>> {
         self.inodes.lock().values().filter(|file| file.is_unsaved()).cloned().collect()
     }
+    /// After success, nothing that was written before can still land in a file.
+    pub(crate) async fn save_all_for_next_holder(&self) -> KernelResult<()> {
+        self.try_save_all(|file| async move { file.save_for_next_holder().await }).await
+    }
     /// Tries once to save every file, and returns the first error.
     ///
     /// # Cancel safety
     /// Cancel safe: the saves go on.
-    pub(crate) async fn try_save_all(&self) -> KernelResult<()> {
-        let save = |file: Arc<Inode>| tokio::spawn(async move { file.save_now().await });
+    async fn try_save_all<F>(&self, save: impl Fn(Arc<Inode>) -> F) -> KernelResult<()>
+    where
+        F: Future<Output = KernelResult<()>> + Send + 'static,
+    {
+        let save = |file| tokio::spawn(save(file));
         let saves: Vec<_> =
             self.all().into_iter().filter(|file| file.has_or_gets_changes()).map(save).collect();
         let mut all = Ok(());
@@ -392,7 +399,7 @@ impl OpenFiles {
     }
     /// Like [`OpenFiles::try_save_all`], and logs what is left. [`OpenFiles::copy_unstored`] lists the unsaved changes.
     pub(crate) async fn save_all(&self) -> KernelResult<()> {
-        let all = self.try_save_all().await;
+        let all = self.try_save_all(|file| async move { file.save_now().await }).await;
         for file in self.copy_unstored().await {
             tracing::warn!(id = %file.id, bytes = file.bytes(), "changes of a file are not stored");
         }

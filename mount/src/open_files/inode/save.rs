@@ -8,7 +8,7 @@ use gfs_client::fs::{Cause, Error, Result};
 use tokio::time::Instant;
 
 use super::{Inode, SaveScope};
-use crate::errno::{KernelResult, into_errno, is_not_found, to_errno};
+use crate::errno::{KernelResult, into_errno, is_not_found, is_refused_change, to_errno};
 use crate::open_files::visible_attributes::{AttributeReport, ContentVersion, UnsavedChanges};
 use crate::open_files::write_buffer::WriteBuffer;
 
@@ -123,6 +123,25 @@ impl Inode {
     pub(crate) async fn save_now(&self) -> KernelResult<()> {
         let mut content = self.content.lock().await;
         self.store(&mut content, SaveScope::All).await.map_err(into_errno)
+    }
+    /// Saves the file before a lock goes to another host. Changes that the cluster refuses would keep the lock here for ever, and
+    /// must not land later. So they fail as in `fsync`, or go beside the file if no program can hear of it.
+    pub(crate) async fn save_for_next_holder(&self) -> KernelResult<()> {
+        let mut content = self.content.lock().await;
+        let Err(error) = self.store(&mut content, SaveScope::All).await else { return Ok(()) };
+        self.shared.locks.check_not_lost().map_err(into_errno)?;
+        if !is_refused_change(&error) && !Self::is_permanent_failure(&error, &content) {
+            self.schedule_retry(&error);
+            return Err(to_errno(&error));
+        }
+        if is_not_found(&error) || (self.is_open() && !self.shared.closes_fast) {
+            self.count_loss(&error);
+            self.discard_unsaved(&mut content, &error);
+        } else {
+            content.end_stream_keeping_unstored();
+            self.usage.lock().fenced = Some(Cause::Changed { what: self.id.to_string() }.into());
+        }
+        Ok(())
     }
     /// Whether changes are so old that they should be saved now. False while another call is using the file.
     pub(crate) fn is_due_to_be_saved(&self) -> bool {

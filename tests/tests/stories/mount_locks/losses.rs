@@ -86,6 +86,24 @@ async fn ended_holder_changes_nothing_and_its_mount_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn file_that_a_quota_refuses_keeps_no_lock_from_other_hosts() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let Some([here, there]) = mount(&cluster, [&[], &[]]) else { return };
+    for command in [&["mkdir", "/full"][..], &["set", "/full", "max-bytes=1"]] {
+        crate::access::operate(&cluster, command);
+    }
+    let fs = cluster.connect().await.unwrap();
+    fs.write("/full/file", "").await.unwrap();
+    fs.write("/full/ballast", "x").await.unwrap();
+    let mut holder = Program::with_file(here.point(), "file");
+    holder.run(&["lock f flock exclusive", "open other full/file rw", "write other 0 refused", "close f"]);
+    Program::with_file(there.point(), "file").wait_for_lock("f flock exclusive");
+    crate::access::operate(&cluster, &["set", "/full", "max-bytes=1GiB"]);
+    holder.check(&[("sync other", "EDQUOT")]);
+    assert_eq!(fs.read("/full/file").await.unwrap(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn silent_holder_loses_its_locks_only_if_somebody_waits() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
     let Some([unwanted, wanted, there]) = mount(&cluster, [&[], &[], &[]]) else { return };
