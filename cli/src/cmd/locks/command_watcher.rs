@@ -9,16 +9,17 @@ use rustix::process::Pid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 
-use super::process_tree::end_process_tree;
+use super::process_tree::ProcessTree;
 
-/// More than a process id has digits.
-const INPUT_BYTES_MAX: u64 = 32;
+/// More than the token's variable and a process id need.
+const INPUT_BYTES_MAX: u64 = 128;
 
 /// Dropping it ends the watcher, and leaves the command alone.
 pub(super) struct CommandWatcher(Child);
 
 impl CommandWatcher {
-    pub(super) fn start() -> Result<Self> {
+    /// `variable` is a `NAME=VALUE` that only the command has. It finds a command whose id never came.
+    pub(super) async fn start(variable: &str) -> Result<Self> {
         // This name works also after an upgrade has replaced the program's file.
         let mut watcher = std::process::Command::new("/proc/self/exe");
         watcher
@@ -30,13 +31,18 @@ impl CommandWatcher {
         // In a group of its own, it gets no signal from the terminal.
         watcher.process_group(0);
         let started = tokio::process::Command::from(watcher).kill_on_drop(true).spawn();
-        Ok(Self(started.context("can't start `gfs watch-command`")?))
+        let mut watcher = Self(started.context("can't start `gfs watch-command`")?);
+        watcher.tell(&format!("{variable} ")).await?;
+        Ok(watcher)
     }
 
     pub(super) async fn watch(&mut self, command: Pid) -> Result<()> {
+        self.tell(&command.as_raw_nonzero().to_string()).await
+    }
+
+    async fn tell(&mut self, text: &str) -> Result<()> {
         let input = self.0.stdin.as_mut().context("`gfs watch-command` has no input")?;
-        let id = command.as_raw_nonzero().to_string();
-        input.write_all(id.as_bytes()).await.context("`gfs watch-command` has ended")
+        input.write_all(text.as_bytes()).await.context("`gfs watch-command` has ended")
     }
 }
 
@@ -47,12 +53,16 @@ impl Drop for CommandWatcher {
     }
 }
 
-/// `gfs watch-command`: reads a process id, and ends that process when the input ends.
+/// `gfs watch-command`: reads the variable and the id of a command, and ends that command when the input ends.
 pub(crate) async fn run() -> Result<()> {
     let mut input = String::new();
     tokio::io::stdin().take(INPUT_BYTES_MAX).read_to_string(&mut input).await?;
-    if let Some(command) = input.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw) {
-        end_process_tree(command).await;
+    let Some((variable, id)) = input.split_once(' ') else { return Ok(()) };
+    let mut tree = ProcessTree::default();
+    if let Some(command) = id.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw) {
+        tree.add(command);
     }
+    tree.add_younger_with_variable(variable);
+    tree.end().await;
     Ok(())
 }

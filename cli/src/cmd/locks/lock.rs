@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use gfs_client::fs::{ErrorKind, Lock};
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 use super::command_watcher::CommandWatcher;
 use super::passed_signals::PassedSignals;
-use super::process_tree::end_process_tree;
+use super::process_tree::ProcessTree;
 use crate::args;
 use crate::connection::session::Session;
 use crate::exit::{self, CommandFailed, Interrupted, error_with_advice, print_to_stderr, usage_error};
@@ -74,7 +74,7 @@ async fn take(session: &Session, path: &str, args: &args::Lock) -> Result<Lock> 
 async fn run_command(lock: &Lock, words: &[OsString], signals: &mut PassedSignals) -> Result<Ending> {
     let (program, arguments) =
         words.split_first().ok_or_else(|| usage_error("a command is needed after --"))?;
-    let mut watcher = CommandWatcher::start()?;
+    let mut watcher = CommandWatcher::start(&format!("{TOKEN_VARIABLE}={}", lock.token())).await?;
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env(TOKEN_VARIABLE, lock.token().to_string()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| start_error(program, &error))?;
@@ -82,17 +82,26 @@ async fn run_command(lock: &Lock, words: &[OsString], signals: &mut PassedSignal
         child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("the command has no process id")?;
     watcher.watch(id).await?;
     let mut lost = std::pin::pin!(lock.lost());
-    loop {
+    // What must not outlive the lock. A shell that a signal ends leaves its children running.
+    let mut doomed = ProcessTree::default();
+    let ending = loop {
         tokio::select! {
             biased;
             () = &mut lost => {
-                end_process_tree(id).await;
-                return Ok(Ending::LockLost);
+                doomed.add(id);
+                break Ending::LockLost;
             }
-            status = child.wait() => return Ok(Ending::Exited(status?)),
-            signal = signals.next() => PassedSignals::pass_on(signal, id),
+            status = child.wait() => break Ending::Exited(status?),
+            signal = signals.next() => {
+                if ![Signal::USR1, Signal::USR2].contains(&signal) {
+                    doomed.add(id);
+                }
+                PassedSignals::pass_on(signal, id);
+            }
         }
-    }
+    };
+    doomed.end().await;
+    Ok(ending)
 }
 
 fn start_error(program: &OsStr, error: &std::io::Error) -> anyhow::Error {

@@ -25,11 +25,39 @@ struct Listed {
     parent: Option<Pid>,
 }
 
-/// Sends SIGTERM to all, and SIGKILL to those that are left after [`GRACE`].
-pub(super) async fn end_process_tree(root: Pid) {
-    let root =
-        running_processes().into_iter().map(|listed| listed.process).filter(|process| process.id == root);
-    let mut tree = with_descendants(&root.collect());
+/// Some processes. Their descendants belong to the tree, too.
+#[derive(Default)]
+pub(super) struct ProcessTree(HashSet<Process>);
+
+impl ProcessTree {
+    /// Adds a process and its present descendants, which then stay known when their parents end.
+    pub(super) fn add(&mut self, root: Pid) {
+        self.0.extend(
+            running_processes().iter().map(|listed| listed.process).filter(|process| process.id == root),
+        );
+        self.0 = with_descendants(&self.0);
+    }
+
+    /// Adds the processes that have this `NAME=VALUE` in their environment, and are not older than this process.
+    pub(super) fn add_younger_with_variable(&mut self, variable: &str) {
+        let all: Vec<Process> = running_processes().iter().map(|listed| listed.process).collect();
+        let Some(own) = all.iter().find(|process| process.id == rustix::process::getpid()) else { return };
+        let has_variable = |process: &Process| {
+            let environment = std::fs::read(format!("/proc/{}/environ", process.id.as_raw_nonzero()));
+            environment.is_ok_and(|all| all.split(|byte| *byte == 0).any(|one| one == variable.as_bytes()))
+        };
+        self.0.extend(all.iter().filter(|process| process.started >= own.started && has_variable(process)));
+    }
+
+    /// Sends SIGTERM to all, and SIGKILL to those that are left after [`GRACE`].
+    pub(super) async fn end(self) {
+        if !self.0.is_empty() {
+            end_all(with_descendants(&self.0)).await;
+        }
+    }
+}
+
+async fn end_all(mut tree: HashSet<Process>) {
     send(&tree, Signal::TERM);
     let deadline = Instant::now() + GRACE;
     while !tree.is_empty() && Instant::now() < deadline {

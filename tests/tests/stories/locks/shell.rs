@@ -173,11 +173,17 @@ async fn ended_holder_stops_its_command_with_all_children() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn children_of_a_shell_that_a_signal_ends_do_not_outlive_the_lock() {
+    let (cluster, _fs) = start().await;
+    let holder = ShellHolder::start_with_traps(&cluster, &["/f"], "sleep 300 & :", "wait");
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.end().await.status.code(), Some(143));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn killed_holder_takes_its_command_along() {
     let (cluster, fs) = start().await;
     let holder = ShellHolder::start_with_traps(&cluster, &["/f"], "trap '' TERM", STUBBORN);
-    // By then the holder has named its command to its watcher.
-    assert_eq!(cluster.run_gfs(&["lock", "-w1", "/f", "--", "true"]).unwrap().status.code(), LOCKED);
     let token = holder.token;
     holder.signal(Signal::KILL);
     holder.end().await;
