@@ -158,9 +158,11 @@ impl pb::registry_server::Registry for Master {
                 reported: request.reported,
                 denied: said.denied.clone(),
                 // A server that has the list is not sent it again.
-                lock_marks: said.lock_marks.clone().map(|all| match all.changed == request.lock_marks_changed {
-                    true => pb::LockMarks { marks: Vec::new(), ..all },
-                    false => all,
+                lock_marks: said.lock_marks.clone().map(|all| {
+                    match all.changed == request.lock_marks_changed {
+                        true => pb::LockMarks { marks: Vec::new(), ..all },
+                        false => all,
+                    }
                 }),
                 ..Default::default()
             };

@@ -181,8 +181,14 @@ async fn overlapping_pushed_writes_leave_equal_replicas() {
     futures::future::join_all(writes).await;
     let version = ChunkVersion::from_raw(1);
     let request = RequestId { client: ClientId::from_raw(1), sequence: 1000 };
-    let sync =
-        Mutation { handle: CHUNK, version, request, first_unacked: 0, durability: pb::Durability::Synced, lock_mark: 0 };
+    let sync = Mutation {
+        handle: CHUNK,
+        version,
+        request,
+        first_unacked: 0,
+        durability: pb::Durability::Synced,
+        lock_mark: 0,
+    };
     let reply = cluster.links.sync(cluster.peer(1), &sync, PATIENCE).await.unwrap();
     assert_eq!(reply.committed_length, 110_000);
     let expected = cluster.read(1, 1).await;
