@@ -40,6 +40,15 @@ impl LowestGoal {
 }
 
 impl Cluster {
+    /// Whether the first count has found chunks without replicas, which may still be new ones. They may as well be long lost.
+    pub(crate) fn has_doubtful_chunks(&self, first_count: Moment, now: Moment) -> bool {
+        let is_doubtful = |handle| {
+            let weak = self.weak_chunks().get(handle);
+            weak.is_some_and(|weak| weak.since <= first_count && now.since(weak.since) < LASTING)
+        };
+        self.unreadable_chunks().handles().take(WEAK_MAX).any(is_doubtful)
+    }
+
     /// `silent` is the number of silent chunkservers, including those that this master has never heard.
     pub(crate) fn chunk_faults(&self, silent: u32, view: &dyn View, now: Moment) -> ChunkFaults {
         let mut faults = ChunkFaults::default();

@@ -32,6 +32,8 @@ pub(crate) struct OverviewState {
     pub(crate) latest: tokio::sync::Mutex<Option<Arc<Measured>>>,
     /// On other masters: the overview that the leader has sent for this master's page.
     pub(crate) fetched: tokio::sync::Mutex<Option<Arc<Measured>>>,
+    /// When this process first had a count of all replicas.
+    pub(crate) first_count: std::sync::OnceLock<Moment>,
     /// The calls of clients to this master.
     pub(crate) own_traffic: TrafficCounters,
     pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,

@@ -124,6 +124,16 @@ async fn lost_chunk_and_full_quota_are_found() {
         cluster.join(Role::Chunkserver).unwrap();
     }
     see(&cluster, "chunks_lost", &["GfsChunksUnreadable"]).await;
+    // A master that has just started must not take the lost chunk for a new one.
+    cluster.restart_cleanly("master-1").await.unwrap();
+    eventually("the chunk is lost again", PATIENCE, async || {
+        let status = String::from_utf8(cluster.run_gfs(&["cluster", "status"])?.stdout)?;
+        assert!(!status.contains("All files can be read"), "{status}");
+        anyhow::ensure!(status.contains("No good replica is left"));
+        Ok(())
+    })
+    .await
+    .unwrap();
     operate(&cluster, "rm /home/ann/one");
     until_finding(&cluster, "chunks_unreadable", |found| found["command"] == "gfs trash empty").await;
     see(&cluster, "chunks_unreadable", &[]).await;

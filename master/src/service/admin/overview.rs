@@ -172,7 +172,11 @@ impl Service {
         let alive: Vec<ServerId> = alive.map(|server| ServerId::from_raw(server.id)).collect();
         let silent = u32::try_from(overview.chunkservers.len() - alive.len()).unwrap_or(u32::MAX);
         self.soft.with(|cluster, view, now| {
-            facts.chunks = overview.chunks_unreadable.map(|_| cluster.chunk_faults(silent, view, now));
+            let is_known = overview.chunks_unreadable.is_some() && {
+                let first_count = *self.overview.first_count.get_or_init(|| now);
+                silent > 0 || !cluster.has_doubtful_chunks(first_count, now)
+            };
+            facts.chunks = is_known.then(|| cluster.chunk_faults(silent, view, now));
             facts.failing_deletions =
                 cluster.failing_deletions(now).filter(|(_, time)| *time >= FAILING_AFTER).collect();
             let servers = alive.iter().filter_map(|id| cluster.server(*id));
