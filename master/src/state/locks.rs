@@ -82,10 +82,14 @@ pub(crate) fn unlock(
     Limit::LockRanges {}.check(kept.len(), UNLOCKED_FILES_MAX)?;
     let Some(mut holder) = holder(change.view(), client)? else { return Ok(Applied::Unlocked { mark: 0 }) };
     for (target, ranges) in kept {
-        let before = ranges_of(&held_ranges(change.view(), *target)?, client);
+        let held = held_ranges(change.view(), *target)?;
+        let before = ranges_of(&held, client);
         let after = before.intersection(&ranges.iter().copied().collect());
         Limit::LockRanges {}.check(after.len(), 2 * MAX_RANGES_PER_OWNER)?;
-        replace_ranges(change, client, &mut holder, *target, &after)?;
+        // Giving back can split ranges. If the row has no room for that, the session keeps more than it needs.
+        if after.len() <= before.len() || held.len() + after.len() - before.len() <= 2 * RANGES_PER_FILE_MAX {
+            replace_ranges(change, client, &mut holder, *target, &after)?;
+        }
     }
     let mut all = summary(change.view())?;
     let now = id_from_log_index(change)?;

@@ -363,11 +363,9 @@ fn lock_needs_the_rights_of_its_kind_and_unlock_none() {
     let mut state = Locking::new();
     let client = state.sessions[0];
     let (read, write) = (Some(Denial::Read {}), Some(Denial::Write {}));
-    for (mode, expected) in [
-        (0o600, [read.clone(), read.clone(), write.clone()]),
-        (0o604, [None, None, write]),
-        (0o602, [None, read, None]),
-    ] {
+    for (mode, expected) in
+        [(0o600, [read, read, write]), (0o604, [None, None, write]), (0o602, [None, read, None])]
+    {
         let file = state.other_file(&format!("/{mode:o}"), mode).file;
         let asked = [(LockKind::Flock, Exclusive), (LockKind::Fcntl, Shared), (LockKind::Fcntl, Exclusive)];
         let answers =
@@ -400,6 +398,18 @@ fn ranges_of_a_file_are_limited() {
     assert_eq!(state.lock(last, beyond), too_large(Limit::LockRanges {}, 4000));
     assert_eq!(granted(state.lock(first, range(1, 2, Shared))).ranges.len(), 999, "this range joins two");
     granted(state.lock(last, beyond));
+}
+
+#[test]
+fn unlocks_do_not_split_the_ranges_of_a_file_without_limit() {
+    let mut state = Locking::new();
+    for client in state.sessions {
+        granted(state.lock(client, whole(Shared)));
+    }
+    for client in state.sessions {
+        state.keep(client, &scattered(1999));
+    }
+    assert_eq!(state.held().len(), 4 * 1999 + 1, "the last session keeps the whole file");
 }
 
 #[test]
