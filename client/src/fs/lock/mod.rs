@@ -40,7 +40,8 @@ impl TakeLock {
         self.mode = LockMode::Shared;
         self
     }
-    /// Gives up after this time; with zero, at once if the lock is in use. If not set, the call waits until the lock is free.
+    /// Gives up after this time; with zero, at once if the lock is in use. If not set, the call waits until the lock is free,
+    /// also through an outage of the cluster.
     pub fn wait(mut self, time: Duration) -> Self {
         self.wait = time;
         self
@@ -72,8 +73,9 @@ impl TakeLock {
             Some((start, end)) => (LockKind::Fcntl, Span::new(start, end)),
             None => (LockKind::Flock, Some(Span::WHOLE)),
         };
-        let span =
-            span.ok_or_else(|| Error::invalid_input("the range of a lock must have a byte below 2^63"))?;
+        let span = span.ok_or_else(|| {
+            Error::invalid_input("the range of a lock must end after its start, and start below 2^63")
+        })?;
         let began = self.fs.core().now();
         for _ in 0..REPLACEMENTS_MAX {
             let open = self.fs.open_or_create(self.at.clone());
@@ -98,14 +100,20 @@ impl TakeLock {
 
     async fn take(&self, target: LockTarget, range: LockRange, began: Moment) -> Result<Lock> {
         let path = self.at.to_string();
-        let core = with_own_session(self.fs.core());
+        let (core, mut is_queued) = (with_own_session(self.fs.core()), false);
         loop {
             let waited = core.now().since(began);
             let mut request = lock_request(target, range, self.wait.saturating_sub(waited), waited);
             let is_last = request.wait_ms == 0;
             request.name = format!("client {}/{}", host_name(), std::process::id());
-            let reply = core.request_lock_in_any_session(request).await;
-            let reply = reply.map_err(|cause| Error::from(cause).without_effect().with_path(&path))?;
+            let reply = match core.request_lock_in_any_session(request).await {
+                // A program that stands by must still be there after an outage.
+                Err(Cause::DeadlineExceeded { .. }) if is_queued && core.now().since(began) < self.wait => {
+                    continue;
+                }
+                reply => reply.map_err(|cause| Error::from(cause).without_effect().with_path(&path))?,
+            };
+            is_queued = true;
             if let Some(grant) = reply.grant {
                 self.fs.core().observe_rev(grant.rev);
                 let held = Some(Gfs::new(core.clone()));

@@ -155,6 +155,23 @@ async fn signals_end_a_wait_and_reach_the_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn wait_outlasts_an_outage() {
+    let (mut cluster, fs) = start().await;
+    let held = fs.lock("/f").await.unwrap();
+    let waiting = spawn(&cluster, &["--timeout=5s", "/f", "--", "echo", "ran"]);
+    let has_had_an_answer = async || {
+        anyhow::ensure!(fs.locks(None).await?.locks.iter().any(|lock| lock.is_waiting && lock.age_ms > 3000));
+        Ok(())
+    };
+    gfs_tests::eventually("the command waits", PATIENCE, has_had_an_answer).await.unwrap();
+    cluster.kill("master-1").unwrap();
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    cluster.restart("master-1").unwrap();
+    held.release().await.unwrap();
+    assert_eq!(printed(&output_of(waiting).await), "ran\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ended_holder_stops_its_command_with_all_children() {
     let (cluster, _fs) = start().await;
     let cases = [
