@@ -59,14 +59,14 @@ fn run(cli: Cli, verbosity: Verbosity, timing: Option<Timing>) -> Result<()> {
         process::open_file_limit::raise_open_file_limit();
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchCommand) {
+    if matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob) {
         runtime.worker_threads(1);
     } else if std::thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
         // Even with one processor, use two worker threads: one keeps answering while the other waits for the disk.
         runtime.worker_threads(2);
     }
     let runtime = runtime.enable_all().build()?;
-    if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchCommand | Command::Dev(_)) {
+    if !matches!(cli.command, Command::WatchChunkserver(_) | Command::WatchLockedJob | Command::Dev(_)) {
         trail::watch_for_stalls(runtime.handle());
     }
     let outcome = runtime.block_on(trail::scope(timing, cmd::run(cli)));

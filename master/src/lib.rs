@@ -254,7 +254,7 @@ async fn serve_until(
         let served = tokio::select! {
             served = service.serve(listener, connections_max, ending.clone()) => served,
             () = node.until_removed() => {
-                tracing::info!("this master was removed from the group: it stops, and its directory can be deleted");
+                tracing::info!("this master was removed from the group: it stops, and its directory can be deleted, unless it is newer than a restored backup");
                 Ok(())
             }
             error = node.until_failed() => Err(error),

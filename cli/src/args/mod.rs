@@ -258,8 +258,8 @@ pub(crate) enum Command {
     #[command(hide = true)]
     WatchChunkserver(WatchChunkserver),
     /// End the command of the `gfs lock` that started this process, if that is killed
-    #[command(hide = true)]
-    WatchCommand,
+    #[command(hide = true, name = "watch-command")]
+    WatchLockedJob,
 }
 
 impl Command {

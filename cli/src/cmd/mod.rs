@@ -84,7 +84,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         }
         Command::Lock(args) => run_connected(&top, &args.settings, lock::run, &args).await,
         Command::Locks(args) => run_connected(&top, &args.settings, list_and_end::run, &args).await,
-        Command::WatchCommand => command_watcher::run().await,
+        Command::WatchLockedJob => command_watcher::run().await,
         Command::Chunks(args) => run_allowing_stale_reads(&top, &args.settings, chunks::run, &args).await,
         Command::Fsck(args) => run_connected(&top, &args.settings, fsck::run, &args).await,
         Command::Explain(args) => run_connected(&top, &args.settings, explain::run, &args).await,

@@ -119,7 +119,7 @@ impl FuseHandler {
         };
         self.answer(request, caller, move |tree| async move {
             let parent = tree.view.entry_id(parent);
-            let make = tree.make((parent, &name), &wanted, target.as_deref());
+            let make = Box::pin(tree.make((parent, &name), &wanted, target.as_deref()));
             let make = async { tree.change_names(caller, &[parent], make).await };
             let send = |reply, made| reply_entry(&tree, reply, made);
             forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, make, send).await);

@@ -233,7 +233,7 @@ impl Filesystem for FuseHandler {
         self.answer("link", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let parent = tree.view.entry_id(parent);
-            let link = tree.link(caller, id, (parent, &name));
+            let link = Box::pin(tree.link(caller, id, (parent, &name)));
             let link = async { tree.change_names(caller, &[id, parent], link).await };
             let send = |reply, linked| reply_entry(&tree, reply, linked);
             forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, link, send).await);
@@ -342,7 +342,7 @@ impl Filesystem for FuseHandler {
         let wanted = NewEntry { kind: FileType::RegularFile, mode, owner, device: 0 };
         self.answer("create", caller, move |tree| async move {
             let parent = tree.view.entry_id(parent);
-            let create = tree.create(caller, (parent, &name), &wanted, to_open_flags(how));
+            let create = Box::pin(tree.create(caller, (parent, &name), &wanted, to_open_flags(how)));
             let create = async { tree.change_names(caller, &[parent], create).await };
             let send = |reply: ReplyCreate, created: KernelResult<(KernelEntry, u64)>| match created {
                 Ok((made, handle)) => {

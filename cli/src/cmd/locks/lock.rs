@@ -117,7 +117,7 @@ fn lost_error(path: &str, consequence: &str) -> anyhow::Error {
     error_with_advice(
         exit::LOCK_LOST,
         format!("the lock on {path} was lost, {consequence}"),
-        "the masters were out of reach, or an administrator has ended this holder; check what the command has left, \
+        "the masters were out of reach, or an administrator has ended this holder or its token; check what the command has left, \
          then run it again",
     )
 }

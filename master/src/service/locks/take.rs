@@ -148,14 +148,15 @@ impl Service {
         self.promise_validity(client, reign).await?;
         let command = Command::Lock { client, target, range, widens, about: wait.about.clone() };
         let (rev, applied) = self.propose_once(None, 0, command).await?;
-        match applied.map_err(Error::from)? {
-            Applied::Locked { ranges, token, mark, others_released } => {
-                let ranges = ranges.into_iter().map(Into::into).collect();
-                Ok(Some(pb::LockGrant { ranges, token, mark, others_released, rev: rev.raw() }))
-            }
-            other if other == (Applied::LockInUse {}) => Ok(None),
-            other => Err(unexpected_answer_error(&other)),
+        let applied = applied.map_err(Error::from)?;
+        if matches!(applied, Applied::LockInUse {}) {
+            return Ok(None);
         }
+        let Applied::Locked { ranges, token, mark, others_released } = applied else {
+            return Err(unexpected_answer_error(&applied));
+        };
+        let ranges = ranges.into_iter().map(Into::into).collect();
+        Ok(Some(pb::LockGrant { ranges, token, mark, others_released, rev: rev.raw() }))
     }
 }
 
