@@ -75,7 +75,7 @@ pub(super) async fn send_file(
             .ok_or_else(|| (StatusCode::UNSUPPORTED_MEDIA_TYPE, Failure::new("This file has no preview.")))?,
     };
     let (reader, sent) = (file.reader_within(0..length), DefaultHasher::new());
-    let download = Download { file, seen: entry.version(), length, reader, sent };
+    let download = Download { fs: fs.clone(), file, seen: entry.version(), length, reader, sent };
     let frames = futures::stream::try_unfold(download, Download::next).map_ok(move |bytes| {
         // The turn lasts as long as the body.
         let _kept = &turn;
@@ -93,6 +93,7 @@ pub(super) async fn send_file(
 /// Reads a file for a browser. It ends before the last bytes if the file was changed in place, so that a mixture of old and
 /// new content is shorter than announced, and the browser reports a failure.
 struct Download {
+    fs: Gfs,
     file: File,
     seen: Version,
     length: u64,
@@ -111,7 +112,7 @@ impl Download {
 
     /// A file that may have changed is read again: one that has only grown, or got another mode, is still good.
     async fn is_content_the_same(&mut self) -> fs::Result<bool> {
-        if self.file.attributes().await.is_ok_and(|now| now.settled && now.version() == self.seen) {
+        if self.fs.exact_version(self.file.id()).await.is_ok_and(|now| now == self.seen) {
             return Ok(true);
         }
         let (mut reader, mut present) = (self.file.reader_within(0..self.length), DefaultHasher::new());

@@ -2,7 +2,7 @@
 
 use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
-use crate::fs::{Cause, EntryId, Error, ErrorKind, File, Gfs, Result, UserKind, run_read};
+use crate::fs::{Cause, EntryId, Error, ErrorKind, File, Gfs, Result, UserKind, Version, run_read};
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 
@@ -41,6 +41,16 @@ impl Gfs {
     /// As [`Gfs::open`].
     pub async fn open_to_read(&self, at: impl Into<At>) -> Result<(File, Attributes)> {
         self.open_with_length(&at.into(), Holding::Always, false).await
+    }
+    /// The version of a file, with all writes that were acknowledged before this call. Its attributes show a write up to half a
+    /// second later.
+    ///
+    /// # Errors
+    /// As [`Gfs::open`].
+    pub async fn exact_version(&self, at: impl Into<At>) -> Result<Version> {
+        let at = at.into();
+        let (_, seen) = run_read(&at.to_string(), self.core().open_with_exact_version(&at)).await?;
+        Ok(seen.version())
     }
     pub(in crate::fs) async fn open_with_length(
         &self,
