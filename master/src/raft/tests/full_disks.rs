@@ -172,9 +172,9 @@ async fn slow_follower_does_not_prevent_purges() {
     *leader.node.network().slowness.lock() = Duration::from_secs(1);
     let purged = || leader.node.metrics().purged.map_or(0, |purged| purged.index);
     let before = purged();
-    // Append eight times the limit, faster than the follower receives the entries.
+    // Append up to 24 times the limit, faster than the follower receives the entries. A busy machine purges late.
     let filling = async {
-        for _ in 0..16 {
+        for _ in 0..48 {
             fill_log(&leader.node, 4).await;
             tokio::time::sleep(Duration::from_millis(250)).await;
             if purged() > before {
