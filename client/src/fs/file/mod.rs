@@ -1,6 +1,6 @@
 //! Opens files. [`File`](super::File) has the calls on an open file, and returns its streams.
 //!
-//! May use: `content`, `error`.
+//! May use: `content`, `error`, `version`.
 
 pub(super) mod open;
 pub(super) mod open_file;
