@@ -17,6 +17,8 @@ pub const HOLDER_SILENCE: Duration = Duration::from_secs(33);
 const _: () = assert!(10 * HOLDER_SILENCE.as_secs() >= 11 * LOCK_VALIDITY.as_secs());
 /// The longest time that one call waits at the leader.
 pub const LOCK_POLL: Duration = Duration::from_secs(1);
+/// Lists of locks show a holder as silent after this time. A healthy one calls the leader every second.
+pub const SILENCE_SHOWN_MS: u64 = 5000;
 /// Maximum number of files in one request to give locks back.
 pub const UNLOCKED_FILES_MAX: usize = 256;
 

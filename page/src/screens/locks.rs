@@ -2,6 +2,7 @@
 
 use gfs_client::fs::ListedLock;
 use gfs_proto::id::ClientId;
+use gfs_proto::locks::SILENCE_SHOWN_MS;
 use gfs_proto::overview::Color;
 use gfs_proto::text::escape_controls;
 use maud::{Markup, html};
@@ -12,9 +13,6 @@ use crate::look::icons::Icon;
 use crate::look::parts::{self, ROWS_MAX};
 use crate::look::values::{locked_path, name, rough};
 use crate::shell::Failure;
-
-/// A holder calls the leader every second. A longer silence is shown.
-const SILENCE_SHOWN_MS: u64 = 5000;
 
 pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
     let list = context.fs.locks(None).await?;

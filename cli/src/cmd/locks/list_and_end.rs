@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use gfs_client::fs::{ClusterOverview, EntryId, Gfs, ListedLock, LockList};
 use gfs_proto::id::ClientId;
+use gfs_proto::locks::SILENCE_SHOWN_MS;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 use serde_json::{Value, json};
 
@@ -14,8 +15,6 @@ use crate::exit::{failed_with, print_to_stderr, with_advice};
 use crate::files::remote_path::{join_path, normalize_path};
 use crate::output::{print_json, print_line};
 
-/// A holder calls the leader every second. A longer silence is shown.
-const SILENCE_SHOWN_MS: u64 = 5000;
 const HEADINGS: [&str; 6] = ["STATE", "FOR", "LOCK", "SESSION", "CLIENT", "PATH"];
 
 pub(crate) async fn run(session: &Session, args: &Locks) -> Result<()> {
