@@ -107,7 +107,7 @@ impl Locks {
     /// Cancel safe: the program does not get the lock. If the masters have granted it, it goes back like an unused one.
     pub(crate) async fn lock(&self, call: LockCall) -> KernelResult<()> {
         let began = Instant::now();
-        let is_for_one_host = self.is_for_one_host(call.target);
+        let is_for_one_host = self.is_sqlite_shared_memory(call.target);
         loop {
             self.check_may_lock(call.locker).await?;
             let step = self.next_step(call, is_for_one_host, began)?;
@@ -205,7 +205,8 @@ impl Locks {
             let Some((until, mut changed)) = closing(&self.table.state.lock()) else { break };
             timeout_at(until, changed.changed()).await.ok();
         }
-        let needed = if self.is_for_one_host(target) { LockRange::whole(LockMode::Exclusive) } else { range };
+        let needed =
+            if self.is_sqlite_shared_memory(target) { LockRange::whole(LockMode::Exclusive) } else { range };
         {
             let state = self.table.state.lock();
             let file = state.files.get(&target);
@@ -307,7 +308,7 @@ impl Locks {
         }
     }
 
-    fn is_for_one_host(&self, target: LockTarget) -> bool {
+    fn is_sqlite_shared_memory(&self, target: LockTarget) -> bool {
         target.kind == LockKind::Fcntl
             && self.tree.name_of(target.file).is_some_and(|(_, name)| name.ends_with(SHARED_MEMORY_SUFFIX))
     }

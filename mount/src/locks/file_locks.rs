@@ -49,7 +49,7 @@ pub(super) struct FileLocks {
     /// The token of the newest grant that has arrived.
     pub(super) token: u64,
     pub(super) reach: Reach,
-    /// Whether any lock of a program keeps all other hosts out.
+    /// Set for SQLite's shared memory: even a shared lock of one byte then needs an exclusive host lock on the whole file.
     pub(super) is_for_one_host: bool,
     /// Whether the masters may list a lock of this mount.
     pub(super) is_registered: bool,

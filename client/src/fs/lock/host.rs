@@ -149,7 +149,7 @@ impl HostLocks {
         self.0.core().sessions.check_not_lost().is_err()
     }
 
-    /// The same as an error.
+    /// Fails if the session has ended with locks.
     ///
     /// # Errors
     /// [`LockLost`](crate::fs::ErrorKind::LockLost).

@@ -57,7 +57,7 @@ impl pb::locks_server::Locks for Service {
             // Guard deposed_answers: the next leader may have ended the session.
             let confirmed = self.node.leader_read_index().await?;
             self.node.until_applied(confirmed.index).await?;
-            self.promise_validity(client, &reign).await?;
+            self.renew_or_end_holder(client, &reign).await?;
             let view = self.node.view();
             read::session(&view, client).map_err(Error::from)?;
             reply.mark = locks::holder(&view, client).map_err(Error::from)?.map_or(0, |holder| holder.mark);
@@ -93,8 +93,9 @@ impl pb::locks_server::Locks for Service {
 }
 
 impl Service {
-    /// Call this before an answer that lets a client rely on its locks. The leader then doesn't take it for lost too early.
-    async fn promise_validity(&self, client: ClientId, reign: &Reign) -> Result<()> {
+    /// Restarts the count of a client's silence, or ends its session if the leader has given it up. Call this before each answer that
+    /// lets the client rely on its locks.
+    async fn renew_or_end_holder(&self, client: ClientId, reign: &Reign) -> Result<()> {
         if self.lock_queues.try_renew(client, reign, self.environment.clock.moment()) {
             return Ok(());
         }

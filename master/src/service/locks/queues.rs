@@ -149,7 +149,7 @@ impl LockQueues {
         state.wake_waits(target);
     }
 
-    /// How long ago a leader may last have told a holder that its locks are valid.
+    /// The time since this leader last confirmed the locks of a holder, or since its election if that is later.
     pub(super) fn silence(&self, client: ClientId, reign: &Reign, now: Moment) -> Duration {
         self.state.lock().silence(client, reign, now)
     }

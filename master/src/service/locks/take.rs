@@ -145,7 +145,7 @@ impl Service {
     /// `None` if another session has got a lock that is in the way.
     async fn propose_lock(&self, wait: &Wait, widens: bool, reign: &Reign) -> Result<Option<pb::LockGrant>> {
         let &Wait { client, target, range, .. } = wait;
-        self.promise_validity(client, reign).await?;
+        self.renew_or_end_holder(client, reign).await?;
         let command = Command::Lock { client, target, range, widens, about: wait.about.clone() };
         let (rev, applied) = self.propose_once(None, 0, command).await?;
         let applied = applied.map_err(Error::from)?;
