@@ -10,6 +10,7 @@ const SHOWN_TO_PROGRAMS: &[&str] = &[
     "MasterOverview",
     "ChunkserverOverview",
     "DoorOverview",
+    "VolumeOverview",
     "BackgroundTask",
     "TrafficPoint",
     "TrafficCurve",
@@ -43,6 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/checks.proto",
         "proto/insight.proto",
         "proto/trails.proto",
+        "proto/volumes.proto",
     ];
     for file in files {
         println!("cargo::rerun-if-changed={file}");

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
 use crate::id::{
-    ChunkHandle, ChunkVersion, ClientId, ClusterId, DataId, LogIndex, MasterId, ServerId, Term, master_names,
-    show_server_number,
+    ChunkHandle, ChunkVersion, ClientId, ClusterId, DataId, EntryId, LogIndex, MasterId, ServerId, Term,
+    master_names, show_server_number,
 };
 use crate::path::PathError;
 
@@ -122,6 +122,32 @@ pub enum Error {
         "deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on"
     )]
     DeletionsStopped {},
+    /// Source and target belong to different groups of masters. Only clients make this error.
+    #[error("{source_path} and {target_path} are in different volumes: copy the content instead")]
+    CrossesVolumes { source_path: String, target_path: String },
+    /// The directory is a volume or lies above one, so it can't be moved, removed or copied.
+    #[error(
+        "{path} can't be moved, removed or copied as a whole while {volume} is a volume: see `gfs volume --help`"
+    )]
+    HoldsVolume { path: String, volume: String },
+    /// Another group of masters has the entry. Nothing was done: the SDK asks that group.
+    #[error(
+        "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later",
+        if path.is_empty() { asked_base.to_string() } else { path.clone() }
+    )]
+    Elsewhere {
+        /// The address in the request that leads there: the entry at which it starts, and its path.
+        asked_base: EntryId,
+        asked_path: String,
+        /// The same as a path from the root, with the links resolved so far. Empty if the id belongs to another group.
+        path: String,
+    },
+    /// The call concerns volumes that its sender does not know. Nothing was done: the SDK fetches their list.
+    #[error("this concerns the volumes of the cluster, too: use a program of release 0.6 or later")]
+    HasVolumes {},
+    /// This master serves only a volume, and the call is for the root group.
+    #[error("this master serves only the volume {volume}: use the masters {}", root_masters.join(","))]
+    IsVolume { volume: String, root_masters: Vec<String> },
     /// The message is meant for another cluster.
     #[error("wrong cluster: this is {ours}, the message is for {theirs}")]
     WrongCluster {
@@ -245,6 +271,9 @@ pub enum Error {
     /// A server does not answer, is starting or stopping, or the masters have no quorum.
     #[error("unavailable: {what}")]
     Unavailable { what: String },
+    /// A volume does not answer, or may not serve because the root group has not reached it.
+    #[error("the volume {volume} is unavailable: {why}")]
+    VolumeUnavailable { volume: String, why: String },
     /// A disk is full.
     #[error("no space left on {server}")]
     DiskFull { server: ServerId },
@@ -317,6 +346,11 @@ impl Error {
             | Self::UnsupportedVersion { .. }
             | Self::NotUpgraded { .. }
             | Self::DeletionsStopped {}
+            | Self::CrossesVolumes { .. }
+            | Self::HoldsVolume { .. }
+            | Self::Elsewhere { .. }
+            | Self::HasVolumes {}
+            | Self::IsVolume { .. }
             | Self::WrongCluster { .. }
             | Self::DeadlineExceeded { .. }
             | Self::Internal { .. } => Retry::Never,
@@ -339,6 +373,7 @@ impl Error {
             | Self::Busy { .. }
             | Self::SnapshotRuns { .. }
             | Self::Unavailable { .. }
+            | Self::VolumeUnavailable { .. }
             | Self::DiskFull { .. }
             | Self::MastersFull { .. } => Retry::Later,
         }

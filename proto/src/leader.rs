@@ -22,11 +22,12 @@ use crate::retry::Backoff;
 use crate::size::ADDRESS_BYTES_MAX;
 use crate::time::Moment;
 use crate::trail::{Callee, Notebook, TrailedChannel};
+use crate::volume::Volume;
 use crate::{Environment, pb};
 
 pub use master::{
     Access, CLUSTER_KEY, Claims, Drafts, ExpectedCluster, Files, Master, Masters, REV_KEY, Servers,
-    log_index_of_refusal,
+    VOLUMES_KEY, log_index_of_refusal,
 };
 
 /// How long a master may take to answer a call before the next master is asked. A master that waits for something
@@ -92,12 +93,24 @@ impl std::fmt::Debug for MasterChannel {
 impl MasterChannel {
     /// A channel to these masters, not connected yet. Fails if the list is empty or an address is no `host:port`.
     pub fn new(environment: &Environment, masters: &[String]) -> Result<Self> {
+        Self::with_notebook(environment, masters, Notebook::new(environment))
+    }
+
+    /// A channel to the masters of a volume, bound to its cluster id. Its notes go where those of this channel go.
+    pub fn to_volume(&self, volume: &Volume) -> Result<Self> {
+        let channel = Self::with_notebook(&self.environment, &volume.masters, self.notebook())?;
+        channel.bind_to_cluster(volume.cluster)?;
+        channel.remember_members(&volume.masters);
+        Ok(channel)
+    }
+
+    fn with_notebook(environment: &Environment, masters: &[String], notebook: Arc<Notebook>) -> Result<Self> {
         if masters.is_empty() {
             return Err(Error::bad_argument("no master is given (--masters HOST:PORT,.. or GFS_MASTERS)"));
         }
         let expected_cluster = ExpectedCluster::default();
         let mut shared = KnownMasters {
-            notebook: Notebook::new(environment),
+            notebook,
             expected_cluster: expected_cluster.clone(),
             masters: Vec::new(),
             initial_count: 0,
@@ -127,6 +140,17 @@ impl MasterChannel {
     /// [`Error::WrongCluster`] if another cluster was set before.
     pub fn bind_to_cluster(&self, cluster: ClusterId) -> Result<()> {
         self.expected_cluster.bind_to_cluster(cluster)
+    }
+
+    /// Whether a master has said that the cluster has volumes, in its answer to a question for the leader.
+    pub fn has_volumes(&self) -> bool {
+        self.expected_cluster.has_volumes()
+    }
+
+    /// Tells the root group with each further call that the caller knows the list of volumes with this serial. Without
+    /// that, it refuses calls that concern all groups with [`Error::HasVolumes`].
+    pub fn set_known_volumes(&self, serial: u64) {
+        self.expected_cluster.set_known_volumes(serial);
     }
 
     /// Where the operations that use this channel leave their notes.
@@ -439,11 +463,10 @@ impl MasterChannel {
     /// Asks one master for the members, and remembers them.
     async fn fetch_and_remember_members(&self, address: &str) -> Result<pb::LeaderReply> {
         let master = self.shared.lock().master(address);
-        let mut master = master.ok_or_else(|| Error::NotFound { what: format!("master {address}") })?;
-        let reply = tokio::time::timeout(REQUEST_TIMEOUT, master.leader(pb::LeaderRequest {}))
+        let master = master.ok_or_else(|| Error::NotFound { what: format!("master {address}") })?;
+        let reply = tokio::time::timeout(REQUEST_TIMEOUT, master.ask_for_leader())
             .await
-            .map_err(|_| Error::unavailable(format!("{address} did not answer")))??
-            .into_inner();
+            .map_err(|_| Error::unavailable(format!("{address} did not answer")))??;
         self.expected_cluster.check(&reply.cluster)?;
         self.remember_members(&reply.members.iter().map(|member| member.address.clone()).collect::<Vec<_>>());
         Ok(reply)

@@ -34,6 +34,7 @@ pub mod task;
 pub mod text;
 pub mod time;
 pub mod trail;
+pub mod volume;
 pub mod work;
 
 /// Makes an `async fn` return its future in a box, so that its body is compiled once, in its own crate. The body of a plain

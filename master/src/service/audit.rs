@@ -64,6 +64,10 @@ fn audited(method: Method) -> Audited {
         | AccessEnroll
         | AccessRenew
         | AccessCertifyHttps
+        | VolumesAdd
+        | VolumesAttach
+        | VolumesRemove
+        | VolumesRetire
         | PeerJoin
         | RegistryRegister
         | RegistryLeave => Audited::Always,
@@ -132,6 +136,10 @@ fn audited(method: Method) -> Audited {
         | InsightTraffic
         | InsightFindingChanges
         | InsightExchange
+        | VolumesList
+        | VolumesAwaitUpdates
+        | VolumesUpdate
+        | VolumesDescribe
         | TrailsTell
         | TrailsCalls
         | ChunkserverCalls

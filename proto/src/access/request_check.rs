@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use axum::http::{Request, Response, StatusCode, header};
+use axum::http::{HeaderMap, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use futures::future::{BoxFuture, FutureExt};
 use tonic::Status;
@@ -127,6 +127,11 @@ pub trait Authenticator: Send + Sync + 'static {
         Box::pin(std::future::ready(self.gate().identify(credential)))
     }
 
+    /// Refuses a call that its caller may make, but not to this server, or not now. Called in open clusters, too.
+    fn admit(&self, _method: Method, _metadata: &HeaderMap) -> Result<()> {
+        Ok(())
+    }
+
     /// Called with the result of each call, except in an open cluster. A call refused by the access check has no notes.
     fn record_call(&self, _call: &Call, _method: Method, _notes: Option<&CallNotes>, _error: Option<&Error>) {
     }
@@ -192,6 +197,9 @@ impl CheckedRoutes {
         match (Method::from_path(request.uri().path()), front.server.gate().mode()) {
             (None, _) => Box::pin(async move { Ok(front.check_and_answer_page(request).await) }),
             (Some(method), Mode::Open) => {
+                if let Err(error) = front.server.admit(method, request.headers()) {
+                    return Box::pin(std::future::ready(Ok(Status::from(error).into_http())));
+                }
                 let answer = move |request| async move { front.routes.answer_call(method, request).await };
                 Box::pin(answer_with_note(notebook, method, request, answer).map(Ok))
             }
@@ -232,7 +240,8 @@ impl Front {
                 server.gate().note_stranger(address, method.name());
             }
             call.caller = caller;
-            method.check(&call.caller, mode)
+            method.check(&call.caller, mode)?;
+            server.admit(method, request.headers())
         });
         if let Err(error) = admitted {
             server.record_call(&call, method, None, Some(&error));

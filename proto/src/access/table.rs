@@ -32,7 +32,9 @@ impl Method {
     pub fn allowed(self) -> Allowed {
         match self {
             Self::AccessEnroll => Allowed::Everybody,
-            Self::MasterLeader | Self::MastersNextLeader | Self::AccessIdentify => Allowed::Members,
+            Self::MasterLeader | Self::MastersNextLeader | Self::AccessIdentify | Self::VolumesList => {
+                Allowed::Members
+            }
             Self::MasterClusterStatus
             | Self::MasterClusterDetails
             | Self::MasterDiskFree
@@ -116,6 +118,7 @@ impl Method {
             | Self::LocksEndHolder
             | Self::InsightFullQuotas
             | Self::PeerStateHash
+            | Self::VolumesAwaitUpdates
             | Self::AccessPrepare => Allowed::Admins,
             Self::MastersBackup
             | Self::AccessStatus
@@ -124,6 +127,12 @@ impl Method {
             | Self::AccessRemoveUser
             | Self::AccessListUsers
             | Self::AccessInvite
+            | Self::VolumesAdd
+            | Self::VolumesAttach
+            | Self::VolumesRemove
+            | Self::VolumesUpdate
+            | Self::VolumesDescribe
+            | Self::VolumesRetire
             | Self::AccessRevoke => Allowed::KeyHolders,
             Self::AccessCertifyHttps => Allowed::Gateways,
             Self::RaftAppend

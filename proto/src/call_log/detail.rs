@@ -141,6 +141,14 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | RaftTransferLeader
         | RaftIsLeaderGone
         | RaftInstallSnapshot
+        | VolumesList
+        | VolumesAdd
+        | VolumesAttach
+        | VolumesRemove
+        | VolumesAwaitUpdates
+        | VolumesUpdate
+        | VolumesDescribe
+        | VolumesRetire
         | TrailsTell
         | TrailsCalls => Detail::Outline,
     }

@@ -63,12 +63,20 @@ impl Error {
         let error = if let Self::Newer { .. } = self { Value::Null } else { serde_json::to_value(self)? };
         // Send errors that say what is not allowed as `BadArgument`, which release 0.1 prints at once. `nearest_old_error`
         // would make them internal errors.
-        let nearest =
-            if matches!(self, Self::NotLoggedIn { .. } | Self::Denied { .. } | Self::DeletionsStopped {}) {
-                Self::BadArgument { what: elide_middle(&text) }
-            } else {
-                nearest_old_error(retry, elide_middle(&text))
-            };
+        let nearest = if matches!(
+            self,
+            Self::NotLoggedIn { .. }
+                | Self::Denied { .. }
+                | Self::DeletionsStopped {}
+                | Self::HoldsVolume { .. }
+                | Self::Elsewhere { .. }
+                | Self::HasVolumes {}
+                | Self::IsVolume { .. }
+        ) {
+            Self::BadArgument { what: elide_middle(&text) }
+        } else {
+            nearest_old_error(retry, elide_middle(&text))
+        };
         let mut wrapped = serde_json::to_value(nearest)?;
         let newer = NewerError { error, text: truncate_text(&text), retry: serde_json::to_value(retry)? };
         let newer = serde_json::to_value(newer)?;
@@ -91,6 +99,12 @@ impl Error {
             | Self::DeletionsStopped {}
             | Self::Locked { .. }
             | Self::LockLost { .. }
+            | Self::CrossesVolumes { .. }
+            | Self::HoldsVolume { .. }
+            | Self::Elsewhere { .. }
+            | Self::HasVolumes {}
+            | Self::IsVolume { .. }
+            | Self::VolumeUnavailable { .. }
             | Self::SnapshotRuns { .. } => false,
             Self::BadPath { .. }
             | Self::BadArgument { .. }

@@ -14,7 +14,7 @@ impl MasterChannel {
     /// configured addresses most likely refer to. Fails with [`Error::BadArgument`] if that can't be decided, and
     /// with [`Error::DeadlineExceeded`] if no master answers.
     pub async fn identify_cluster(&self, patience: Duration) -> Result<pb::LeaderReply> {
-        let first = self.ask_any_then_leader(patience, ask_for_leader).await?;
+        let first = self.ask_any_then_leader(patience, Master::ask_for_leader).await?;
         let (initial_count, unknown) = {
             let shared = self.shared.lock();
             let initial = &shared.masters[..shared.initial_count];
@@ -29,7 +29,7 @@ impl MasterChannel {
         let mut agreeing = initial_count - unknown.len();
         let mut others = Vec::new();
         let mut answers: FuturesUnordered<_> =
-            unknown.into_iter().map(|master| timeout(TURN_TIMEOUT, ask_for_leader(master))).collect();
+            unknown.into_iter().map(|master| timeout(TURN_TIMEOUT, master.ask_for_leader())).collect();
         // Stop at a majority. A configured address that is missing in the member list may just be another name of
         // a member.
         while 2 * agreeing <= initial_count {
@@ -42,10 +42,6 @@ impl MasterChannel {
         }
         Ok(first)
     }
-}
-
-async fn ask_for_leader(mut master: Master) -> Result<pb::LeaderReply> {
-    Ok(master.leader(pb::LeaderRequest {}).await?.into_inner())
 }
 
 /// Chooses between the cluster of the first answer, to which `agreeing` masters belong, and the clusters of other

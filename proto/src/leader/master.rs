@@ -1,6 +1,7 @@
 //! The client of one master. Its calls name the cluster that they are meant for.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
@@ -22,12 +23,16 @@ use crate::pb::master_client::MasterClient;
 use crate::pb::masters_client::MastersClient;
 use crate::pb::servers_client::ServersClient;
 use crate::pb::trails_client::TrailsClient;
+use crate::pb::volumes_client::VolumesClient;
 use crate::size::MESSAGE_BYTES_MAX;
 use crate::trail::{Callee, TrailedChannel as Channel};
 
 /// Metadata of a call to the Master service: the cluster that the call is meant for, as text. A master of another
 /// cluster refuses the call with [`Error::WrongCluster`]. Without this metadata, every master answers.
 pub const CLUSTER_KEY: &str = "gfs-cluster";
+/// Metadata of a call: the serial of the list of volumes that the caller knows, as decimal text. In the answer to `Leader`:
+/// the master's own. Absent without volumes.
+pub const VOLUMES_KEY: &str = "gfs-volumes";
 /// Metadata of a refusal: the log index of the state that led to the refusal, as decimal text.
 pub const REV_KEY: &str = "gfs-rev";
 
@@ -69,8 +74,8 @@ impl Master {
     /// Creates a client whose calls a master of another cluster refuses.
     pub fn of_cluster(channel: tonic::transport::Channel, cluster: ClusterId) -> Self {
         let channel = Channel::new(channel, Callee::Master("a master".into()), None);
-        let expected = (cluster, MetadataValue::try_from(cluster.to_string()).ok());
-        Self::for_cluster(channel, ExpectedCluster(Arc::new(expected.into())))
+        let cluster = (cluster, MetadataValue::try_from(cluster.to_string()).ok()).into();
+        Self::for_cluster(channel, ExpectedCluster(Arc::new(Expected { cluster, ..Expected::default() })))
     }
 
     pub(super) fn for_cluster(channel: Channel, expected_cluster: ExpectedCluster) -> Self {
@@ -78,6 +83,15 @@ impl Master {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Self { master, channel, expected_cluster }
+    }
+
+    /// Asks for the leader and the members, and notes whether the cluster has volumes.
+    pub(super) async fn ask_for_leader(mut self) -> Result<crate::pb::LeaderReply> {
+        let reply = self.master.leader(crate::pb::LeaderRequest {}).await?;
+        if reply.metadata().contains_key(VOLUMES_KEY) {
+            self.expected_cluster.0.has_volumes.store(true, Ordering::Relaxed);
+        }
+        Ok(reply.into_inner())
     }
 
     pub fn files(self) -> Files {
@@ -116,6 +130,11 @@ impl Master {
         TrailsClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
+    pub fn volumes(self) -> VolumesClient<InterceptedService<Channel, ExpectedCluster>> {
+        VolumesClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
     pub fn masters(self) -> Masters {
         MastersClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -134,14 +153,30 @@ impl DerefMut for Master {
     }
 }
 
-/// The cluster that calls are meant for, once it is known, and its text for the metadata. Clones share this value.
+/// What the caller knows about the cluster that its calls are meant for. Clones share this value.
 #[derive(Clone, Debug, Default)]
-pub struct ExpectedCluster(Arc<OnceLock<(ClusterId, Option<AsciiMetadataValue>)>>);
+pub struct ExpectedCluster(Arc<Expected>);
+
+#[derive(Debug, Default)]
+struct Expected {
+    /// The cluster, once it is known, and its text for the metadata.
+    cluster: OnceLock<(ClusterId, Option<AsciiMetadataValue>)>,
+    has_volumes: AtomicBool,
+    volumes_serial: AtomicU64,
+}
 
 impl ExpectedCluster {
+    pub(super) fn has_volumes(&self) -> bool {
+        self.0.has_volumes.load(Ordering::Relaxed)
+    }
+    pub(super) fn set_known_volumes(&self, serial: u64) {
+        self.0.volumes_serial.store(serial, Ordering::Relaxed);
+    }
+
     /// Sets the cluster. Fails with [`Error::WrongCluster`] if another cluster was set before.
     pub(super) fn bind_to_cluster(&self, cluster: ClusterId) -> Result<()> {
-        let ours = self.0.get_or_init(|| (cluster, MetadataValue::try_from(cluster.to_string()).ok())).0;
+        let ours =
+            self.0.cluster.get_or_init(|| (cluster, MetadataValue::try_from(cluster.to_string()).ok())).0;
         if ours == cluster {
             return Ok(());
         }
@@ -150,7 +185,7 @@ impl ExpectedCluster {
 
     /// Refuses a master that reports another cluster than the expected one.
     pub(super) fn check(&self, cluster: &str) -> Result<()> {
-        match (self.0.get(), ClusterId::from_hex(cluster)) {
+        match (self.0.cluster.get(), ClusterId::from_hex(cluster)) {
             (Some(_), Some(cluster)) => self.bind_to_cluster(cluster),
             (Some(_), None) | (None, _) => Ok(()),
         }
@@ -158,8 +193,12 @@ impl ExpectedCluster {
 }
 impl Interceptor for ExpectedCluster {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some((_, Some(value))) = self.0.get() {
+        if let Some((_, Some(value))) = self.0.cluster.get() {
             request.metadata_mut().insert(CLUSTER_KEY, value.clone());
+        }
+        let serial = self.0.volumes_serial.load(Ordering::Relaxed);
+        if serial > 0 {
+            request.metadata_mut().insert(VOLUMES_KEY, serial.into());
         }
         Ok(request)
     }

@@ -27,6 +27,10 @@ macro_rules! lights {
 lights! {
     /// No master leads, or none can be reached.
     NoLeader = "no_leader",
+    /// A volume does not answer the root group, so its files may be unavailable.
+    VolumeSilent = "volume_silent",
+    /// Chunkservers know a volume that the root group does not list.
+    VolumeUnlisted = "volume_unlisted",
     /// The masters' states differ, or break an invariant. Nothing is deleted meanwhile.
     StatesDiffer = "states_differ",
     /// No replica of some chunks is left.
