@@ -5,6 +5,7 @@ mod disk;
 mod exits;
 mod membership;
 mod upgrade;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,6 +19,8 @@ use gfs_client::{Client, ClusterStatusReply, Options};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use self::volumes::AddedVolume;
+pub use self::volumes::ROOT_GROUP;
 use crate::binary::gfs_binary;
 use crate::disks::Disks;
 use crate::hosts::{Hosts, Loopback};
@@ -109,6 +112,12 @@ pub struct Cluster {
     ends_expected: bool,
     /// The program that runs user commands; `None` for the program under test.
     command_program: Option<PathBuf>,
+    /// By path.
+    volumes: BTreeMap<String, AddedVolume>,
+    /// With those that were retired.
+    volumes_added: usize,
+    /// A command that sets the variables of all servers.
+    variables: Vec<OsString>,
 }
 
 impl Cluster {
@@ -169,6 +178,9 @@ impl Cluster {
             judged_elsewhere: false,
             ends_expected: false,
             command_program: None,
+            volumes: BTreeMap::new(),
+            volumes_added: 0,
+            variables: Vec::new(),
         };
         let mut masters = Vec::new();
         for index in 0..shape.masters {
@@ -378,6 +390,9 @@ impl Cluster {
     /// # Errors
     /// No leader answers soon.
     pub async fn status(&self) -> Result<ClusterStatusReply> {
+        if self.volumes_added > 0 {
+            return self.status_of(ROOT_GROUP).await;
+        }
         let options = Options { patience: Duration::from_secs(5), ..Options::default() };
         Ok(self.client_with(&self.masters(), options).await?.cluster_status().await?)
     }
@@ -394,21 +409,19 @@ impl Cluster {
         .await
     }
 
-    /// Waits until there is a leader and every running server is known to it.
+    /// Waits until the root group has a leader that knows every running chunkserver, and every running master of
+    /// its group.
     ///
     /// # Errors
     /// A server exited, or the cluster is not up in time. The error has the reason.
     pub async fn wait_until_up(&mut self) -> Result<()> {
-        let masters = self.masters();
-        let options = Options { patience: Duration::from_secs(5), ..Options::default() };
         eventually("the cluster is up", PATIENCE, async || {
             // Don't wait for a server that has exited.
             if let Err(ended) = self.check_runs() {
                 return Ok(Err(ended));
             }
             self.log_in()?;
-            let status = self.client_with(&masters, options.clone()).await?.cluster_status().await?;
-            self.missing(&status).map(Ok)
+            self.missing(&self.masters_of(ROOT_GROUP), &self.status().await?).map(Ok)
         })
         .await?
     }
@@ -419,16 +432,19 @@ impl Cluster {
         self.servers.values_mut().try_for_each(check)
     }
 
-    fn missing(&self, status: &ClusterStatusReply) -> Result<()> {
+    /// Fails if a running chunkserver, or one of these masters that runs, is not in the status of their group.
+    fn missing(&self, masters: &[String], status: &ClusterStatusReply) -> Result<()> {
         let running = self.servers.iter().filter(|(_, server)| server.id().is_some());
         for (name, server) in running {
             let address = &server.address;
             let here = if name.starts_with(Role::Chunkserver.prefix()) {
                 status.servers.iter().any(|server| server.alive && server.address == *address)
+            } else if !masters.contains(name) {
+                true
             } else {
                 // A new master counts as up only when it has a vote: without a vote it can't replace a lost
                 // master.
-                let voter = name.starts_with(Role::Master.prefix());
+                let voter = name.contains(Role::Master.prefix());
                 let mut masters = status.masters.iter();
                 masters
                     .any(|master| master.address == *address && master.voter == voter && master.lag.is_some())

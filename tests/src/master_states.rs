@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use gfs_proto::pb::peer_client::PeerClient;
 use gfs_proto::{net, pb};
 
-use crate::cluster::{Cluster, Role};
+use crate::cluster::{Cluster, ROOT_GROUP};
 use crate::wait::eventually;
 
 /// How long to wait until all masters are at the same log index.
@@ -33,14 +33,22 @@ pub async fn check_no_alarm(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Compares the checksums of the states of all masters and shadows at one log index.
+/// Compares the checksums of the states of all masters and shadows of each group at one log index.
 ///
 /// # Errors
 /// A master does not answer, or the states differ.
 pub async fn compare_states(cluster: &Cluster) -> Result<()> {
+    for group in cluster.groups() {
+        compare_states_of(cluster, &group).await?;
+    }
+    Ok(())
+}
+
+async fn compare_states_of(cluster: &Cluster, group: &str) -> Result<()> {
     let environment = cluster.environment()?;
-    let cluster_id = cluster.status().await?.cluster;
-    let names = [cluster.names(Role::Master), cluster.names(Role::Shadow)].concat();
+    let cluster_id =
+        if group == ROOT_GROUP { cluster.status().await? } else { cluster.status_of(group).await? }.cluster;
+    let names = cluster.masters_of(group);
     let mut peers = Vec::new();
     for name in &names {
         let address = cluster.address_of(name).context("a master has no address")?;

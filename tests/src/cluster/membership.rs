@@ -84,8 +84,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sets variables for all servers, from their next start on.
+    /// Sets variables for all servers, from their next start on, and for the masters of later volumes.
     pub fn set_variables(&mut self, variables: &[(&str, &str)]) {
+        self.variables.extend(env_command(variables));
         self.servers.values_mut().for_each(|server| server.wrap(env_command(variables)));
     }
 

@@ -61,6 +61,7 @@ mod trash;
 mod two_mounts;
 mod upgrades;
 mod users_shell;
+mod volumes;
 
 use std::process::Output;
 

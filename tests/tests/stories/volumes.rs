@@ -1,0 +1,3 @@
+//! Volumes: one tree over several groups of masters.
+
+mod groups;
