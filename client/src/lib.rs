@@ -34,6 +34,8 @@ mod connect;
 pub mod record;
 mod transfer;
 
+mod tree;
+
 pub mod fs;
 
 mod legacy;
@@ -47,7 +49,7 @@ mod fake;
 mod tests;
 
 pub use admin::chunkservers::{AffectedFile, Drain, ListedServer, StopCheck};
-pub use admin::cluster_status::{ClusterDetails, Disk, MisplacedChunk, Slowness, Uneven};
+pub use admin::cluster_status::{ClusterDetails, Disk, MisplacedChunk, Slowness, Uneven, VolumeDetails};
 pub use admin::compare_replicas::{Comparison, ReplicaBytes, ReplicaSums};
 pub use admin::masters_and_backup::Backup;
 pub use admin::orphans::Orphan;

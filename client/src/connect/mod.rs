@@ -6,3 +6,4 @@ pub(crate) mod login;
 pub(crate) mod open_and_close;
 pub(crate) mod tell;
 pub mod tokens;
+mod volume_cores;

@@ -1,13 +1,16 @@
 //! Begins and ends a connection to a cluster.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, Weak};
 
+use futures::future::join_all;
 use gfs_proto::id::ClusterId;
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::link::Links;
 use gfs_proto::size::ChunkBytes;
-use gfs_proto::{Environment, Result};
+use gfs_proto::volume::{Group, Volume};
+use gfs_proto::{Environment, Error, Result};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::connect::tell;
@@ -15,7 +18,9 @@ use crate::file::hold_open;
 use crate::state::core::{Core, HeldFiles, UnsupportedCallMemo};
 use crate::state::location_cache::Cache;
 use crate::state::session::Sessions;
+use crate::state::session::scope::{Fence, SessionScope};
 use crate::state::spare_drafts::SpareDrafts;
+use crate::state::volumes::VolumeList;
 use crate::values::client_options::Options;
 
 /// Asks the masters for the cluster's id, and starts the tasks that renew the session and the holds on files.
@@ -26,33 +31,81 @@ pub(crate) async fn connect(
     options: Options,
 ) -> Result<Arc<Core>> {
     let options = options.validate()?;
+    match connect_to_root_group(environment, masters, options.clone()).await {
+        Err(Error::IsVolume { root_masters, .. }) if !root_masters.is_empty() => {
+            connect_to_root_group(environment, &root_masters, options).await
+        }
+        connected => connected,
+    }
+}
+
+async fn connect_to_root_group(
+    environment: &Environment,
+    masters: &[String],
+    options: Options,
+) -> Result<Arc<Core>> {
     let masters = MasterChannel::new(environment, masters)?;
-    let sessions = Arc::new(Sessions::new(environment, &masters, options.patience));
+    let sessions = Arc::new(Sessions::new(environment, &masters, options.patience, SessionScope::default()));
     let (cluster, chunk_bytes) = sessions.discover_cluster().await?;
     let links = Links::new(environment);
     links.set_identity(cluster, None);
     links.set_notebook(masters.notebook());
-    let (core, stop) = start(sessions, links, options, cluster, chunk_bytes);
+    let volumes = Arc::new(VolumeList::new(&masters));
+    let shared = Shared { links, options, chunk_bytes, volumes, runtime: Handle::current() };
+    let (core, stop) = start(sessions, shared, Group::ROOT, cluster, Weak::new());
     tokio::spawn(
         stop.run_until_cancelled_owned(tell::keep_telling(Arc::downgrade(&core), masters.notebook())),
     );
+    if masters.has_volumes() {
+        core.refresh_volumes().await?;
+    }
     Ok(core)
 }
 
-/// A client with the same connections and settings, but with a session and caches of its own.
-pub(crate) fn with_own_session(core: &Core) -> Arc<Core> {
-    let sessions = Arc::new(Sessions::new(&core.environment, &core.masters, core.patience()));
-    start(sessions, core.links.clone(), core.options.clone(), core.cluster, core.chunk_bytes).0
+/// A client for a lock: with the same connections and settings, but with sessions and caches of its own.
+pub(crate) fn with_own_session(root: &Core, fence: Fence) -> Arc<Core> {
+    let scope = SessionScope { volume: None, fence: Some(fence) };
+    let sessions = Arc::new(Sessions::new(&root.environment, &root.masters, root.patience(), scope));
+    start(sessions, Shared::of(root), Group::ROOT, root.cluster, Weak::new()).0
+}
+
+/// The part of a client that talks to the masters of a volume. Sends no message.
+pub(super) fn start_for_volume(root: &Arc<Core>, volume: &Volume, masters: &MasterChannel) -> Arc<Core> {
+    let scope = SessionScope { volume: Some(volume.clone()), fence: root.sessions.fence().cloned() };
+    let sessions = Arc::new(Sessions::new(&root.environment, masters, root.patience(), scope));
+    start(sessions, Shared::of(root), volume.group, volume.cluster, Arc::downgrade(root)).0
+}
+
+/// What all `Core`s of a connection have in common.
+struct Shared {
+    links: Links,
+    options: Options,
+    chunk_bytes: ChunkBytes,
+    volumes: Arc<VolumeList>,
+    runtime: Handle,
+}
+
+impl Shared {
+    fn of(core: &Core) -> Self {
+        Self {
+            links: core.links.clone(),
+            options: core.options.clone(),
+            chunk_bytes: core.chunk_bytes,
+            volumes: core.volumes.clone(),
+            runtime: core.runtime.clone(),
+        }
+    }
 }
 
 /// The token is cancelled when the client's last clone is dropped.
 fn start(
     sessions: Arc<Sessions>,
-    links: Links,
-    options: Options,
+    shared: Shared,
+    group: Group,
     cluster: ClusterId,
-    chunk_bytes: ChunkBytes,
+    root: Weak<Core>,
 ) -> (Arc<Core>, CancellationToken) {
+    let Shared { links, options, chunk_bytes, volumes, runtime } = shared;
     let (environment, masters) = (sessions.environment().clone(), sessions.masters().clone());
     let stop = CancellationToken::new();
     let background = {
@@ -64,8 +117,13 @@ fn start(
             sessions.close().await;
         }
     };
-    tokio::spawn(background);
+    runtime.spawn(background);
     let core = Core {
+        group,
+        volumes,
+        volume_cores: Default::default(),
+        root,
+        runtime,
         environment: environment.clone(),
         notebook: masters.notebook(),
         masters,
@@ -94,19 +152,22 @@ fn start(
         _stop: stop.clone().drop_guard(),
     };
     let core = Arc::new(core);
-    tokio::spawn(hold_open::renew_holds(Arc::downgrade(&core), core.sessions.subscribe()));
+    core.runtime.spawn(hold_open::renew_holds(Arc::downgrade(&core), core.sessions.subscribe()));
     (core, stop)
 }
 
 impl Core {
-    /// Tells the masters the last notes. Closes the session, unless a file is held or locked, or a call is in progress. The next call opens a new one.
-    pub(crate) async fn close(&self) {
-        let close_session = async {
-            if self.holds.ids().is_empty() && !self.sessions.has_locks() {
-                self.claims.lock().mark_all_lost();
-                self.sessions.close().await;
-            }
-        };
-        tokio::join!(close_session, self.tell(None));
+    /// Tells the masters the last notes. Closes the sessions of all groups. The next call opens a new one.
+    pub(crate) async fn close(self: &Arc<Self>) {
+        let cores = self.used_cores();
+        tokio::join!(join_all(cores.iter().map(|core| core.close_session())), self.tell(None));
+    }
+
+    /// Closes the session, unless a file is held or locked, or a call is in progress.
+    async fn close_session(&self) {
+        if self.holds.ids().is_empty() && !self.sessions.has_locks() {
+            self.claims.lock().mark_all_lost();
+            self.sessions.close().await;
+        }
     }
 }

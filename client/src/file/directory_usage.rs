@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::ready;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use gfs_proto::leader::Files;
+use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result, pb};
 
 use crate::namespace::search::Search;
@@ -45,6 +46,15 @@ pub struct Usage {
     pub trash: Option<Duration>,
 }
 
+/// One group's part of the usage of a directory.
+#[derive(Debug)]
+pub(crate) struct GroupUsage {
+    /// A volume counts as one empty directory.
+    pub(crate) usage: Usage,
+    /// The volumes below the directory.
+    pub(crate) volumes: Vec<Group>,
+}
+
 /// How many files are asked for their lengths at the same time.
 const LENGTHS_AT_A_TIME: usize = 16;
 
@@ -52,9 +62,16 @@ impl Core {
     /// Counts the files, directories and bytes below a directory. Cheap, because the masters keep these totals.
     /// Only while they lack them, during an upgrade, does the client walk the tree.
     pub(crate) async fn usage(self: &Arc<Self>, at: impl Into<At>) -> Result<Usage> {
-        let at = at.into();
-        let usage = self.stored_usage(&at).await?;
-        if usage.complete { Ok(usage) } else { self.count_usage_by_walking(&at, usage).await }
+        Ok(self.group_usage(&at.into(), false).await?.usage)
+    }
+
+    /// Without `knows_volumes`, the masters refuse a directory above a volume.
+    pub(crate) async fn group_usage(self: &Arc<Self>, at: &At, knows_volumes: bool) -> Result<GroupUsage> {
+        let mut stored = self.stored_usage(at, knows_volumes).await?;
+        if !stored.usage.complete {
+            stored.usage = self.count_usage_by_walking(at, stored.usage).await?;
+        }
+        Ok(stored)
     }
 
     /// Walks the tree to count what is below a directory, for masters that have no complete totals yet.
@@ -92,9 +109,10 @@ impl Core {
     }
 
     #[gfs_proto::boxed]
-    async fn stored_usage(&self, at: &At) -> Result<Usage> {
+    async fn stored_usage(&self, at: &At, knows_volumes: bool) -> Result<GroupUsage> {
         let freshness = self.freshness(self.options.max_staleness);
-        let request = pb::UsageRequest { at: Some(at.to_request_address(true)?), freshness: Some(freshness) };
+        let at = Some(at.to_request_address(true)?);
+        let request = pb::UsageRequest { at, freshness: Some(freshness), knows_volumes };
         let ask = |mut files: Files| {
             let request = request.clone();
             async move { files.usage(request).await }
@@ -102,7 +120,7 @@ impl Core {
         let reply = self.query_files_service(freshness, ask).await?;
         self.observe_rev(reply.rev);
         let limit = |value: u64| Some(value).filter(|limit| *limit > 0);
-        Ok(Usage {
+        let usage = Usage {
             files: reply.files,
             directories: reply.directories,
             bytes: reply.bytes,
@@ -114,6 +132,7 @@ impl Core {
             trash_entries: reply.trash_entries,
             trash_bytes: reply.trash_bytes,
             trash: reply.trash_ms.map(Duration::from_millis),
-        })
+        };
+        Ok(GroupUsage { usage, volumes: reply.volumes.into_iter().filter_map(Group::from_number).collect() })
     }
 }

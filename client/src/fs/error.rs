@@ -12,6 +12,7 @@ use gfs_proto::trail::TrailId;
 use gfs_proto::{Error as Cause, Retry};
 
 use crate::record::RecordId;
+use crate::state::session::scope::is_unfenced_change;
 use crate::transfer::whole_files::TransferError;
 use crate::values::unfinished_names::is_unfinished;
 
@@ -23,6 +24,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | kind | a program can |
 /// |---|---|
 /// | `NotFound`, `AlreadyExists`, `WrongType`, `NotEmpty`, `InvalidInput` | correct the call |
+/// | `CrossesVolumes` | copy the content instead |
+/// | `HoldsVolume` | work on the entries in the directory, or ask an operator to remove the volume |
 /// | `Changed` | look again, and decide anew |
 /// | `Full`, `TooFewServers` | free space or ask for fewer replicas, or tell an operator |
 /// | `PermissionDenied` | log in, or ask the owner or an administrator |
@@ -66,6 +69,11 @@ pub enum ErrorKind {
     Locked,
     /// The lock that this connection belongs to was lost or released.
     LockLost,
+    /// The call needs both places in one [volume](super::Volume), or both outside of volumes: a rename, hard link, copy or
+    /// restore, or a change through [`Lock::fs`](super::Lock::fs).
+    CrossesVolumes,
+    /// The directory is the top of a volume or lies above one, so it can't be moved, removed or copied.
+    HoldsVolume,
 }
 
 /// Why a call failed.
@@ -282,6 +290,7 @@ fn leaves_outcome_unknown(error: &Cause) -> bool {
             | Cause::SessionExpired { .. }
             | Cause::LockLost { .. }
             | Cause::Unavailable { .. }
+            | Cause::VolumeUnavailable { .. }
             | Cause::Internal { .. }
             | Cause::Newer { .. }
             // The token may have been revoked between two attempts.
@@ -304,6 +313,7 @@ fn kind_of(error: &Cause) -> ErrorKind {
         | Cause::BadArgument { .. }
         | Cause::TooLarge { .. }
         | Cause::BadRename { .. }
+        | Cause::IsVolume { .. }
         | Cause::WrongCluster { .. } => ErrorKind::InvalidInput,
         Cause::OverQuota { .. } | Cause::DiskFull { .. } | Cause::MastersFull { .. } => ErrorKind::Full,
         Cause::NotEnoughServers { .. } => ErrorKind::TooFewServers,
@@ -312,6 +322,8 @@ fn kind_of(error: &Cause) -> ErrorKind {
         Cause::Internal { .. } | Cause::Newer { retry: Retry::Never, .. } => ErrorKind::Internal,
         Cause::Locked { .. } => ErrorKind::Locked,
         Cause::LockLost { .. } => ErrorKind::LockLost,
+        Cause::CrossesVolumes { .. } => ErrorKind::CrossesVolumes,
+        Cause::HoldsVolume { .. } => ErrorKind::HoldsVolume,
         damage if damage.is_damage() => ErrorKind::Damaged,
         _ => ErrorKind::Unavailable,
     }
@@ -327,6 +339,14 @@ impl fmt::Display for Error {
             // The cause's own text names a command line option, which means nothing to SDK users.
             ErrorSource::Cluster(Cause::NotEmpty { path }) => {
                 format!("{path}: the directory is not empty: remove it recursively")
+            }
+            ErrorSource::Cluster(cause @ Cause::CrossesVolumes { source_path, .. })
+                if is_unfenced_change(cause) =>
+            {
+                format!(
+                    "{path} and the lock {source_path} are in different volumes, so the lock can't protect this change: \
+                 take a lock in the same volume, or use the connection that took the lock"
+                )
             }
             ErrorSource::Cluster(cause) => cause.to_string(),
             ErrorSource::Local(error) => error.to_string(),
@@ -357,6 +377,7 @@ impl StdError for Error {
         match &self.0.cause {
             // Hide this source: error reports would print its text, which names a command line option.
             ErrorSource::Cluster(Cause::NotEmpty { .. }) => None,
+            ErrorSource::Cluster(cause) if is_unfenced_change(cause) => None,
             ErrorSource::Cluster(_) => self.cause().map(|cause| cause as &dyn StdError),
             ErrorSource::Local(error) => Some(&**error),
         }
@@ -428,6 +449,8 @@ impl From<Error> for io::Error {
                 ErrorSource::Cluster(_) => io::ErrorKind::Other,
             },
             ErrorKind::Locked => io::ErrorKind::WouldBlock,
+            ErrorKind::CrossesVolumes => io::ErrorKind::CrossesDevices,
+            ErrorKind::HoldsVolume => io::ErrorKind::ResourceBusy,
             ErrorKind::Internal | ErrorKind::LockLost => io::ErrorKind::Other,
             ErrorKind::PermissionDenied => io::ErrorKind::PermissionDenied,
         };
@@ -477,6 +500,21 @@ mod tests {
                 Cause::NotLoggedIn { what: what() },
                 ErrorKind::PermissionDenied,
                 io::ErrorKind::PermissionDenied,
+            ),
+            (
+                Cause::CrossesVolumes { source_path: path(), target_path: what() },
+                ErrorKind::CrossesVolumes,
+                io::ErrorKind::CrossesDevices,
+            ),
+            (
+                Cause::HoldsVolume { path: path(), volume: what() },
+                ErrorKind::HoldsVolume,
+                io::ErrorKind::ResourceBusy,
+            ),
+            (
+                Cause::VolumeUnavailable { volume: path(), why: what() },
+                ErrorKind::Unavailable,
+                io::ErrorKind::TimedOut,
             ),
             (Cause::internal("x"), ErrorKind::Internal, io::ErrorKind::Other),
         ] {

@@ -24,7 +24,7 @@
 //! Each call names the [kinds](ErrorKind) of its errors. All calls can also fail with `Unavailable` if the cluster does not
 //! answer, `InvalidInput` for a bad path, `PermissionDenied` in a closed cluster, and `Unsupported` if the servers are too old for them.
 //!
-//! <!-- May use: `values`, `state`, `namespace`, `chunk`, `file`, `record`, `transfer`, `admin`, `connect`. -->
+//! <!-- May use: `values`, `state`, `namespace`, `chunk`, `file`, `record`, `transfer`, `admin`, `connect`, `tree`. -->
 
 mod admin;
 mod connect;
@@ -37,6 +37,7 @@ mod log;
 mod namespace;
 mod transfer;
 mod version;
+mod volume;
 
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,7 @@ use gfs_proto::size::ChunkBytes;
 
 use crate::state::core::Core;
 use crate::state::handle::Client;
+use crate::tree::route::Effect;
 
 pub use admin::Admin;
 pub use connect::{Connect, Masters};
@@ -76,6 +78,7 @@ pub use transfer::download::Download;
 pub use transfer::new_file::{BeginFile, NewFile};
 pub use transfer::upload::{Upload, Write};
 pub use version::Version;
+pub use volume::Volume;
 
 pub use crate::admin::access::{
     AccessChange, AccessMode, AccessStatus, Identity, ServerAccess, Stranger, User, UserKind,
@@ -102,6 +105,7 @@ pub use gfs_proto::overview::{
 pub use gfs_proto::pb::{CheckStatus, ListedLock, LockList, StateComparison};
 pub use gfs_proto::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
+pub use gfs_proto::volume::VolumeState;
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.
 #[derive(Clone, Debug)]
@@ -117,9 +121,29 @@ impl Gfs {
     fn core(&self) -> &Arc<Core> {
         &self.client.core
     }
+    /// The `Core` of the group that has this id. For an unknown volume that of the root group, which refuses the calls.
+    fn core_of_id(&self, id: EntryId) -> Arc<Core> {
+        let root = self.core();
+        root.known_core_of(root.group_of_id(id.raw())).unwrap_or_else(|_| root.clone())
+    }
 
-    /// Ends the connection's session at the masters. Call this before the program ends: otherwise the masters keep the
-    /// session for some minutes. The connection can still be used, and then opens a new session.
+    /// Makes a call that changes nothing, in the group that has this address.
+    async fn read_in_group<T, F>(&self, at: &At, call: impl Fn(Arc<Core>, At) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, Cause>>,
+    {
+        run_read(&at.to_string(), self.core().route(at, Effect::Reads, call)).await
+    }
+    /// Makes a call that changes something, in the group that has this address.
+    async fn change_in_group<T, F>(&self, at: &At, call: impl Fn(Arc<Core>, At) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, Cause>>,
+    {
+        run_change(&at.to_string(), self.core().route(at, Effect::Changes, call)).await
+    }
+
+    /// Ends the connection's sessions at the masters. Call this before the program ends: otherwise the masters keep
+    /// them for some minutes. The connection can still be used, and then opens a new session.
     pub async fn close(&self) {
         self.core().close().await;
     }

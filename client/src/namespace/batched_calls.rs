@@ -95,7 +95,7 @@ impl Core {
                     result.found.map(Ok).or(refusal)
                 };
                 let looked = async {
-                    let reply: Result<pb::LookAllReply> = sessions.masters().call(patience, call).await;
+                    let reply: Result<pb::LookAllReply> = sessions.call_leader(patience, call).await;
                     alone_if_refused(
                         reply.map(|reply| reply.results.into_iter().map(part).collect()),
                         &support,

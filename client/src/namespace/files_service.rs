@@ -56,6 +56,13 @@ impl Names {
         self.extended.push(name.into());
         self
     }
+
+    pub(crate) fn first_after(&self) -> String {
+        self.after.clone()
+    }
+    pub(crate) fn extended_names(&self) -> &[String] {
+        &self.extended
+    }
 }
 
 impl Core {
@@ -173,7 +180,7 @@ impl Core {
         })
     }
     #[gfs_proto::boxed]
-    async fn list_attributes_page(
+    pub(crate) async fn list_attributes_page(
         &self,
         directory: &At,
         names: Names,

@@ -38,7 +38,7 @@ impl Core {
                 Ok((unimplemented_to_not_upgraded(master.locks().lock(request).await)?.into_inner(), asked))
             }
         };
-        let (reply, asked) = match trail::scope(None, self.masters.call(self.patience(), ask)).await {
+        let (reply, asked) = match trail::scope(None, self.sessions.call_leader(self.patience(), ask)).await {
             Err(Error::SessionExpired { client }) => {
                 self.sessions.expire(client);
                 self.sessions.check_not_lost()?;

@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use futures::stream::BoxStream;
 use gfs_proto::leader::Files;
+use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result, pb};
 
 use crate::state::core::Core;
@@ -83,6 +84,15 @@ impl Search {
         self.0.report_closed = true;
         self
     }
+
+    pub(crate) fn first_after(&self) -> String {
+        self.0.after.clone()
+    }
+    /// The same search for a volume below its start.
+    pub(crate) fn with_start_above(mut self) -> Self {
+        self.0.from_above = true;
+        self
+    }
 }
 
 /// An entry that [`Gfs::find`](crate::fs::Gfs::find) has found.
@@ -98,15 +108,38 @@ pub struct Found {
     pub closed: bool,
 }
 
-impl Found {
+/// What one group reports of a search.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all steps are matches")]
+pub(crate) enum SearchStep {
+    Found(Found),
+    /// The search goes on in a volume, whose top is at this path below the start.
+    Enters {
+        volume: Group,
+        path: String,
+    },
+}
+
+impl SearchStep {
+    /// For callers that can't enter volumes.
+    pub(crate) fn into_found(self) -> Result<Found> {
+        match self {
+            Self::Found(found) => Ok(found),
+            Self::Enters { .. } => Err(Error::HasVolumes {}),
+        }
+    }
+
     fn parse(found: pb::Found, freshness: pb::Freshness) -> Result<Self> {
         let attributes = Attributes::parse_lookup(found.file, freshness)?;
-        Ok(Self { path: found.path, attributes, closed: found.closed })
+        Ok(match found.enters_volume {
+            true => Self::Enters { volume: Group::of_id(attributes.id.raw()), path: found.path },
+            false => Self::Found(Found { path: found.path, attributes, closed: found.closed }),
+        })
     }
 }
 
 impl Core {
-    /// Searches a directory tree. Returns entries sorted by path, fetched page by page. The masters search
+    /// Searches a directory tree without volumes. Returns entries sorted by path, fetched page by page. The masters search
     /// names and attributes, not file contents.
     pub(crate) fn find(
         self: &Arc<Self>,
@@ -114,29 +147,35 @@ impl Core {
         search: Search,
     ) -> BoxStream<'static, Result<Found>> {
         self.stream_pages(Ok(start.into()), search.0.after.clone(), move |core, start, after| {
-            let search = search.0.clone();
-            async move { core.find_page(&start, search, after).await }
+            let search = search.clone();
+            async move {
+                let (page, next) = core.find_page(&start, search, after).await?;
+                Ok((page.into_iter().map(SearchStep::into_found).collect::<Result<_>>()?, next))
+            }
         })
     }
 
     #[gfs_proto::boxed]
-    async fn find_page(
+    pub(crate) async fn find_page(
         &self,
         start: &At,
-        search: pb::FindRequest,
+        search: Search,
         after: String,
-    ) -> Result<(Vec<Found>, Option<String>)> {
+    ) -> Result<(Vec<SearchStep>, Option<String>)> {
         let freshness = self.freshness(self.options.max_staleness);
         let at = Some(start.to_request_address(true)?);
-        let request = pb::FindRequest { at, after, freshness: Some(freshness), ..search };
+        let request = pb::FindRequest { at, after, freshness: Some(freshness), ..search.0 };
         let ask = |mut files: Files| {
             let request = request.clone();
             async move { files.find(request).await }
         };
         let reply = self.query_files_service(freshness, ask).await?;
         self.observe_rev(reply.rev);
-        let found =
-            reply.found.into_iter().map(|found| Found::parse(found, freshness)).collect::<Result<_>>()?;
+        let found = reply
+            .found
+            .into_iter()
+            .map(|found| SearchStep::parse(found, freshness))
+            .collect::<Result<_>>()?;
         if reply.next == request.after && !reply.next.is_empty() {
             return Err(Error::internal("a master's answer to a search leads to the same page again"));
         }

@@ -52,12 +52,16 @@ impl Core {
     ) -> BoxStream<'static, Result<Trashed>> {
         self.stream_pages(parse_path(path), None, move |core, path, after| async move {
             let (page, next) = core.trash_page(&path, after, max_staleness).await?;
+            // Guard part_for_whole: the root group answers a client that has the list, and expects it to ask the volumes.
+            if core.known_volumes().iter().any(|volume| volume.path.is_within(&path)) {
+                return Err(Error::HasVolumes {});
+            }
             Ok((page, next.map(Some)))
         })
     }
 
     #[gfs_proto::boxed]
-    async fn trash_page(
+    pub(crate) async fn trash_page(
         &self,
         path: &FilePath,
         after: Option<pb::TrashCursor>,
@@ -80,20 +84,11 @@ impl Core {
     /// The entry that was deleted last at exactly this path, if it can still be restored. Reads the whole
     /// trash from the leader, because the caller will act on the result and needs the newest state.
     pub(crate) async fn last_trashed(self: &Arc<Self>, path: &str) -> Result<Option<Trashed>> {
-        let mut trash = self.list_trash_with_staleness(path, Duration::ZERO);
-        let mut last: Option<Trashed> = None;
-        while let Some(trashed) = trash.try_next().await? {
-            let key = |trashed: &Trashed| (trashed.deleted, trashed.entry.id);
-            if trashed.path == path && last.as_ref().is_none_or(|last| key(last) <= key(&trashed)) {
-                last = Some(trashed);
-            }
-        }
-        Ok(last)
+        newest_at(self.list_trash_with_staleness(path, Duration::ZERO), path).await
     }
 
     pub(crate) async fn last_trashed_id(self: &Arc<Self>, path: &str) -> Result<EntryId> {
-        let last = self.last_trashed(path).await?;
-        Ok(last.ok_or_else(|| Error::NotFound { what: format!("{path} in the trash") })?.entry.id)
+        newest_id_at(self.list_trash_with_staleness(path, Duration::ZERO), path).await
     }
 
     /// The newest deleted entry of each path below a directory, sorted by path. Reads the whole trash from the leader.
@@ -102,20 +97,7 @@ impl Core {
         directory: &str,
         paths_max: usize,
     ) -> Result<Vec<Trashed>> {
-        let mut trash = self.list_trash_with_staleness(directory, Duration::ZERO);
-        let mut found: BTreeMap<String, Trashed> = BTreeMap::new();
-        while let Some(trashed) = trash.try_next().await? {
-            let key = |trashed: &Trashed| (trashed.deleted, trashed.entry.id);
-            let is_older = found.get(&trashed.path).is_some_and(|last| key(last) > key(&trashed));
-            if trashed.path != directory && !is_older {
-                found.insert(trashed.path.clone(), trashed);
-            }
-            if found.len() > paths_max {
-                let what = format!("the number of deleted files below {directory}");
-                return Err(Error::TooLarge { what, size: found.len() as u64, limit: paths_max as u64 });
-            }
-        }
-        Ok(found.into_values().collect())
+        newest_below(self.list_trash_with_staleness(directory, Duration::ZERO), directory, paths_max).await
     }
 
     /// Restores a deleted file or directory, with everything in it, to a path that does not exist.
@@ -129,4 +111,45 @@ impl Core {
         };
         self.change_and_get_entry(change).await
     }
+}
+
+/// The entry of a listing that was deleted last at exactly this path.
+pub(crate) async fn newest_at(
+    mut trash: BoxStream<'static, Result<Trashed>>,
+    path: &str,
+) -> Result<Option<Trashed>> {
+    let mut last: Option<Trashed> = None;
+    while let Some(trashed) = trash.try_next().await? {
+        let key = |trashed: &Trashed| (trashed.deleted, trashed.entry.id);
+        if trashed.path == path && last.as_ref().is_none_or(|last| key(last) <= key(&trashed)) {
+            last = Some(trashed);
+        }
+    }
+    Ok(last)
+}
+
+pub(crate) async fn newest_id_at(trash: BoxStream<'static, Result<Trashed>>, path: &str) -> Result<EntryId> {
+    let last = newest_at(trash, path).await?;
+    Ok(last.ok_or_else(|| Error::NotFound { what: format!("{path} in the trash") })?.entry.id)
+}
+
+/// The newest entry of a listing for each path below a directory, sorted by path.
+pub(crate) async fn newest_below(
+    mut trash: BoxStream<'static, Result<Trashed>>,
+    directory: &str,
+    paths_max: usize,
+) -> Result<Vec<Trashed>> {
+    let mut found: BTreeMap<String, Trashed> = BTreeMap::new();
+    while let Some(trashed) = trash.try_next().await? {
+        let key = |trashed: &Trashed| (trashed.deleted, trashed.entry.id);
+        let is_older = found.get(&trashed.path).is_some_and(|last| key(last) > key(&trashed));
+        if trashed.path != directory && !is_older {
+            found.insert(trashed.path.clone(), trashed);
+        }
+        if found.len() > paths_max {
+            let what = format!("the number of deleted files below {directory}");
+            return Err(Error::TooLarge { what, size: found.len() as u64, limit: paths_max as u64 });
+        }
+    }
+    Ok(found.into_values().collect())
 }

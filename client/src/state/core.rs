@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,8 +15,11 @@ use gfs_proto::retry::Backoff;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::Moment;
 use gfs_proto::trail::Notebook;
+use gfs_proto::volume::Group;
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 use tonic::{Code, Response, Status};
 
@@ -27,9 +30,19 @@ use crate::state::location_cache::Cache;
 use crate::state::lock_watch::LockWatch;
 use crate::state::session::{Answer, Sessions};
 use crate::state::spare_drafts::SpareDrafts;
+use crate::state::volumes::VolumeList;
 use crate::values::client_options::Options;
 
+/// The client of one group of masters. A connection is the root group's `Core`, which owns those of the volumes.
 pub(crate) struct Core {
+    pub(crate) group: Group,
+    pub(crate) volumes: Arc<VolumeList>,
+    /// Of the root group: the volumes that calls have needed so far.
+    pub(crate) volume_cores: watch::Sender<BTreeMap<Group, Arc<Self>>>,
+    /// Of a volume: the root group's `Core`.
+    pub(crate) root: Weak<Self>,
+    /// Runs the background tasks.
+    pub(crate) runtime: Handle,
     pub(crate) environment: Environment,
     pub(crate) masters: MasterChannel,
     pub(crate) links: Links,
@@ -103,7 +116,9 @@ impl Core {
         if freshness.max_staleness_ms == 0 {
             return self.ask_leader(patience, call).await;
         }
-        self.masters.ask_any_then_leader(patience, |master| self.unwrap_answer(call(master))).await
+        let answer =
+            self.masters.ask_any_then_leader(patience, |master| self.unwrap_answer(call(master))).await;
+        answer.map_err(|error| self.sessions.name_silent_volume(error))
     }
 
     /// Sends a read-only request to the leader.
@@ -112,7 +127,7 @@ impl Core {
         patience: Duration,
         call: impl Fn(Master) -> F + Send + Sync,
     ) -> Result<T> {
-        self.masters.call(patience, |master| self.unwrap_answer(call(master))).await
+        self.sessions.call_leader(patience, |master| self.unwrap_answer(call(master))).await
     }
 
     /// Boxed to keep the callers' futures small.

@@ -11,3 +11,4 @@ pub(crate) mod location_cache;
 pub(crate) mod lock_watch;
 pub(crate) mod session;
 pub(crate) mod spare_drafts;
+pub(crate) mod volumes;

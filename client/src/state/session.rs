@@ -2,6 +2,7 @@
 
 mod lock_holding;
 mod request_ids;
+pub(crate) mod scope;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -21,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use lock_holding::LockHolding;
 use request_ids::RequestIds;
+use scope::SessionScope;
 
 /// How many times a session is renewed during its lifetime.
 const RENEWALS_PER_LIFE: u32 = 4;
@@ -47,6 +49,7 @@ pub(crate) struct Sessions {
     environment: Environment,
     masters: MasterChannel,
     patience: Duration,
+    scope: SessionScope,
     /// Locked briefly, never across `.await`.
     window: Mutex<RequestIds>,
     /// Held while opening a session, across the call to the master.
@@ -115,11 +118,17 @@ impl Drop for DataRequestIdGuard {
 
 impl Sessions {
     /// Creates the state without a session: the first request that needs an id opens one.
-    pub(crate) fn new(environment: &Environment, masters: &MasterChannel, patience: Duration) -> Self {
+    pub(crate) fn new(
+        environment: &Environment,
+        masters: &MasterChannel,
+        patience: Duration,
+        scope: SessionScope,
+    ) -> Self {
         Self {
             environment: environment.clone(),
             masters: masters.clone(),
             patience,
+            scope,
             window: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             changes: Semaphore::new(CHANGES_MAX),
@@ -213,6 +222,7 @@ impl Sessions {
             }
             // Guard new_session: chunkservers and masters could not tell what comes in another session from a lost holder.
             self.check_not_lost()?;
+            self.check_fence()?;
             if self.has_locks() {
                 deadline
                     .pause(&Error::unavailable("the session with this client's locks gets no answer"))
@@ -264,8 +274,7 @@ impl Sessions {
         // All repeats have the same nonce, so that the masters open only one session.
         let nonce = bytes::Bytes::copy_from_slice(&self.environment.random.bits128());
         let (reply, cluster) = self
-            .masters
-            .call(patience, |mut master: Master| {
+            .call_leader(patience, |mut master: Master| {
                 let request = pb::OpenSessionRequest { nonce: nonce.clone() };
                 async move {
                     let reply = master.open_session(request).await?.into_inner();
@@ -329,8 +338,7 @@ impl Sessions {
             let guard = self.begin_request(&mut deadline).await?;
             let unanswered = AtomicU32::new(0);
             let outcome = self
-                .masters
-                .call(deadline.remaining(), |master: Master| {
+                .call_leader(deadline.remaining(), |master: Master| {
                     let answer = call(master, guard.id_for_attempt());
                     let unanswered = &unanswered;
                     // Boxed, so that the callers' futures stay small.

@@ -154,6 +154,7 @@ impl DirectoryClaim {
             target: String::new(),
             device: None,
             extended: BTreeMap::new(),
+            is_stub: false,
         };
         let file = self.core.file_from_attributes(&entry)?;
         Ok(Some((file, entry)))

@@ -155,6 +155,15 @@ async fn keep_touching(core: Arc<Core>, hidden: At) {
     }
 }
 
+/// Rewords the refusal of a written file whose name has come to lead to another group.
+pub(crate) fn explain_late_detour(error: Error, target: &At) -> Error {
+    if let Error::Elsewhere { .. } = error {
+        Error::Changed { what: format!("the way to {target}") }
+    } else {
+        error
+    }
+}
+
 fn warn_of_leftover(at: &At) {
     tracing::warn!(path = ?at.to_string(), "an unfinished file may be left behind: remove it by hand");
 }
@@ -166,22 +175,34 @@ impl Core {
         mut source: impl AsyncRead + Unpin,
         target: &At,
         options: &UploadOptions,
-        mut progress: impl FnMut(u64),
+        progress: impl FnMut(u64),
     ) -> Result<(u64, Option<Attributes>), TransferError> {
         // Fail early: check the name before reading the source.
         target.sibling(UNFINISHED_PREFIX)?;
-        let SourceStart { bytes, is_all } =
-            read_up_to_draft_limit(&mut source).await.map_err(TransferError::Local)?;
+        let start = read_up_to_draft_limit(&mut source).await.map_err(TransferError::Local)?;
+        self.store_started_file(&start, source, target, options, progress).await
+    }
+
+    /// Stores a file whose first bytes have been read. After [`Error::Elsewhere`], no more of the source has been read.
+    pub(crate) async fn store_started_file(
+        self: &Arc<Self>,
+        start: &SourceStart,
+        source: impl AsyncRead + Unpin,
+        target: &At,
+        options: &UploadOptions,
+        mut progress: impl FnMut(u64),
+    ) -> Result<(u64, Option<Attributes>), TransferError> {
+        let SourceStart { bytes, is_all } = start;
         let began = self.now();
         let patience = self.patience();
         let mut plan = StorePlan::new(self, target, options);
-        if is_all && options.holes.is_empty() {
+        if *is_all && options.holes.is_empty() {
             if !plan.is_target_probably_free() {
                 plan.look_up_replaced_file().await?;
             }
             progress(bytes.len() as u64);
             loop {
-                match self.try_store_in_one_step(&plan.target, &plan.moves, &bytes).await {
+                match self.try_store_in_one_step(&plan.target, &plan.moves, bytes).await {
                     Ok(Some(stored)) => return Ok((bytes.len() as u64, Some(stored))),
                     Ok(None) => break,
                     Err(error) => plan.prepare_retry_or_fail(error).await?,
@@ -205,10 +226,18 @@ impl Core {
             Ok((bytes, unfinished.publish(&mut plan, bytes).await?))
         };
         let stored = stored.await;
-        if stored.is_err() {
-            unfinished.remove().await;
+        if stored.is_ok() {
+            return stored;
         }
-        stored
+        let has_read_source = unfinished.id.is_some();
+        unfinished.remove().await;
+        match stored {
+            // Guard source_read_twice: another attempt would store only the rest of the source.
+            Err(TransferError::Gfs(error)) if has_read_source => {
+                Err(explain_late_detour(error, target).into())
+            }
+            failed => failed,
+        }
     }
 
     /// Fails early if a file can't get this name, before its data is sent.
@@ -259,6 +288,8 @@ impl Core {
         };
         match removed {
             Ok(()) | Err(Error::NotFound { .. } | Error::NotADirectory { .. }) => true,
+            // This group has refused to make the file.
+            Err(Error::Elsewhere { .. } | Error::CrossesVolumes { .. }) if id.is_none() => true,
             Err(error) => {
                 tracing::debug!(path = %hidden, %error, "can't remove unfinished file");
                 false

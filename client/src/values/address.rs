@@ -67,6 +67,24 @@ impl At {
     pub(crate) fn full_path(&self) -> Option<&str> {
         self.base.is_none().then_some(&self.path)
     }
+    /// Whether the caller has asked to follow a symbolic link at the end.
+    pub(crate) fn is_followed(&self) -> bool {
+        self.follow == Some(true)
+    }
+    /// The entry at which the address starts; `None` for the root.
+    pub(crate) fn base(&self) -> Option<EntryId> {
+        self.base
+    }
+    /// Whether the path is that of this directory, or begins with it.
+    pub(crate) fn is_within(&self, directory: &FilePath) -> bool {
+        self.path
+            .strip_prefix(directory.as_str())
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+    /// Replaces the address by a path from the root that leads to the same place.
+    pub(crate) fn continue_at(&mut self, path: String) {
+        (self.base, self.path) = (None, path);
+    }
     /// The id, if the address is only an id.
     pub(crate) fn id(&self) -> Option<EntryId> {
         self.base.filter(|_| self.path == "/")

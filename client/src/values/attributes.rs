@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use gfs_proto::id::EntryId;
+use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result, pb};
 
 use crate::values::entry::{Chunk, ChunkPasses, Entry, EntryKind};
@@ -117,6 +118,9 @@ pub struct Attributes {
     pub device: Option<(u32, u32)>,
     /// The requested extended attributes, without those that the entry does not have.
     pub extended: BTreeMap<String, Bytes>,
+    /// Whether a listing shows the top directory of a [volume](crate::fs::Volume) that did not answer. Only the id, the
+    /// kind, the name and the parent are certain then.
+    pub is_stub: bool,
 }
 
 impl Attributes {
@@ -131,6 +135,15 @@ impl Attributes {
     /// Whether the entry is a symbolic link.
     pub fn is_symlink(&self) -> bool {
         self.kind == Kind::Symlink
+    }
+
+    /// The number of the [volume](crate::fs::Volume) that has the entry; 0 outside of volumes.
+    pub fn volume(&self) -> u32 {
+        Group::of_id(self.id.raw()).number()
+    }
+    /// Whether the entry is the top directory of a volume.
+    pub fn is_volume_top(&self) -> bool {
+        self.volume() != 0 && self.id == Group::of_id(self.id.raw()).top_directory()
     }
 
     /// Parses the answer to a lookup. If `freshness` allowed a stale answer, the length does not count as exact.
@@ -165,6 +178,7 @@ impl Attributes {
             target: file.target,
             device: is_device.then(|| split_device(file.device)),
             extended: file.extended.into_iter().map(|one| (one.name, one.value)).collect(),
+            is_stub: file.is_stub,
         })
     }
 }
@@ -222,6 +236,7 @@ impl From<Entry> for Attributes {
             target: String::new(),
             device: None,
             extended: BTreeMap::new(),
+            is_stub: false,
         }
     }
 }

@@ -1,8 +1,11 @@
 //! Opens files, and holds those that a reader would lose if another user replaced them.
 
+use std::sync::Arc;
+
 use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
-use crate::fs::{Cause, EntryId, Error, ErrorKind, File, Gfs, Result, UserKind, Version, run_read};
+use crate::fs::{Cause, EntryId, Error, ErrorKind, File, Gfs, Result, UserKind, Version};
+use crate::state::core::Core;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 
@@ -30,7 +33,7 @@ impl Gfs {
     /// [`InvalidInput`](ErrorKind::InvalidInput) for a FIFO, socket or device.
     pub async fn open(&self, at: impl Into<At>) -> Result<File> {
         let at = at.into();
-        let (file, seen) = run_read(&at.to_string(), self.core().open_at(&at)).await?;
+        let (file, seen) = self.read_in_group(&at, |core, at| async move { core.open_at(at).await }).await?;
         Ok(File::new(file, &at, seen))
     }
     /// Opens a file to read it at once, and returns its attributes, whose `length` is set. The file can be read although
@@ -49,7 +52,9 @@ impl Gfs {
     /// As [`Gfs::open`].
     pub async fn exact_version(&self, at: impl Into<At>) -> Result<Version> {
         let at = at.into();
-        let (_, seen) = run_read(&at.to_string(), self.core().open_with_exact_version(&at)).await?;
+        let (_, seen) = self
+            .read_in_group(&at, |core, at| async move { core.open_with_exact_version(&at).await })
+            .await?;
         Ok(seen.version())
     }
     pub(in crate::fs) async fn open_with_length(
@@ -58,16 +63,15 @@ impl Gfs {
         holding: Holding,
         has_exact_version: bool,
     ) -> Result<(File, Attributes)> {
-        let core = self.core();
         for _ in 0..OPENS_MAX {
-            let open = async {
+            let open = |core: Arc<Core>, at: At| async move {
                 if has_exact_version {
-                    core.open_with_exact_version(at).await
+                    core.open_with_exact_version(&at).await
                 } else {
                     core.open_at(at).await
                 }
             };
-            let (file, seen) = run_read(&at.to_string(), open).await?;
+            let (file, seen) = self.read_in_group(at, open).await?;
             let mut file = File::new(file, at, seen.clone());
             let is_large = seen.length.is_none_or(|length| length > u64::from(UNIT_BYTES));
             let may_hold = holding == Holding::Always || (holding == Holding::IfLarge && is_large);
@@ -108,14 +112,14 @@ impl Gfs {
         extended: &[&str],
     ) -> Result<(File, Attributes)> {
         let at = at.into();
-        let open = async {
+        let open = |core: Arc<Core>, at: At| async move {
             if extended.is_empty() {
-                self.core().open_at(&at).await
+                core.open_at(at).await
             } else {
-                self.core().open_with_extended(&at, extended).await
+                core.open_with_extended(at, extended).await
             }
         };
-        let (file, seen) = run_read(&at.to_string(), open).await?;
+        let (file, seen) = self.read_in_group(&at, open).await?;
         Ok((File::new(file, &at, seen.clone()), seen))
     }
     /// Opens a file whose attributes are known, for example from [`Gfs::list`], without asking a master.
@@ -124,10 +128,11 @@ impl Gfs {
     /// [`WrongType`](ErrorKind::WrongType) for a directory, [`InvalidInput`](ErrorKind::InvalidInput) for a link, FIFO,
     /// socket or device.
     pub fn file_from_attributes(&self, attributes: &Attributes) -> Result<File> {
-        File::from_attributes(self.core(), attributes.clone(), &attributes.name.as_str().into())
+        File::from_attributes(self, attributes.clone(), &attributes.name.as_str().into())
     }
-    /// Opens the file with this id without asking a master. If there is no such file, later calls on it fail.
+    /// Opens the file with this id without asking a master. If there is no such file, later calls on it fail. They
+    /// also fail, with [`Unavailable`](ErrorKind::Unavailable), if the file is in a volume that the connection has not met yet.
     pub fn file_by_id(&self, id: EntryId) -> File {
-        File::without_attributes(OpenFile::by_id(self.core(), id), &id.to_string())
+        File::without_attributes(OpenFile::by_id(&self.core_of_id(id), id), &id.to_string())
     }
 }

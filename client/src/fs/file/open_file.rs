@@ -15,9 +15,10 @@ use crate::file::open_file::OpenFile;
 use crate::file::read::read_range;
 use crate::file::unpadded_append::Appending;
 use crate::fs::{
-    Content, Error, ErrorKind, Reader, RecordId, RecordReader, Result, Writer, run_change, run_read,
+    Content, Error, ErrorKind, Gfs, Reader, RecordId, RecordReader, Result, Writer, run_change, run_read,
 };
 use crate::state::core::Core;
+use crate::tree::route::Effect;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 
@@ -35,6 +36,8 @@ pub struct File {
     name: Option<Arc<At>>,
     seen: Option<Arc<Attributes>>,
     held: Option<Arc<HoldGuard>>,
+    /// For a file in a volume: the root group's `Core`, which keeps the login fresh.
+    root: Option<Arc<Core>>,
 }
 
 impl File {
@@ -43,9 +46,11 @@ impl File {
         Self { seen: Some(Arc::new(seen)), name, ..Self::without_attributes(file, &at.to_string()) }
     }
     pub(in crate::fs) fn without_attributes(file: OpenFile, path: &str) -> Self {
-        Self { inner: file, path: path.into(), name: None, seen: None, held: None }
+        let root = file.core.root.upgrade();
+        Self { inner: file, path: path.into(), name: None, seen: None, held: None, root }
     }
-    pub(in crate::fs) fn from_attributes(core: &Arc<Core>, seen: Attributes, at: &At) -> Result<Self> {
+    pub(in crate::fs) fn from_attributes(fs: &Gfs, seen: Attributes, at: &At) -> Result<Self> {
+        let core = fs.core_of_id(seen.id);
         let file = core.file_from_attributes(&seen).map_err(|cause| Error::from(cause).with_path(at))?;
         let name =
             seen.parent.filter(|_| !seen.name.is_empty()).map(|parent| At::from((parent, &*seen.name)));
@@ -259,7 +264,9 @@ impl File {
         let error = self.explain_not_found(error);
         let is_gone = error.kind() == ErrorKind::NotFound && !error.is_timeout();
         let Some(name) = self.name.as_deref().filter(|_| is_gone) else { return error };
-        match run_read(&self.path, self.inner.core.attributes(name)).await {
+        let root = self.root.as_ref().unwrap_or(&self.inner.core);
+        let look = root.route(name, Effect::Reads, |core, at| async move { core.attributes(at).await });
+        match run_read(&self.path, look).await {
             Ok(there) if there.id == self.id() => error,
             Err(missing) if matches!(missing.kind(), ErrorKind::NotFound | ErrorKind::WrongType) => error,
             Ok(_) | Err(_) => error.of_replaced_file(),
@@ -267,10 +274,21 @@ impl File {
     }
     /// Rewords "not found" to name the path and the cause. The masters' error has only the file's id.
     pub(in crate::fs) fn explain_not_found(&self, error: Error) -> Error {
+        if let Some(Cause::Elsewhere { .. }) = error.cause() {
+            return self.explain_unknown_volume();
+        }
         if error.kind() != ErrorKind::NotFound || error.is_timeout() {
             return error;
         }
         let what = format!("{}, which was deleted or replaced after it was opened,", self.path);
         Error::from(Cause::NotFound { what }).with_path(&self.path)
+    }
+    /// The error of a file that was opened without a message, in a volume that is newer than the connection's list.
+    fn explain_unknown_volume(&self) -> Error {
+        let core = self.inner.core.clone();
+        self.inner.core.runtime.spawn(async move { core.refresh_volumes().await });
+        let why = "it was added or removed after this connection last asked: open the file again".to_owned();
+        let volume = format!("of {}", self.path);
+        Error::from(Cause::VolumeUnavailable { volume, why }).without_effect().with_path(&self.path)
     }
 }

@@ -1,18 +1,26 @@
 //! The locks of a connection's own session, which a mount hands on to its programs. Not a part of the SDK.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::locks::{Coverage, LockRange, LockTarget, UNLOCKED_FILES_MAX};
 use gfs_proto::pb;
+use gfs_proto::volume::Group;
 use tokio::sync::watch;
 
 use crate::fs::{Error, Gfs, Result};
 use crate::namespace::locks::lock_request;
+use crate::state::core::Core;
 use crate::state::session::CLOSE_PATIENCE;
 
 /// While it has locks, the connection keeps its session. If that ends, all changes fail until [`HostLocks::start_over`].
+///
+/// Each group of masters has its own session, tokens, log indexes and recalls. A value of this type stands for one group.
 #[derive(Clone, Debug)]
-pub struct HostLocks(Gfs);
+pub struct HostLocks {
+    fs: Gfs,
+    core: Arc<Core>,
+}
 
 /// The answer to a request for a lock.
 #[derive(Debug)]
@@ -54,9 +62,19 @@ pub struct HostRecall {
 }
 
 impl HostLocks {
-    /// The locks of this connection.
+    /// The locks of this connection in the root group.
     pub fn of(fs: &Gfs) -> Self {
-        Self(fs.clone())
+        Self { fs: fs.clone(), core: fs.core().clone() }
+    }
+
+    /// The locks of this connection in the group that [`Gfs::group_of`] has returned. Sends no message.
+    ///
+    /// # Errors
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound) if the volume was removed; [`Unavailable`](crate::fs::ErrorKind::Unavailable) if
+    /// the connection has not met it.
+    pub fn of_group(fs: &Gfs, group: Group) -> Result<Self> {
+        let core = fs.core().known_core_of(group).map_err(|cause| Error::from(cause).without_effect())?;
+        Ok(Self { fs: fs.clone(), core })
     }
 
     /// Asks for a lock. With `waited`, the time so far, the call waits up to a second while the lock is in use.
@@ -83,8 +101,8 @@ impl HostLocks {
     }
 
     async fn request(&self, request: pb::LockRequest) -> Result<LockAnswer> {
-        let core = self.0.core();
-        let request = pb::LockRequest { keeps_unused: true, name: core.name_in_notes(), ..request };
+        let core = &self.core;
+        let request = pb::LockRequest { keeps_unused: true, name: self.fs.core().name_in_notes(), ..request };
         Ok(match core.request_lock_in_any_session(request).await? {
             pb::LockReply {
                 grant: Some(pb::LockGrant { ranges, token, others_released, rev, .. }), ..
@@ -107,17 +125,17 @@ impl HostLocks {
     /// # Errors
     /// [`LockLost`](crate::fs::ErrorKind::LockLost), or a refusal of the token.
     pub async fn give_back(&self, kept: &[(LockTarget, Coverage)]) -> Result<u64> {
-        self.0.core().give_back_locks(kept, Duration::MAX).await.map_err(Error::from)
+        self.core.give_back_locks(kept, Duration::MAX).await.map_err(Error::from)
     }
 
     /// Answers a recall that does not wait: this lock is in use.
     pub async fn keep(&self, recall: u64, range: LockRange) {
-        self.0.core().keep_lock(recall, range).await;
+        self.core.keep_lock(recall, range).await;
     }
 
     /// Calls `handle` with all present recalls whenever they change. Never returns.
     pub async fn follow_recalls(&self, mut handle: impl FnMut(Vec<HostRecall>)) {
-        let mut recalls: watch::Receiver<Vec<pb::LockRecall>> = self.0.core().lock_watch.recalls.subscribe();
+        let mut recalls: watch::Receiver<Vec<pb::LockRecall>> = self.core.lock_watch.recalls.subscribe();
         let parse = |recall: &pb::LockRecall| {
             let &pb::LockRecall { id, target, range, waits, token } = recall;
             Some(HostRecall {
@@ -136,17 +154,17 @@ impl HostLocks {
 
     /// Whether the session has locks, and may rely on them without asking.
     pub fn is_valid(&self) -> bool {
-        !self.0.core().sessions.locks_valid_for().is_zero()
+        !self.core.sessions.locks_valid_for().is_zero()
     }
 
     /// Whether the session has locks, or has lost them.
     pub fn has_or_had_locks(&self) -> bool {
-        self.0.core().sessions.has_locks() || self.is_lost()
+        self.core.sessions.has_locks() || self.is_lost()
     }
 
     /// Whether the session has ended with locks.
     pub fn is_lost(&self) -> bool {
-        self.0.core().sessions.check_not_lost().is_err()
+        self.core.sessions.check_not_lost().is_err()
     }
 
     /// Fails if the session has ended with locks.
@@ -154,23 +172,23 @@ impl HostLocks {
     /// # Errors
     /// [`LockLost`](crate::fs::ErrorKind::LockLost).
     pub fn check_not_lost(&self) -> Result<()> {
-        self.0.core().sessions.check_not_lost().map_err(|cause| Error::from(cause).without_effect())
+        self.core.sessions.check_not_lost().map_err(|cause| Error::from(cause).without_effect())
     }
 
     /// Waits until the session has ended with locks.
     pub async fn wait_until_lost(&self) {
-        self.0.core().sessions.wait_until_lost().await;
+        self.core.sessions.wait_until_lost().await;
     }
 
     /// Allows changes again, in a new session. Drop all that was written before.
     pub fn start_over(&self) {
-        self.0.core().sessions.start_over();
+        self.core.sessions.start_over();
     }
 
     /// Ends the session if it has locks. Those on the `saved` targets pass on at once, unless a change may still land. The others follow
     /// in some seconds, when no write of the session can land any more.
     pub async fn end(&self, saved: &[LockTarget]) {
-        let core = self.0.core();
+        let core = &self.core;
         let saved = saved.get(..UNLOCKED_FILES_MAX).unwrap_or(saved);
         if core.sessions.has_locks()
             && let Err(error) = core.end_session_with_locks(saved, CLOSE_PATIENCE).await

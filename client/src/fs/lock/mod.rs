@@ -5,6 +5,7 @@
 mod host;
 
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::lock_ranges::{LockMode, Span};
@@ -18,6 +19,8 @@ use crate::connect::open_and_close::with_own_session;
 use crate::connect::tell::host_name;
 use crate::fs::{At, Cause, EntryId, Error, ErrorKind, Gfs, Result, impl_into_future, run_change, run_read};
 use crate::namespace::locks::lock_request;
+use crate::state::core::Core;
+use crate::state::session::scope::Fence;
 
 /// How often a lock is taken again because its file was deleted or replaced meanwhile.
 const REPLACEMENTS_MAX: u32 = 100;
@@ -100,7 +103,9 @@ impl TakeLock {
 
     async fn take(&self, target: LockTarget, range: LockRange, began: Moment) -> Result<Lock> {
         let path = self.at.to_string();
-        let (core, mut is_queued) = (with_own_session(self.fs.core()), false);
+        let group = self.fs.group_of(target.file);
+        let fs = Gfs::new(with_own_session(self.fs.core(), Fence { group, lock_path: path.as_str().into() }));
+        let (core, mut is_queued) = (run_read(&path, fs.core().core_of(group)).await?, false);
         loop {
             let waited = core.now().since(began);
             let mut request = lock_request(target, range, self.wait.saturating_sub(waited), waited);
@@ -115,11 +120,11 @@ impl TakeLock {
             };
             is_queued = true;
             if let Some(grant) = reply.grant {
-                self.fs.core().observe_rev(grant.rev);
-                let held = Some(Gfs::new(core.clone()));
+                self.fs.core_of_id(target.file).observe_rev(grant.rev);
                 return Ok(Lock {
-                    fs: Gfs::new(core),
-                    held,
+                    fs,
+                    held: Some(core.clone()),
+                    core,
                     _parent: self.fs.clone(),
                     target,
                     token: grant.token,
@@ -145,8 +150,10 @@ impl_into_future!(TakeLock -> Lock);
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
     fs: Gfs,
+    /// That of the file's group, which has the session.
+    core: Arc<Core>,
     /// `None` after the release.
-    held: Option<Gfs>,
+    held: Option<Arc<Core>>,
     /// Keeps the login fresh.
     _parent: Gfs,
     target: LockTarget,
@@ -157,10 +164,14 @@ pub struct Lock {
 impl Lock {
     /// A connection whose changes land only while this lock is held. After its loss or release they fail with
     /// [`LockLost`](ErrorKind::LockLost). Changes through other connections are not stopped.
+    ///
+    /// It refuses changes in another [volume](super::Volume) than the lock's with [`CrossesVolumes`](ErrorKind::CrossesVolumes), because
+    /// the masters there know nothing of the lock.
     pub fn fs(&self) -> &Gfs {
         &self.fs
     }
-    /// The fencing token: higher than that of every earlier lock in the cluster, also after a restore from a backup. Another system
+    /// The fencing token: higher than that of every earlier lock in the same volume, or outside of volumes, also after a
+    /// restore from a backup. Another system
     /// stops a former holder if it refuses tokens below the highest that it has seen.
     pub fn token(&self) -> u64 {
         self.token
@@ -171,11 +182,11 @@ impl Lock {
     }
     /// Whether the leader has confirmed the lock within the last 30 seconds, and it is not known to be lost. This asks no server.
     pub fn is_held(&self) -> bool {
-        !self.fs.core().sessions.locks_valid_for().is_zero()
+        !self.core.sessions.locks_valid_for().is_zero()
     }
     /// Waits until [`Lock::is_held`] is false: the lock is lost, or may be soon. The future does not keep the lock.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let sessions = self.fs.core().sessions.clone();
+        let sessions = self.core.sessions.clone();
         async move {
             loop {
                 let left = sessions.locks_valid_for();
@@ -197,7 +208,7 @@ impl Lock {
         let (target, path) = (self.target, self.path.clone());
         // A task of its own finishes the release if this future is dropped.
         let releasing = tokio::spawn(async move {
-            run_change(&path, held.core().end_session_with_locks(&[target], held.core().patience())).await
+            run_change(&path, held.end_session_with_locks(&[target], held.patience())).await
         });
         releasing.await.map_err(|error| Error::from(Cause::internal(error)))?
     }
@@ -208,12 +219,12 @@ impl Drop for Lock {
         let Some(held) = self.held.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             // Without a session the client stops watching, and the masters end the lock.
-            held.core().sessions.abandon();
+            held.sessions.abandon();
             return;
         };
         let target = self.target;
         runtime.spawn(async move {
-            if let Err(error) = held.core().end_session_with_locks(&[target], held.core().patience()).await {
+            if let Err(error) = held.end_session_with_locks(&[target], held.patience()).await {
                 tracing::debug!(%target, %error, "can't release a lock");
             }
         });
@@ -254,6 +265,6 @@ impl Gfs {
     /// # Errors
     /// [`Unsupported`](ErrorKind::Unsupported) below cluster version 11.
     pub async fn locks(&self, file: Option<EntryId>) -> Result<LockList> {
-        run_read("", self.core().list_locks(file)).await
+        run_read("", self.core().locks_in_tree(file)).await
     }
 }

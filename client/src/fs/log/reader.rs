@@ -160,7 +160,7 @@ impl Records {
             if self.reading.as_ref().is_none_or(|(id, _)| *id != next)
                 && let Some(part) = self.bookmark.files.iter().find(|part| part.age.id == next)
             {
-                self.reading = Some((next, LogFileReader::new(self.fs.core(), part)));
+                self.reading = Some((next, LogFileReader::new(&self.fs.core_of_id(part.age.id), part)));
             }
         }
     }
@@ -207,7 +207,7 @@ impl Records {
             return Err(self.ambiguous_records_error());
         }
         *part = FileProgress { age: part.age, ..FileProgress::default() };
-        self.reading = Some((id, LogFileReader::new(self.fs.core(), part)));
+        self.reading = Some((id, LogFileReader::new(&self.fs.core_of_id(part.age.id), part)));
         Ok(())
     }
 
@@ -306,7 +306,7 @@ impl Records {
         if self.bookmark.files.iter().all(|part| part.first.is_none()) {
             return Ok(new);
         }
-        let file = OpenFile::by_id(self.fs.core(), entry.id);
+        let file = OpenFile::by_id(&self.fs.core_of_id(entry.id), entry.id);
         let Some(head) = run_read(&self.path, record_id_at(&file, 0)).await? else { return Ok(new) };
         let Some(twin) = self.bookmark.files.iter().find(|part| part.first == Some(head)) else {
             return Ok(new);
@@ -323,7 +323,8 @@ impl Records {
     async fn start_at_position(&mut self, position: u64, found: &[Attributes]) -> Result<()> {
         let is_log = |entry: &&Attributes| self.path.ends_with(&format!("/{}", entry.name));
         let Some(entry) = found.iter().find(is_log) else { return Ok(()) };
-        let length = run_read(&self.path, OpenFile::by_id(self.fs.core(), entry.id).len()).await?;
+        let length =
+            run_read(&self.path, OpenFile::by_id(&self.fs.core_of_id(entry.id), entry.id).len()).await?;
         if position > length {
             let what = format!("{}, which has {length} bytes and not {position} any more,", self.path);
             return Err(Error::from(Cause::Changed { what }).with_path(&self.path));
@@ -340,7 +341,8 @@ impl Records {
     pub(super) async fn skip_all(&mut self) -> Result<()> {
         self.refresh_files().await?;
         for part in &mut self.bookmark.files {
-            part.position = run_read(&self.path, OpenFile::by_id(self.fs.core(), part.age.id).len()).await?;
+            let file = OpenFile::by_id(&self.fs.core_of_id(part.age.id), part.age.id);
+            part.position = run_read(&self.path, file.len()).await?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Changes attributes.
 
 use crate::fs::version::ExpectedEntry;
-use crate::fs::{EntryId, Gfs, Result, Version, impl_into_future, run_change};
+use crate::fs::{EntryId, Gfs, Result, Version, impl_into_future};
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::changes::Changes;
@@ -31,7 +31,12 @@ impl Change {
     async fn run(self) -> Result<Attributes> {
         let Self { fs, at, changes, expected } = self;
         let condition = expected.map(ExpectedEntry::condition).transpose()?;
-        run_change(&at.to_string(), fs.core().change_attributes(at, &changes, condition)).await
+        let changes = &changes;
+        fs.change_in_group(
+            &at,
+            |core, at| async move { core.change_attributes(at, changes, condition).await },
+        )
+        .await
     }
 }
 impl_into_future!(Change -> Attributes);

@@ -4,8 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use gfs_proto::id::EntryId;
+use gfs_proto::outcome::{Watch, ignore_doubt};
 
-use crate::fs::{ErrorKind, Gfs, Result, impl_into_future, run_change};
+use crate::fs::{Cause, ErrorKind, Gfs, Result, impl_into_future, run_change};
+use crate::state::core::Core;
+use crate::tree::two_addresses::Ends;
 use crate::values::address::At;
 use crate::values::changes::{MoveOptions, RemoveOptions};
 use crate::values::unfinished_names::expiring_name;
@@ -67,19 +70,30 @@ impl Copy {
     }
 
     async fn copy_once(&self) -> Result<EntryId> {
-        let Self { fs, from, to, progress, .. } = self;
-        if !self.replaces {
-            return Ok(run_change(to, fs.core().snapshot(from, to, &**progress)).await?.id);
-        }
-        let hidden = At::from(to).sibling(&expiring_name(fs.core().environment.random.bits64()))?;
-        let hidden_path = hidden.to_string();
-        let renamed = match run_change(to, fs.core().snapshot(from, &hidden_path, &**progress)).await {
-            Ok(_) => run_change(to, fs.core().move_to(&hidden, to, MoveOptions::new().replace(true))).await,
-            // The snapshot goes to a hidden name, so the target is unchanged whatever its outcome.
-            Err(error) => Err(error.without_effect()),
+        let (from, to) = (At::from(&self.from), At::from(&self.to));
+        let ends = Ends { source: &from, target: &to, replaces: self.replaces };
+        let copy = |core: Arc<Core>, from: At, to: At| async move {
+            match self.replaces {
+                true => self.replace_by_copy(&core, &from, &to).await,
+                false => Ok(core.snapshot(&from.to_string(), &to.to_string(), &*self.progress).await?.id),
+            }
         };
+        run_change(&self.to, self.fs.core().route_both(ends, copy)).await
+    }
+
+    async fn replace_by_copy(&self, core: &Core, from: &At, to: &At) -> Result<EntryId, Cause> {
+        let hidden = to.sibling(&expiring_name(core.environment.random.bits64()))?;
+        let hidden_path = hidden.to_string();
+        // The snapshot goes to a hidden name, so the target is unchanged whatever its outcome.
+        let copied = ignore_doubt(core.snapshot(&from.to_string(), &hidden_path, &*self.progress)).await;
+        let renamed = match copied {
+            Ok(_) => core.move_to(&hidden, to, MoveOptions::new().replace(true)).await,
+            Err(error) => Err(error),
+        };
+        // Its own `Watch` keeps the errors of the removal out of those of the copy.
+        let remove = core.remove(&hidden, RemoveOptions::new().recursive().forever());
         if renamed.is_err()
-            && let Err(error) = fs.core().remove(&hidden, RemoveOptions::new().recursive().forever()).await
+            && let Err(error) = Watch::default().observe(remove).await
         {
             tracing::debug!(path = hidden_path, %error, "can't remove an unfinished copy");
         }
@@ -94,7 +108,8 @@ impl Gfs {
     /// a large tree is copied, changes of its names wait; the masters complete the copy even if the call gives up.
     ///
     /// # Errors
-    /// [`NotFound`](ErrorKind::NotFound); [`AlreadyExists`](ErrorKind::AlreadyExists) unless [`Copy::replace`] is set.
+    /// [`NotFound`](ErrorKind::NotFound); [`AlreadyExists`](ErrorKind::AlreadyExists) unless [`Copy::replace`] is set;
+    /// [`CrossesVolumes`](ErrorKind::CrossesVolumes), [`HoldsVolume`](ErrorKind::HoldsVolume).
     pub fn copy(&self, from: impl Into<String>, to: impl Into<String>) -> Copy {
         Copy {
             fs: self.clone(),

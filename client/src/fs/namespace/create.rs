@@ -3,6 +3,7 @@
 use gfs_proto::Error as Cause;
 
 use crate::fs::{Error, ErrorKind, File, Gfs, Result, attribute_options, impl_into_future, run_change};
+use crate::tree::two_addresses::Ends;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::changes::{Changes, New};
@@ -42,14 +43,14 @@ impl Create {
                 write = write.parents();
             }
             let made = write.await?;
-            return File::from_attributes(fs.core(), made, &at);
+            return File::from_attributes(&fs, made, &at);
         }
         let mut new = New::file().changes(changes);
         if parents {
             new = new.parents();
         }
         let made = fs.make(&at, new).await?;
-        File::from_attributes(fs.core(), made, &at)
+        File::from_attributes(&fs, made, &at)
     }
 }
 impl_into_future!(Create -> File);
@@ -173,11 +174,15 @@ impl Gfs {
     /// Gives a file an additional name (a hard link).
     ///
     /// # Errors
-    /// [`NotFound`](ErrorKind::NotFound); [`AlreadyExists`](ErrorKind::AlreadyExists) if the name is taken.
+    /// [`NotFound`](ErrorKind::NotFound); [`AlreadyExists`](ErrorKind::AlreadyExists) if the name is taken;
+    /// [`CrossesVolumes`](ErrorKind::CrossesVolumes).
     pub async fn hard_link(&self, file: impl Into<At>, name: impl Into<At>) -> Result<Attributes> {
         let file = file.into();
         let name = name.into();
-        run_change(&name.to_string(), self.core().hard_link(file, name.clone())).await
+        let ends = Ends { source: &file, target: &name, replaces: false };
+        let link =
+            self.core().route_both(ends, |core, file, name| async move { core.hard_link(file, name).await });
+        run_change(&name.to_string(), link).await
     }
 
     /// Makes any kind of entry, also FIFOs, sockets and devices.
@@ -186,7 +191,8 @@ impl Gfs {
     /// [`AlreadyExists`](ErrorKind::AlreadyExists); [`NotFound`](ErrorKind::NotFound) if the directory is missing.
     pub async fn make(&self, at: impl Into<At>, new: New) -> Result<Attributes> {
         let at = at.into();
-        run_change(&at.to_string(), self.core().make_entry(at.clone(), new)).await
+        let new = &new;
+        self.change_in_group(&at, |core, at| async move { core.make_entry(at, new.clone()).await }).await
     }
 
     /// Explains why a file could be neither opened nor created. The usual cause is a dangling symbolic link.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::fs::{Content, Gfs, Result, impl_into_future, run_change, run_read};
+use crate::fs::{Content, Gfs, Result, impl_into_future};
 use crate::namespace::extended_attributes::Replace;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
@@ -34,7 +34,11 @@ impl SetExtended {
 
     async fn run(self) -> Result<Attributes> {
         let Self { fs, at, name, value, replace } = self;
-        run_change(&at.to_string(), fs.core().set_extended(&at, &name, value.0, replace)).await
+        let (name, value) = (&name, &value.0);
+        fs.change_in_group(&at, |core, at| async move {
+            core.set_extended(at, name, value.clone(), replace).await
+        })
+        .await
     }
 }
 impl_into_future!(SetExtended -> Attributes);
@@ -46,7 +50,7 @@ impl Gfs {
     /// [`NotFound`](crate::fs::ErrorKind::NotFound).
     pub async fn extended(&self, at: impl Into<At>) -> Result<BTreeMap<String, Bytes>> {
         let at = at.into();
-        run_read(&at.to_string(), self.core().extended_attributes(&at)).await
+        self.read_in_group(&at, |core, at| async move { core.extended_attributes(at).await }).await
     }
     /// The value of one extended attribute; `None` if the entry does not have it.
     ///
@@ -54,7 +58,7 @@ impl Gfs {
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if there is no such entry.
     pub async fn extended_value(&self, at: impl Into<At>, name: &str) -> Result<Option<Bytes>> {
         let at = at.into();
-        run_read(&at.to_string(), self.core().extended_value(&at, name)).await
+        self.read_in_group(&at, |core, at| async move { core.extended_value(at, name).await }).await
     }
     /// Sets an extended attribute, for example `user.owner`.
     ///
@@ -80,6 +84,6 @@ impl Gfs {
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if the entry has no such attribute.
     pub async fn remove_extended(&self, at: impl Into<At>, name: &str) -> Result<Attributes> {
         let at = at.into();
-        run_change(&at.to_string(), self.core().remove_extended(&at, name)).await
+        self.change_in_group(&at, |core, at| async move { core.remove_extended(at, name).await }).await
     }
 }

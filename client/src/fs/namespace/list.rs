@@ -1,6 +1,6 @@
 //! Lists directories, trees and the trash.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_proto::outcome::Watch;
@@ -8,7 +8,7 @@ use gfs_proto::outcome::Watch;
 use crate::fs::{Error, Gfs, Result, impl_into_future, run_read};
 use crate::namespace::files_service::Names;
 use crate::namespace::search::{Found, Search};
-use crate::namespace::trash::Trashed;
+use crate::namespace::trash::{Trashed, newest_at, newest_below};
 use crate::values::address::At;
 use crate::values::attributes::{Attributes, Kind};
 
@@ -60,7 +60,7 @@ impl List {
     }
     /// The entries one after the other, for directories that are too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Attributes>> {
-        convert_errors(&self.at, self.fs.core().list_attributes(&self.at, self.names))
+        convert_errors(&self.at, self.fs.core().list_in_tree(self.at.clone(), self.names))
     }
     async fn run(self) -> Result<Vec<Attributes>> {
         self.stream().try_collect().await
@@ -128,7 +128,7 @@ impl Find {
     }
     /// The entries one after the other, for results that are too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Found>> {
-        convert_errors(&self.at, self.fs.core().find(&self.at, self.search))
+        convert_errors(&self.at, self.fs.core().find_in_tree(self.at.clone(), self.search))
     }
     async fn run(self) -> Result<Vec<Found>> {
         self.stream().try_collect().await
@@ -150,18 +150,21 @@ impl Trash {
     /// # Errors
     /// As [`Gfs::trash`].
     pub async fn newest(self) -> Result<Option<Trashed>> {
-        run_read(&self.path, self.fs.core().last_trashed(&self.path)).await
+        let trash = self.fs.core().own_trash(&self.path, Duration::ZERO);
+        run_read(&self.path, newest_at(trash, &self.path)).await
     }
     /// The entry that was deleted last at each path below this one, sorted by path. The answer comes from the leader.
     ///
     /// # Errors
     /// [`InvalidInput`](crate::fs::ErrorKind::InvalidInput) for a bad path, or if there are more than `paths_max` paths.
     pub async fn newest_below(self, paths_max: usize) -> Result<Vec<Trashed>> {
-        run_read(&self.path, self.fs.core().last_trashed_below(&self.path, paths_max)).await
+        let trash = self.fs.core().trash_in_tree(&self.path, Duration::ZERO);
+        run_read(&self.path, newest_below(trash, &self.path, paths_max)).await
     }
     /// The entries one after the other, for a trash that is too large for the memory.
     pub fn stream(self) -> BoxStream<'static, Result<Trashed>> {
-        convert_errors(&At::from(&self.path), self.fs.core().list_trash(&self.path))
+        let core = self.fs.core();
+        convert_errors(&At::from(&self.path), core.trash_in_tree(&self.path, core.options.max_staleness))
     }
     async fn run(self) -> Result<Vec<Trashed>> {
         self.stream().try_collect().await
@@ -170,7 +173,8 @@ impl Trash {
 impl_into_future!(Trash -> Vec<Trashed>);
 
 impl Gfs {
-    /// The entries of a directory with their attributes, sorted by name.
+    /// The entries of a directory with their attributes, sorted by name. A [volume](crate::fs::Volume) that does not answer
+    /// within a second is listed as a [stub](Attributes::is_stub).
     ///
     /// ```no_run
     /// # use gfs_client::fs::{self, Gfs};
@@ -189,7 +193,7 @@ impl Gfs {
     }
 
     /// Searches a directory and everything below it, sorted by path. The masters search names and attributes, so this
-    /// reads no file.
+    /// reads no file. The search fails when it comes to a [volume](crate::fs::Volume) that does not answer.
     ///
     /// ```no_run
     /// # use gfs_client::fs::{self, Gfs, Kind};

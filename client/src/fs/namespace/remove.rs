@@ -1,9 +1,15 @@
 //! Deletes entries, and restores them from the trash.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use gfs_proto::id::EntryId;
 
 use crate::fs::version::ExpectedEntry;
 use crate::fs::{Gfs, Result, Version, impl_into_future, run_change, run_read};
+use crate::namespace::trash::newest_id_at;
+use crate::state::core::Core;
+use crate::tree::route::Effect;
 use crate::values::address::At;
 use crate::values::changes::RemoveOptions;
 
@@ -54,7 +60,7 @@ impl Remove {
         if let Some(seen) = expected {
             options = options.only_if(seen.condition()?);
         }
-        run_change(&at.to_string(), fs.core().remove(&at, options)).await
+        fs.change_in_group(&at, |core, at| async move { core.remove(at, options).await }).await
     }
 }
 impl_into_future!(Remove -> ());
@@ -85,10 +91,10 @@ impl Restore {
         let Self { fs, path, to, id } = self;
         let id = match id {
             Some(id) => id,
-            None => run_read(&path, fs.core().last_trashed_id(&path)).await?,
+            None => run_read(&path, newest_id_at(fs.core().own_trash(&path, Duration::ZERO), &path)).await?,
         };
         let target = to.as_deref().unwrap_or(&path);
-        run_change(target, fs.core().undelete_entry(id, target)).await.map(drop)
+        run_change(target, fs.core().restore_in_tree(id, &path, target)).await
     }
 }
 impl_into_future!(Restore -> ());
@@ -98,7 +104,8 @@ impl Gfs {
     /// [`Gfs::restore`] brings it back.
     ///
     /// # Errors
-    /// [`NotFound`](crate::fs::ErrorKind::NotFound); [`NotEmpty`](crate::fs::ErrorKind::NotEmpty) unless [`Remove::recursive`] is set.
+    /// [`NotFound`](crate::fs::ErrorKind::NotFound); [`NotEmpty`](crate::fs::ErrorKind::NotEmpty) unless [`Remove::recursive`] is set;
+    /// [`HoldsVolume`](crate::fs::ErrorKind::HoldsVolume).
     pub fn remove(&self, at: impl Into<At>) -> Remove {
         Remove { fs: self.clone(), at: at.into(), options: RemoveOptions::new(), expected: None }
     }
@@ -107,7 +114,8 @@ impl Gfs {
     ///
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if it is not in the trash, or its directory is gone;
-    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if something else is there.
+    /// [`AlreadyExists`](crate::fs::ErrorKind::AlreadyExists) if something else is there;
+    /// [`CrossesVolumes`](crate::fs::ErrorKind::CrossesVolumes).
     pub fn restore(&self, path: impl Into<String>) -> Restore {
         Restore { fs: self.clone(), path: path.into(), to: None, id: None }
     }
@@ -117,6 +125,7 @@ impl Gfs {
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound) if it is not in the trash.
     pub async fn remove_from_trash(&self, id: EntryId) -> Result<()> {
-        run_change("", self.core().remove_from_trash(id, self.core().patience())).await
+        let remove = |core: Arc<Core>, _| async move { core.remove_from_trash(id, core.patience()).await };
+        run_change("", self.core().route(&id.into(), Effect::Changes, remove)).await
     }
 }

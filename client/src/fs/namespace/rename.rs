@@ -1,6 +1,7 @@
 //! Renames entries.
 
 use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change};
+use crate::tree::two_addresses::Ends;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::changes::{Changes, MoveOptions};
@@ -59,13 +60,13 @@ impl Rename {
         if let Some(seen) = replaced {
             options = options.replace_only(seen.condition()?);
         }
-        let renamed = run_change(&from.to_string(), fs.core().move_to(&from, &to, options.clone())).await;
+        let renamed = fs.move_entry(&from, &to, &options).await;
         match renamed.map_err(|error| error.with_refusal_of(&to.to_string())) {
             Err(missing)
                 if parents && missing.kind() == ErrorKind::NotFound && fs.exists(from.clone()).await? =>
             {
                 fs.create_parents_of(&to).await?;
-                run_change(&from.to_string(), fs.core().move_to(&from, &to, options)).await
+                fs.move_entry(&from, &to, &options).await
             }
             renamed => renamed,
         }
@@ -79,7 +80,7 @@ impl Gfs {
     /// # Errors
     /// [`AlreadyExists`](ErrorKind::AlreadyExists) if the new name is taken, unless [`Rename::replace`] is set;
     /// [`NotFound`](ErrorKind::NotFound); [`InvalidInput`](ErrorKind::InvalidInput) for a directory that would move into
-    /// itself.
+    /// itself; [`CrossesVolumes`](ErrorKind::CrossesVolumes), [`HoldsVolume`](ErrorKind::HoldsVolume).
     pub fn rename(&self, from: impl Into<At>, to: impl Into<At>) -> Rename {
         Rename {
             fs: self.clone(),
@@ -90,5 +91,13 @@ impl Gfs {
             replaced: None,
             unchanged: None,
         }
+    }
+
+    async fn move_entry(&self, from: &At, to: &At, options: &MoveOptions) -> Result<Attributes> {
+        let ends = Ends { source: from, target: to, replaces: options.replace };
+        let moved = self
+            .core()
+            .route_both(ends, |core, from, to| async move { core.move_to(from, to, options.clone()).await });
+        run_change(&from.to_string(), moved).await
     }
 }

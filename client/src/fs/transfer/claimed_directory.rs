@@ -1,12 +1,17 @@
 //! Claimed directories, in which a client makes files before the masters know them.
 
 use crate::fs::{Attributes, Changes, Content, EntryId, Error, File, Gfs, Result, run_change};
+use crate::transfer::claimed_directory::DirectoryClaim;
 
 /// A directory to which only this client can add names. Dropping the value gives the directory back.
 ///
 /// Other clients that want to add a name wait until the directory is given back: see [`Claim::wait_until_wanted`].
 #[derive(Debug)]
-pub struct Claim(crate::transfer::claimed_directory::DirectoryClaim);
+pub struct Claim {
+    inner: DirectoryClaim,
+    /// Keeps the login fresh.
+    _fs: Gfs,
+}
 
 impl Gfs {
     /// Claims a directory, to make many small files there with one request each. Returns `None` if another client has
@@ -15,26 +20,29 @@ impl Gfs {
     /// # Errors
     /// [`NotFound`](crate::fs::ErrorKind::NotFound), [`Unsupported`](crate::fs::ErrorKind::Unsupported).
     pub async fn claim(&self, directory: EntryId) -> Result<Option<Claim>> {
-        Ok(run_change(&directory.to_string(), self.core().claim(directory)).await?.map(Claim))
+        let claimed = self
+            .change_in_group(&directory.into(), |core, _| async move { core.claim(directory).await })
+            .await?;
+        Ok(claimed.map(|inner| Claim { inner, _fs: self.clone() }))
     }
 }
 
 impl Claim {
     /// The claimed directory.
     pub fn directory(&self) -> EntryId {
-        self.0.directory
+        self.inner.directory
     }
     /// Whether the directory had no entries when it was claimed.
     pub fn was_empty(&self) -> bool {
-        self.0.was_empty
+        self.inner.was_empty
     }
     /// Whether the claim still holds, and no other client is waiting to add a name.
     pub fn is_valid(&self) -> bool {
-        self.0.is_valid()
+        self.inner.is_valid()
     }
     /// Waits until another client wants to add a name to the directory, or the claim is lost.
     pub async fn wait_until_wanted(&self) {
-        self.0.wait_until_wanted().await;
+        self.inner.wait_until_wanted().await;
     }
 
     /// Makes a file locally; [`File::publish`] tells the masters later. The caller must have seen, since the claim
@@ -43,8 +51,10 @@ impl Claim {
     /// # Errors
     /// [`InvalidInput`](crate::fs::ErrorKind::InvalidInput) if the name is not allowed.
     pub fn create_unpublished(&self, name: &str, changes: &Changes) -> Result<Option<(File, Attributes)>> {
-        let created =
-            self.0.create_unpublished(name, changes).map_err(|cause| Error::from(cause).with_path(name))?;
+        let created = self
+            .inner
+            .create_unpublished(name, changes)
+            .map_err(|cause| Error::from(cause).with_path(name))?;
         Ok(created.map(|(file, attributes)| (File::without_attributes(file, name), attributes)))
     }
 }

@@ -8,7 +8,8 @@ use super::upload::{OverwriteOptions, store_options};
 use crate::file::write::sync_written_chunks;
 use crate::fs::{File, Gfs, Result, impl_into_future, run_change};
 use crate::transfer::replace_plan::{StorePlan, UploadOptions};
-use crate::transfer::whole_files::UnfinishedFile;
+use crate::transfer::whole_files::{UnfinishedFile, explain_late_detour};
+use crate::tree::store::BegunFile;
 use crate::values::address::At;
 use crate::values::attributes::Attributes;
 use crate::values::changes::Changes;
@@ -31,14 +32,8 @@ impl BeginFile {
         let Self { fs, at, changes, existing, parents } = self;
         let options = existing.upload_options(changes, parents)?;
         let path = at.to_string();
-        let (unfinished, file) = run_change(&path, async {
-            let mut plan = StorePlan::new(fs.core(), &at, &options);
-            plan.look_up_replaced_file().await?;
-            let mut unfinished = UnfinishedFile::new(fs.core(), &plan.target)?;
-            let file = outcome::ignore_doubt(unfinished.create(&mut plan)).await?;
-            Ok((unfinished, file))
-        })
-        .await?;
+        let BegunFile { unfinished, file, at } =
+            run_change(&path, fs.core().begin_in_tree(&at, &options)).await?;
         Ok(NewFile { fs, file: File::without_attributes(file, &path), unfinished, at, options })
     }
 }
@@ -51,6 +46,7 @@ pub struct NewFile {
     fs: Gfs,
     file: File,
     unfinished: UnfinishedFile,
+    /// The address in the group of the file.
     at: At,
     options: UploadOptions,
 }
@@ -76,16 +72,18 @@ impl NewFile {
     /// As [`Gfs::write`]. The file is removed then.
     pub async fn finish(self) -> Result<Attributes> {
         let Self { fs, file, mut unfinished, at, options } = self;
-        let path = at.to_string();
-        let finished = run_change(&path, async {
+        let finished = run_change(file.path(), async {
             let length = outcome::ignore_doubt(async {
                 sync_written_chunks(&file.inner).await?;
                 file.inner.len().await
             });
             let length = length.await?;
-            let mut plan = StorePlan::new(fs.core(), &at, &options);
-            plan.look_up_replaced_file().await?;
-            unfinished.publish(&mut plan, length).await
+            let mut plan = StorePlan::new(&file.inner.core, &at, &options);
+            let published = async {
+                plan.look_up_replaced_file().await?;
+                unfinished.publish(&mut plan, length).await
+            };
+            published.await.map_err(|error| explain_late_detour(error, &at))
         });
         let finished = finished.await;
         match finished {

@@ -220,7 +220,7 @@ impl Gfs {
     ) -> Result<Attributes> {
         let watch = Watch::default();
         // Boxed to keep the callers' futures small.
-        let stored = Box::pin(watch.observe(self.core().store_file(source, at, &options, progress))).await;
+        let stored = Box::pin(watch.observe(self.core().store_in_tree(source, at, &options, progress))).await;
         match stored {
             Ok((_, Some(stored))) => Ok(stored),
             // Older masters don't return the attributes.

@@ -1,0 +1,102 @@
+//! Makes the [`Core`] of a volume when a call first needs it, and keeps track of where the volume's masters are.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use gfs_proto::volume::{Group, Volume};
+use gfs_proto::{Error, Result};
+
+use crate::connect::open_and_close::start_for_volume;
+use crate::state::core::Core;
+
+/// How often a client asks for the list while a volume that it needs has no leader. The volume may have been restored
+/// at another address, or removed.
+const TROUBLED_PERIOD: Duration = Duration::from_secs(1);
+/// How often it asks otherwise. A change that is sent to the stopped masters of a removed volume has an unknown outcome.
+const CALM_PERIOD: Duration = Duration::from_secs(10);
+
+impl Core {
+    /// The `Core` for a group. Call this on that of the root group. Fetches the list if it lacks the volume.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if the volume was removed; [`Error::VolumeUnavailable`] if the root group does not know it.
+    pub(crate) async fn core_of(self: &Arc<Self>, group: Group) -> Result<Arc<Self>> {
+        if !group.is_root() && self.volumes.find(group).is_none() {
+            self.refresh_volumes().await?;
+        }
+        self.known_core_of(group)
+    }
+
+    /// As [`Core::core_of`], without a message.
+    pub(crate) fn known_core_of(self: &Arc<Self>, group: Group) -> Result<Arc<Self>> {
+        if group == self.group {
+            return Ok(self.clone());
+        }
+        // Guard unknown_volume: after "not found", a mount drops unsaved writes, and a mirror deletes its copies.
+        let volume = self.volumes.find(group).ok_or_else(|| Error::VolumeUnavailable {
+            volume: format!("number {}", group.number()),
+            why: "the root group does not list it: see `gfs volume list`".to_owned(),
+        })?;
+        if !volume.state.is_in_tree() {
+            return Err(Error::NotFound { what: format!("the volume {}, which was removed,", volume.path) });
+        }
+        let present = self.volume_cores.borrow().get(&group).cloned();
+        present.filter(|core| core.cluster == volume.cluster).map_or_else(|| self.add_core(&volume), Ok)
+    }
+
+    fn add_core(self: &Arc<Self>, volume: &Volume) -> Result<Arc<Self>> {
+        // `Gfs::file_by_id` may be called outside of the runtime.
+        let _in_runtime = self.runtime.enter();
+        let masters = self.masters.to_volume(volume)?;
+        let mut added = Err(Error::internal("a volume has no connection"));
+        self.volume_cores.send_modify(|cores| {
+            // Another call may have been faster.
+            let present = cores.get(&volume.group).filter(|core| core.cluster == volume.cluster).cloned();
+            let core = present.unwrap_or_else(|| {
+                let core = start_for_volume(self, volume, &masters);
+                self.runtime.spawn(follow_volume(Arc::downgrade(&core), volume.masters.clone()));
+                core
+            });
+            cores.insert(volume.group, core.clone());
+            added = Ok(core);
+        });
+        added
+    }
+
+    /// This `Core`, and those of the volumes that it has used.
+    pub(crate) fn used_cores(self: &Arc<Self>) -> Vec<Arc<Self>> {
+        std::iter::once(self).chain(self.volume_cores.borrow().values()).cloned().collect()
+    }
+}
+
+/// Tells a volume's `Core` new addresses of its masters. Ends with the `Core`, or when the volume is removed.
+async fn follow_volume(weak: Weak<Core>, mut addresses: Vec<String>) {
+    loop {
+        tokio::time::sleep(TROUBLED_PERIOD).await;
+        // The root group's `Core` has one reference. Running calls and open files have the others.
+        let is_needed = weak.strong_count() > 1;
+        let Some(core) = weak.upgrade() else { return };
+        let is_troubled = is_needed && core.masters.leader().is_none();
+        let period = if is_troubled { TROUBLED_PERIOD } else { CALM_PERIOD };
+        if core.volumes.take_turn_to_poll(core.now(), period)
+            && let Err(error) = core.volumes.refresh(2 * TROUBLED_PERIOD).await
+        {
+            tracing::debug!(%error, "can't refresh the list of volumes");
+        }
+        let Some(volume) = core.volumes.find(core.group) else { continue };
+        if !volume.state.is_in_tree() {
+            if let Some(root) = core.root.upgrade() {
+                root.volume_cores.send_modify(|cores| drop(cores.remove(&core.group)));
+            }
+            return;
+        }
+        if volume.masters != addresses {
+            core.masters.remember_members(&volume.masters);
+            addresses = volume.masters;
+        }
+        if is_troubled {
+            // Without this, a file that is open but idle would keep the client asking after the volume is back.
+            tokio::time::timeout(TROUBLED_PERIOD / 2, core.masters.discover_leader()).await.ok();
+        }
+    }
+}
