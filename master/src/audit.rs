@@ -11,6 +11,7 @@ use gfs_proto::Error;
 use gfs_proto::Retry;
 use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Caller};
+use gfs_proto::path::FilePath;
 use gfs_proto::path::PATH_BYTES_MAX;
 use gfs_proto::time::{Clock, Moment, UnixMs};
 use gfs_proto::trail::{self, TrailId};
@@ -80,6 +81,9 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
     index: Option<u64>,
+    /// The volume whose log `index` means; absent in the root group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     trail: Option<TrailId>,
     /// How many lines of unauthenticated callers the rate limit dropped before this one.
@@ -129,11 +133,22 @@ pub(crate) struct AuditLog {
     /// directory.
     queue: OnceLock<mpsc::Sender<Message>>,
     strangers: Mutex<StrangerLimit>,
+    volume: OnceLock<FilePath>,
 }
 
 impl AuditLog {
     pub(crate) fn new(config: AuditConfig, clock: Arc<dyn Clock>) -> Self {
-        Self { config, clock, queue: OnceLock::new(), strangers: Mutex::default() }
+        Self { config, clock, queue: OnceLock::new(), strangers: Mutex::default(), volume: OnceLock::new() }
+    }
+
+    pub(crate) fn knows_volume(&self) -> bool {
+        self.volume.get().is_some()
+    }
+    /// Names this master's volume in all further lines. A master that has just joined may not know it yet.
+    pub(crate) fn set_volume(&self, path: Option<FilePath>) {
+        if let Some(path) = path {
+            self.volume.get_or_init(|| path);
+        }
     }
 
     pub(crate) fn has_reads(&self) -> bool {
@@ -196,6 +211,7 @@ impl AuditLog {
             result,
             error: error.as_deref().map(|error| cut(error, limit)),
             index: notes.map(|notes| notes.index.load(Ordering::Relaxed)).filter(|index| *index > 0),
+            volume: self.volume.get().map(FilePath::as_str),
             trail: notes.and_then(|notes| notes.trail).or_else(trail::current),
             skipped: Some(skipped).filter(|skipped| *skipped > 0),
         });

@@ -69,6 +69,11 @@ pub fn has_started(dir: &Path) -> bool {
     read_started_flag(dir).unwrap_or(false)
 }
 
+/// The member to which a data directory belongs; `None` if that can't be read.
+pub(crate) fn member_of(dir: &Path) -> Option<MemberIdentity> {
+    parse_identity(dir, &fs::read(dir.join(IDENTITY)).ok()?).ok()?.member
+}
+
 /// The address at which this directory's master last started. Only `gfs` commands on the same machine use it.
 pub fn last_address(dir: &Path) -> Option<String> {
     Some(fs::read_to_string(dir.join(ADDRESS)).ok()?.trim().to_owned()).filter(|address| !address.is_empty())

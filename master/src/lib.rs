@@ -22,23 +22,26 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use gfs_proto::access::InvitationSource;
 use gfs_proto::id::ClusterId;
 use gfs_proto::net::Listener;
 use gfs_proto::task::every;
+use gfs_proto::volume::Group;
 use gfs_proto::{Environment, Error, Result, fault};
 use tokio_util::sync::CancellationToken;
 
 pub use audit::AuditConfig;
-pub use startup::config::{AccessConfig, MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT};
+pub use startup::config::{AccessConfig, MasterConfig, SESSION_DEFAULT, Start, TRASH_DEFAULT, VolumeStart};
 
 use access::Access;
 use audit::AuditLog;
 use leader::Leader;
-use raft::{BootstrapConfig, Node, NodeConfig, StartMode};
+use raft::{BootstrapConfig, Node, NodeConfig, RestoredVolume, StartMode};
 use service::Service;
 
 /// How often a follower asks for the leader's read index, which shows whether the follower's state is current.
@@ -86,6 +89,25 @@ pub async fn create(
     Ok(node.cluster())
 }
 
+/// Tells the root group that the master of a restored volume is at `address`, after it has fetched a certificate for its
+/// directory if there is an invitation. Without `root_masters`, those of the invitation and the backup are asked.
+#[gfs_proto::boxed]
+pub async fn announce_restored_volume(
+    dir: &Path,
+    address: &str,
+    volume: &RestoredVolume,
+    root_masters: &[String],
+    invitation: &InvitationSource,
+    environment: &Environment,
+) -> Result<()> {
+    let invited_by = invitation.load()?.map(|invitation| invitation.masters).unwrap_or_default();
+    let known = [root_masters, &invited_by, &volume.root_masters];
+    let root_masters = known.into_iter().find(|masters| !masters.is_empty()).unwrap_or_default();
+    let gate = access::enroll_restored_master(dir, root_masters, invitation, environment).await?;
+    let net = gate.net_for_the_log(environment.net.clone());
+    raft::announce_address(volume, root_masters, address, &Environment { net, ..environment.clone() }).await
+}
+
 /// The settings of a node. If the node is to create a cluster, checks that none exists at its address.
 async fn check_and_make_node_config(
     config: MasterConfig,
@@ -97,7 +119,18 @@ async fn check_and_make_node_config(
         Some(address) => address.clone(),
         None => listener.local_address().map_err(Error::unavailable)?.to_string(),
     };
-    if config.start == Start::Bootstrap && !identity::read_started_flag(&config.data)? {
+    if let (Some(volume), Some(member)) = (&config.volume, identity::member_of(&config.data))
+        && Group::ROOT.owns(member.id.raw())
+    {
+        let why =
+            format!("it belongs to a master of the root group: give {} a directory of its own", volume.path);
+        return Err(identity::directory_error(&config.data, why));
+    }
+    // A volume needs no such check: the root group refuses a path that it lists already.
+    if config.start == Start::Bootstrap
+        && config.volume.is_none()
+        && !identity::read_started_flag(&config.data)?
+    {
         startup::existing_cluster::check_no_cluster_at_address(
             listener,
             &address,
@@ -174,13 +207,14 @@ fn start_node<'a>(
         let audit = config.audit.clone();
         let gate = access::open_gate(&config, start_mode, environment).await?;
         let net = gate.net_for_the_log(environment.net.clone());
-        let node = Node::start(config, start_mode, &Environment { net, ..environment.clone() }).await?;
+        let node =
+            Node::start(config, start_mode, &Environment { net: net.clone(), ..environment.clone() }).await?;
         let environment = Environment {
             net: gate.net(environment.net.clone()),
             clock: node.clock(),
             ..environment.clone()
         };
-        let access = Access::new(node.clone(), environment.clone(), gate, dir);
+        let access = Access::new(node.clone(), environment.clone(), net, gate, dir);
         if let Some(audit) = audit {
             access.audit.get_or_init(|| AuditLog::new(audit, environment.clock.clone()));
         }
@@ -247,6 +281,7 @@ async fn serve_until(
             leader.run(ending.clone()),
             every("refresh", REFRESH_PERIOD, ending.clone(), refresh),
             service.keep_overview(ending.clone()),
+            service.keep_volumes_updated(ending.clone()),
             every("access", ACCESS_PERIOD, ending.clone(), tick_access),
         );
     };
@@ -277,13 +312,15 @@ async fn serve_until(
 }
 
 fn start_mode_of(config: &MasterConfig) -> StartMode {
-    match &config.start {
-        Start::Bootstrap => StartMode::Bootstrap(BootstrapConfig {
+    match (&config.start, config.volume.clone()) {
+        (Start::Bootstrap, Some(volume)) => StartMode::Volume(volume),
+        (Start::Join(_), Some(volume)) => StartMode::JoinVolume { volume, shadow: config.shadow },
+        (Start::Bootstrap, None) => StartMode::Bootstrap(BootstrapConfig {
             chunk_bytes: config.chunk_bytes,
             replication: config.replication,
             trash: config.trash,
             session: Duration::from_secs(fault::tunable_value("session_s", SESSION_DEFAULT.as_secs())),
         }),
-        Start::Join(masters) => StartMode::Join { masters: masters.clone(), shadow: config.shadow },
+        (Start::Join(masters), None) => StartMode::Join { masters: masters.clone(), shadow: config.shadow },
     }
 }

@@ -1,10 +1,12 @@
 //! The settings of `gfs master`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_master::{MasterConfig, Start, identity};
+use gfs_master::{MasterConfig, Start, VolumeStart, identity};
+use gfs_proto::access::InvitationSource;
+use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 
 use super::{invitation, parse_listen_and_advertise, read_server_settings};
@@ -22,6 +24,7 @@ pub(super) struct MasterFile {
     listen: Option<String>,
     advertise: Option<String>,
     bootstrap: bool,
+    volume: Option<String>,
     join: Vec<String>,
     closed: bool,
     invited: Option<PathBuf>,
@@ -41,6 +44,7 @@ impl MasterFile {
             listen: file.take_text("listen")?,
             advertise: file.take_text("advertise")?,
             bootstrap: file.take_one("bootstrap", parse_switch)?.unwrap_or_default(),
+            volume: file.take_text("volume")?,
             join: file.take_texts("join"),
             closed: file.take_one("closed", parse_switch)?.unwrap_or_default(),
             invited: file.take_path("invited")?,
@@ -80,38 +84,17 @@ pub(crate) fn master_settings(
     let (listen, advertise) =
         parse_listen_and_advertise(&listen, flags.advertise.or(file.advertise).as_deref())?;
     let known_masters = known_masters(top, &file.join, advertise.as_ref().unwrap_or(&listen));
-    let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
-    let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
-    let directories = [data.clone()];
-    // The first master is never asked for an invitation. It reads a file if it has missed a renewal.
-    let invited =
-        flags.invited.or(file.invited).filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
-    let invitation = invitation::source(invited.as_deref(), &directories)?;
-    let join = match identity::has_started(&data) {
-        _ if bootstrap || !join.is_empty() => join,
-        false => invitation::masters(&invitation, &directories)?,
-        // A member starts even if its invitation is damaged by now.
-        true if invited.is_some() => invitation::masters(&invitation, &directories).unwrap_or_default(),
-        true => join,
-    };
-    let start = match (bootstrap, join.is_empty()) {
-        (true, _) => Start::Bootstrap,
-        // The directory already has the data of a master. `Bootstrap` then continues with this data instead
-        // of making a new cluster.
-        (false, true) if identity::has_started(&data) => Start::Bootstrap,
-        (false, false) => Start::Join(address::parse_list("--join", &join)?),
-        (false, true) => {
-            return Err(usage_error(format!(
-                "{} is empty{}: if its disk is not mounted, mount it; to join a cluster, add --invited, or --join \
-                 HOST:PORT,.. if it is open; to make a new one, run `gfs master create` first",
-                data.display(),
-                invitation::describe_missing_file(&invitation)
-            )));
-        }
+    let given_start =
+        GivenStart { bootstrap: flags.bootstrap, join: flags.join, invited: flags.invited.or(file.invited) };
+    let in_file = StartInFile { bootstrap: file.bootstrap, join: file.join };
+    let Beginning { start, volume, invitation } = match flags.volume.or(file.volume) {
+        Some(path) => begin_volume(top, &path, given_start, in_file, &data)?,
+        None => begin_root_group(given_start, in_file, &data)?,
     };
     let mut config = MasterConfig::new(data, start);
     config.release = args::version().to_owned();
     config.advertise = advertise;
+    config.volume = volume;
     config.known_masters = known_masters;
     config.access.closed = flags.new_cluster.closed || file.closed;
     config.access.invitation = invitation;
@@ -135,6 +118,94 @@ pub(crate) fn master_settings(
         tracing::warn!(flags = ignored.join(" "), "ignoring flags that only apply to a new cluster");
     }
     Ok((config, listen))
+}
+
+/// The flags that say how a master with an empty directory starts.
+struct GivenStart {
+    bootstrap: bool,
+    join: Vec<String>,
+    /// From the flag or the file.
+    invited: Option<PathBuf>,
+}
+
+struct StartInFile {
+    bootstrap: bool,
+    join: Vec<String>,
+}
+
+struct Beginning {
+    start: Start,
+    volume: Option<VolumeStart>,
+    invitation: InvitationSource,
+}
+
+fn begin_root_group(flags: GivenStart, file: StartInFile, data: &Path) -> Result<Beginning> {
+    if flags.bootstrap && !flags.join.is_empty() {
+        return Err(usage_error(
+            "a master makes a new cluster (--bootstrap) or joins one (--join), not both; for a volume, add --volume PATH",
+        ));
+    }
+    let join = if flags.join.is_empty() && !flags.bootstrap { file.join } else { flags.join };
+    let bootstrap = flags.bootstrap || (file.bootstrap && join.is_empty());
+    let directories = [data.to_owned()];
+    // The first master is never asked for an invitation. It reads a file if it has missed a renewal.
+    let invited = flags.invited.filter(|path| !bootstrap || path.as_os_str() != invitation::ASK);
+    let invitation = invitation::source(invited.as_deref(), &directories)?;
+    let join = match identity::has_started(data) {
+        _ if bootstrap || !join.is_empty() => join,
+        false => invitation::masters(&invitation, &directories)?,
+        // A member starts even if its invitation is damaged by now.
+        true if invited.is_some() => invitation::masters(&invitation, &directories).unwrap_or_default(),
+        true => join,
+    };
+    let start = match (bootstrap, join.is_empty()) {
+        (true, _) => Start::Bootstrap,
+        // The directory already has the data of a master. `Bootstrap` then continues with this data instead
+        // of making a new cluster.
+        (false, true) if identity::has_started(data) => Start::Bootstrap,
+        (false, false) => Start::Join(address::parse_list("--join", &join)?),
+        (false, true) => {
+            return Err(usage_error(format!(
+                "{} is empty{}: if its disk is not mounted, mount it; to join a cluster, add --invited, or --join \
+                 HOST:PORT,.. if it is open; to make a new one, run `gfs master create` first",
+                data.display(),
+                invitation::describe_missing_file(&invitation)
+            )));
+        }
+    };
+    Ok(Beginning { start, volume: None, invitation })
+}
+
+/// A volume's master needs the masters of the root group for its first start, also if it makes the volume.
+fn begin_volume(
+    top: &args::TopSettings,
+    path: &str,
+    flags: GivenStart,
+    file: StartInFile,
+    data: &Path,
+) -> Result<Beginning> {
+    let path = FilePath::parse(path).map_err(|reason| usage_error(format!("--volume {path:?}: {reason}")))?;
+    let (directories, has_started) = ([data.to_owned()], identity::has_started(data));
+    let invitation = invitation::source(flags.invited.as_deref(), &directories)?;
+    let invited_by = match invitation::masters(&invitation, &directories) {
+        // A member starts even if its invitation is damaged by now.
+        Err(_) if has_started => Vec::new(),
+        masters => masters?,
+    };
+    let known = [flags.join, file.join, invited_by, known_masters(top, &[], "")];
+    let root_masters = match known.iter().find(|masters| !masters.is_empty()) {
+        Some(masters) => address::parse_list("--masters", masters)?,
+        None if has_started => Vec::new(),
+        None => {
+            return Err(usage_error(format!(
+                "a volume needs its root group{}: add --invited, or --masters HOST:PORT,.. if the cluster is open",
+                invitation::describe_missing_file(&invitation)
+            )));
+        }
+    };
+    let makes_it = flags.bootstrap || file.bootstrap || root_masters.is_empty();
+    let start = if makes_it { Start::Bootstrap } else { Start::Join(root_masters.clone()) };
+    Ok(Beginning { start, volume: Some(VolumeStart { path, root_masters }), invitation })
 }
 
 /// Addresses at which this master's cluster may be running already: `join` from the settings file plus the

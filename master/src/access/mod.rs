@@ -15,6 +15,7 @@ use std::time::Duration;
 use gfs_proto::access::certificate::{self, PrivateKey};
 use gfs_proto::access::{Caller, Credential, Fingerprint, Gate, Mode, Role, User, UserKind};
 use gfs_proto::id::{LogIndex, ServerId, Uuid};
+use gfs_proto::net::Net;
 use gfs_proto::time::Moment;
 use gfs_proto::{Environment, Error, Result, pb};
 use parking_lot::Mutex;
@@ -26,7 +27,7 @@ use crate::state::lookup::read;
 use crate::state::schema::access::AccessSettings;
 
 pub(crate) use known_authorities::{LISTED_USERS_MAX, Programs, QUESTION_PERIOD_MAX};
-pub(crate) use start::open_gate;
+pub(crate) use start::{enroll_restored_master, open_gate};
 
 /// How often this master checks the validity dates of its certificates.
 const DATES_PERIOD: Duration = Duration::from_secs(2);
@@ -36,6 +37,8 @@ const USERS_MAX: usize = 4096;
 pub(crate) struct Access {
     node: Node,
     environment: Environment,
+    /// Like the network of `environment`, for calls that carry the cluster's keys.
+    net_for_keys: Arc<dyn Net>,
     pub(crate) gate: Arc<Gate>,
     /// The data directory.
     pub(crate) dir: PathBuf,
@@ -78,10 +81,17 @@ pub(crate) fn policy_of(view: &dyn View, settings: &AccessSettings) -> Result<pb
 }
 
 impl Access {
-    pub(crate) fn new(node: Node, environment: Environment, gate: Arc<Gate>, dir: PathBuf) -> Arc<Self> {
+    pub(crate) fn new(
+        node: Node,
+        environment: Environment,
+        net_for_keys: Arc<dyn Net>,
+        gate: Arc<Gate>,
+        dir: PathBuf,
+    ) -> Arc<Self> {
         Arc::new(Self {
             node,
             environment,
+            net_for_keys,
             gate,
             dir,
             audit: std::sync::OnceLock::new(),
@@ -91,6 +101,10 @@ impl Access {
             pass_epoch: Mutex::default(),
             programs: Mutex::default(),
         })
+    }
+
+    pub(crate) fn environment_for_keys(&self) -> Environment {
+        Environment { net: self.net_for_keys.clone(), ..self.environment.clone() }
     }
 
     fn current_cache(&self) -> Result<parking_lot::MutexGuard<'_, Cache>> {

@@ -2,6 +2,7 @@
 //! one of an authority that it has missed.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use gfs_proto::{Environment, Error, Result};
 use super::Access;
 use crate::identity;
 use crate::raft::{NodeConfig, StartMode};
+use crate::state::lookup::volumes::own_volume;
 
 /// How long a new master waits for its invitation and for the other masters, which may be starting, too.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -69,18 +71,39 @@ impl Access {
         let invitation = source.load()?.filter(|invitation| is_of_another_authority(invitation, &self.gate));
         let invitation =
             invitation.ok_or_else(|| Error::bad_argument("this master has no new invitation"))?;
-        let applicant = Applicant {
-            role: Role::Master,
-            uuid: Uuid::from_bytes([0; 16]),
-            cluster: self.node.cluster().to_string(),
-            masters: Vec::new(),
-        };
+        let root = own_volume(&self.node.view())?.map_or(self.node.cluster(), |own| own.root_cluster);
+        let applicant = Applicant { cluster: root.to_string(), ..new_master(&[]) };
         access::enroll(&self.gate, plain, &applicant, Some(&invitation), &invitation.authorities).await
     }
 }
 
 fn is_of_another_authority(invitation: &Invitation, gate: &Gate) -> bool {
     !invitation.authorities.iter().any(|authority| gate.certified_by().contains(authority))
+}
+
+fn new_master(masters: &[String]) -> Applicant {
+    Applicant {
+        role: Role::Master,
+        uuid: Uuid::from_bytes([0; 16]),
+        cluster: String::new(),
+        masters: masters.to_vec(),
+    }
+}
+
+/// Fetches the root group's certificate and policy for the master of a restored volume, if there is an invitation. So a
+/// backup from the time when the cluster was open gives a closed volume.
+pub(crate) async fn enroll_restored_master(
+    dir: &Path,
+    root_masters: &[String],
+    source: &InvitationSource,
+    environment: &Environment,
+) -> Result<Arc<Gate>> {
+    let gate = Gate::open(&[dir.to_owned()], environment)?;
+    if let Some(invitation) = source.load()? {
+        let applicant = new_master(root_masters);
+        access::enroll(&gate, environment, &applicant, Some(&invitation), &invitation.authorities).await?;
+    }
+    Ok(gate)
 }
 
 pub(crate) async fn open_gate(
@@ -90,7 +113,7 @@ pub(crate) async fn open_gate(
 ) -> Result<Arc<Gate>> {
     let is_new = !identity::has_started(&config.dir);
     let dirs = std::slice::from_ref(&config.dir);
-    let StartMode::Join { masters, .. } = start else {
+    let Some(masters) = start.masters_to_enroll_at() else {
         if is_new {
             access::forget_credentials(&config.dir)
                 .map_err(|error| identity::directory_error(&config.dir, error))?;
@@ -103,12 +126,7 @@ pub(crate) async fn open_gate(
         std::fs::create_dir_all(&config.dir)
             .map_err(|error| identity::directory_error(&config.dir, error))?;
     }
-    let applicant = Applicant {
-        role: Role::Master,
-        uuid: Uuid::from_bytes([0; 16]),
-        cluster: String::new(),
-        masters: masters.clone(),
-    };
+    let applicant = new_master(masters);
     let enroll = async |invitation: Invitation| {
         if !is_of_another_authority(&invitation, &gate) {
             return Ok(());

@@ -35,11 +35,13 @@ use gfs_proto::fault;
 use gfs_proto::id::{ChunkHandle, LogIndex, MasterId, Term};
 use gfs_proto::size::ChunkBytes;
 
-pub use admin::backup::backup_read_error;
+pub use crate::startup::config::VolumeStart;
+pub use admin::backup::{backup_read_error, volume_of_backup};
 pub use admin::new_group::{
-    FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory,
+    FoundedGroup, RestoredAccess, RestoredVolume, StoppedMaster, inspect_directory, recover_from_directory,
     restore_with_access,
 };
+pub(crate) use admin::new_volume::announce_address;
 pub use node::Node;
 pub use service::RaftService;
 pub use storage::store::ReadView;
@@ -61,6 +63,21 @@ pub enum StartMode {
         /// Whether the node joins as a shadow, which never votes.
         shadow: bool,
     },
+    /// Creates a volume with this node as its first member.
+    Volume(VolumeStart),
+    /// Asks the root group for the masters of a volume, and joins them.
+    JoinVolume { volume: VolumeStart, shadow: bool },
+}
+
+impl StartMode {
+    /// The masters that give a new node its certificate; `None` if it creates the cluster.
+    pub(crate) fn masters_to_enroll_at(&self) -> Option<&[String]> {
+        match self {
+            Self::Bootstrap(_) => None,
+            Self::Join { masters, .. } => Some(masters),
+            Self::Volume(volume) | Self::JoinVolume { volume, .. } => Some(&volume.root_masters),
+        }
+    }
 }
 
 /// Settings of a cluster that are fixed when it is created.

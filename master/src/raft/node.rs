@@ -271,6 +271,11 @@ impl Node {
         if must_wait { Err(Error::NotLeader { leader: None }) } else { Ok(()) }
     }
 
+    /// Whether this master has the state after the last skip of ids, which follows each restart of all masters.
+    pub(crate) fn ids_are_safe(&self) -> bool {
+        self.inner.network.restart.ids_are_safe()
+    }
+
     /// Fails with [`Error::MastersFull`] if the masters' disks are nearly full (decision 0025).
     pub fn check_room_to_grow(&self) -> Result<()> {
         self.inner.room.check_room_to_grow()

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use gfs_proto::id::{ClusterId, MasterId, Uuid};
 use gfs_proto::retry::Backoff;
+use gfs_proto::volume::Group;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result, Retry};
 use openraft::async_runtime::WatchReceiver;
@@ -17,6 +18,7 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::admin::new_volume;
 use super::failover::Succession;
 use super::id_skip;
 use super::membership::{Members, list_members};
@@ -35,11 +37,10 @@ use super::transport::shared_rounds::RequestCoalescer;
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
 use crate::identity::{DataDir, MemberIdentity};
 use crate::state::lookup::read;
-use crate::state::schema::command::LEVEL;
+use crate::state::schema::command::{LEVEL, VOLUMES_LEVEL};
+use crate::state::schema::volumes::NewVolume;
 use crate::state::{Command, Proposal, Rejected};
 
-/// Id of the first master. The id of every other master is the index of the log entry that registers it.
-const FIRST: MasterId = MasterId::from_raw(1);
 /// Timeout for the first command of a new cluster.
 pub(super) const BOOTSTRAP_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a new member retries to join.
@@ -49,6 +50,15 @@ const JOIN_REMINDER: Duration = Duration::from_secs(5);
 /// A leader that no quorum has answered for this long sends heartbeats less often. Otherwise, in a partial network
 /// partition, the voters that still get its heartbeats would refuse to elect a new leader.
 const QUORUM_LOSS_PROBE: Duration = Duration::from_millis(2400);
+
+/// Id of a group's first master. The id of every other master is computed from the log entry that registers it.
+fn first_master_of(group: Group) -> MasterId {
+    MasterId::from_raw(group.ids().start + 1)
+}
+
+fn is_first(id: MasterId) -> bool {
+    id == first_master_of(Group::of_id(id.raw()))
+}
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -124,7 +134,7 @@ fn open_stores(
         tracing::warn!(?applied, "the state is ahead of the log: building a checkpoint before Raft starts");
         state.build_checkpoint().map_err(Error::unavailable)?;
     }
-    if member.id != FIRST {
+    if !is_first(member.id) {
         data_dir.mark_started()?;
     }
     Ok(Stores { data_dir, member, log, state: Arc::new(state) })
@@ -142,34 +152,59 @@ pub(super) async fn start(
     let open =
         move || DataDir::open(&dir, &*random).inspect(|_| crate::identity::save_address(&dir, &address));
     let mut data_dir = environment.workers.run(open).await??;
-    let member = match data_dir.member() {
-        Some(member) => member,
-        None => {
-            let member = match start_mode {
-                StartMode::Bootstrap(_) => {
-                    MemberIdentity { cluster: ClusterId::from_bytes(environment.random.bits128()), id: FIRST }
-                }
-                StartMode::Join { masters, shadow } => {
-                    ask_to_join(&data_dir, masters, &config.address, *shadow, environment).await?
-                }
-            };
-            data_dir.become_member(member)?;
-            member
+    let start_mode = &match start_mode {
+        StartMode::JoinVolume { volume, shadow } if !data_dir.has_started() => {
+            StartMode::Join { masters: new_volume::find_masters(volume, environment).await?, shadow: *shadow }
+        }
+        other => other.clone(),
+    };
+    // A volume's cluster id comes from the directory, so that an interrupted start asks for the same volume again.
+    let own_cluster = ClusterId::from_bytes(data_dir.uuid().bytes());
+    let new_volume = match start_mode {
+        StartMode::Volume(volume) if !data_dir.has_started() => {
+            Some(new_volume::ask_for_new_volume(volume, own_cluster, &config.address, environment).await?)
+        }
+        _ => None,
+    };
+    let member = match (data_dir.member(), &new_volume, start_mode) {
+        (_, Some(new), _) => MemberIdentity { cluster: own_cluster, id: first_master_of(new.group) },
+        (Some(member), None, _) => member,
+        (None, None, StartMode::Join { masters, shadow }) => {
+            ask_to_join(&data_dir, masters, &config.address, *shadow, environment).await?
+        }
+        (None, None, _) => {
+            let cluster = ClusterId::from_bytes(environment.random.bits128());
+            MemberIdentity { cluster, id: first_master_of(Group::ROOT) }
         }
     };
+    data_dir.become_member(member)?;
     let cache_bytes = config.block_cache_bytes;
     let workers = environment.workers.clone();
     let stores =
         environment.workers.run(move || open_stores(data_dir, member, cache_bytes, &workers)).await??;
     let mut inner = start_raft(&config, start_mode, stores, environment).await?;
-    if member.id == FIRST && !inner.data_dir.has_started() {
-        let StartMode::Bootstrap(bootstrap) = start_mode else {
-            return Err(Error::bad_argument(
-                "the bootstrap of this cluster was interrupted: start with --bootstrap again",
-            ));
+    if is_first(member.id) && !inner.data_dir.has_started() {
+        let bootstrap = match (start_mode, &new_volume) {
+            (_, Some(new)) => BootstrapConfig {
+                chunk_bytes: new.chunk_bytes,
+                replication: new.replication,
+                trash: Duration::from_millis(new.trash_ms),
+                session: Duration::from_millis(new.session_ms),
+            },
+            (StartMode::Bootstrap(bootstrap), None) if Group::ROOT.owns(member.id.raw()) => *bootstrap,
+            (_, None) if Group::ROOT.owns(member.id.raw()) => {
+                return Err(Error::bad_argument(
+                    "the bootstrap of this cluster was interrupted: start with --bootstrap again",
+                ));
+            }
+            (_, None) => {
+                return Err(Error::bad_argument(
+                    "the creation of this volume was interrupted: run `gfs master create --volume` again",
+                ));
+            }
         };
         tokio::select! {
-            made = make_cluster(&inner, &config, bootstrap, environment) => made?,
+            made = make_cluster(&inner, &config, &bootstrap, new_volume, environment) => made?,
             // The node has failed, for example because of a disk error: a retry is pointless.
             error = inner.until_failed() => return Err(error),
         }
@@ -224,7 +259,7 @@ async fn start_raft(
     drop_superseded_tail(&mut log, state.last_applied().0).await.map_err(Error::unavailable)?;
     let notifiers = Notifiers::new(state.last_applied().0);
     // At the first start of a cluster's first master, there is no older state that could have been restored.
-    let restart = IdSkipState::new(id == FIRST && !data_dir.has_started());
+    let restart = IdSkipState::new(is_first(id) && !data_dir.has_started());
     let own = OwnReleaseAndVersionLimit::open(&config.release, data_dir.dir())?;
     let network = Arc::new(Network::new(environment.clone(), cluster, id.raw(), restart, own));
     let log_shared = Arc::downgrade(log.shared());
@@ -306,10 +341,11 @@ async fn make_cluster(
     inner: &NodeInner,
     config: &NodeConfig,
     bootstrap: &BootstrapConfig,
+    volume: Option<NewVolume>,
     environment: &Environment,
 ) -> Result<()> {
     let node = MasterNode { address: config.address.clone(), shadow: false };
-    match inner.raft.initialize(BTreeMap::from([(FIRST.raw(), node)])).await {
+    match inner.raft.initialize(BTreeMap::from([(inner.id.raw(), node)])).await {
         // `NotAllowed` means that an earlier start has initialised openraft already.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
         Err(error) => return Err(Error::internal(error)),
@@ -320,11 +356,15 @@ async fn make_cluster(
         replication: bootstrap.replication,
         trash_ms: millis(bootstrap.trash),
         session_ms: millis(bootstrap.session),
-        master: FIRST,
+        master: inner.id,
         uuid: inner.data_dir.uuid(),
         address: config.address.clone(),
     };
     propose_at_first_start(inner, command, environment).await?;
+    if let Some(new) = volume {
+        propose_at_first_start(inner, Command::RaiseLevel { level: VOLUMES_LEVEL }, environment).await?;
+        return propose_at_first_start(inner, Command::BecomeVolume { new }, environment).await;
+    }
     // Close the cluster before it serves its first call.
     if config.access.closed {
         let change = crate::new_keys::prepare_with_new_keys(true, Vec::new())?;

@@ -9,10 +9,12 @@ use gfs_proto::access::table::Method;
 use gfs_proto::access::{Call, CallNotes, Lookup, Subject, current_call, with_call_notes};
 use gfs_proto::id::{EntryId, LogIndex};
 use gfs_proto::trail::{self, TrailId};
+use gfs_proto::volume::Group;
 
 use super::Service;
 use crate::audit::Audited;
 use crate::state::lookup::path_walk;
+use crate::state::lookup::volumes::own_volume;
 use crate::state::{Address, Command, Condition, SmallFile};
 
 #[expect(clippy::too_many_lines, reason = "a line for each call")]
@@ -166,10 +168,6 @@ struct NamedEntries {
     target: Option<Address>,
 }
 
-fn address_of_id(id: EntryId) -> Address {
-    Address { base: id, ..Address::from(&gfs_proto::path::FilePath::root()) }
-}
-
 /// The address of a name: a symbolic link at its end is not followed.
 fn address_of_name(at: &Address) -> Address {
     Address { follow: false, ..at.clone() }
@@ -183,7 +181,7 @@ fn named_entries(command: &Command) -> NamedEntries {
         Command::Mkdir { path, .. } | Command::Create { path, .. } | Command::Delete { path, .. } => {
             one(path.into())
         }
-        Command::Undelete { entry, target } => two(address_of_id(*entry), target.into()),
+        Command::Undelete { entry, target } => two(Address::of_id(*entry), target.into()),
         Command::Rename { source, target, .. } => two(source.into(), target.into()),
         Command::Snapshot { source, target } => two(Address::from(source).following_links(), target.into()),
         Command::Make { at, .. }
@@ -199,7 +197,7 @@ fn named_entries(command: &Command) -> NamedEntries {
         | Command::AddChunk { file: entry, .. }
         | Command::PublishInto { file: entry, .. }
         | Command::Hold { file: entry, .. }
-        | Command::Claim { directory: entry, .. } => one(address_of_id(*entry)),
+        | Command::Claim { directory: entry, .. } => one(Address::of_id(*entry)),
         _ => NamedEntries::default(),
     }
 }
@@ -231,6 +229,13 @@ impl Service {
         error: Option<&Error>,
     ) {
         let Some(log) = self.access.audit.get() else { return };
+        // The caller repeats such a call at another group, or with the list of volumes. It gets its line then.
+        if matches!(error, Some(Error::Elsewhere { .. } | Error::HasVolumes {} | Error::IsVolume { .. })) {
+            return;
+        }
+        if !log.knows_volume() && !self.group().is_ok_and(Group::is_root) {
+            log.set_volume(own_volume(&self.node.view()).ok().flatten().map(|own| own.path));
+        }
         if let Some(notes) = notes
             && let Some(lookup) = notes.lookup.get()
             && (log.has_reads() || matches!(error, Some(Error::Denied { .. })))
@@ -280,7 +285,7 @@ impl Service {
     /// Notes, for the audit log, that the call is about to change a file's content.
     pub(super) fn note_write(&self, file: EntryId, what: impl Display) {
         note_subject(|| {
-            let path = self.real_path(&address_of_id(file));
+            let path = self.real_path(&Address::of_id(file));
             Subject { is_change: true, what: what.to_string(), path, target: None }
         });
     }
@@ -295,7 +300,7 @@ impl Service {
         });
     }
     pub(super) fn note_lookup_by_id(&self, verb: &'static str, entry: EntryId) {
-        self.note_lookup(verb, || address_of_id(entry));
+        self.note_lookup(verb, || Address::of_id(entry));
     }
 
     fn describe_lookup(&self, lookup: &Lookup) -> Subject {

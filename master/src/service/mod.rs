@@ -14,6 +14,7 @@ mod members;
 mod messages;
 mod monitor;
 mod trails;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,7 @@ use gfs_proto::pb::peer_server::PeerServer;
 use gfs_proto::pb::registry_server::RegistryServer;
 use gfs_proto::pb::servers_server::ServersServer;
 use gfs_proto::pb::trails_server::TrailsServer;
+use gfs_proto::pb::volumes_server::VolumesServer;
 use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
@@ -108,6 +110,7 @@ pub(crate) struct Service {
     notebook: Arc<Notebook>,
     told: Arc<Mutex<trails::Told>>,
     overview: Arc<OverviewState>,
+    volumes: Arc<volumes::VolumeMemory>,
 }
 
 impl Service {
@@ -117,6 +120,7 @@ impl Service {
             access: Access::new(
                 node.clone(),
                 environment.clone(),
+                environment.net.clone(),
                 Gate::in_memory(&environment),
                 Default::default(),
             ),
@@ -135,6 +139,7 @@ impl Service {
             lock_queues: Arc::default(),
             searched: Arc::default(),
             overview: Arc::default(),
+            volumes: Arc::default(),
         }
     }
 
@@ -166,6 +171,7 @@ impl Service {
         let trails = TrailsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let insight = InsightServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let checks = ChecksServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let volumes = VolumesServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
         // The router clones this closure for each call, so it holds no `Service`.
         let cluster = self.node.cluster();
         let check = move |request| check_request_cluster(cluster, request);
@@ -182,6 +188,7 @@ impl Service {
             .add_service(InterceptedService::new(masters, check))
             .add_service(InterceptedService::new(trails, check))
             .add_service(InterceptedService::new(insight, check))
+            .add_service(InterceptedService::new(volumes, check))
             .add_service(
                 RegistryServer::new(self.clone())
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)

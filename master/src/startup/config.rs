@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use gfs_proto::access::InvitationSource;
+use gfs_proto::path::FilePath;
 use gfs_proto::size::{ChunkBytes, REPLICATION_DEFAULT, REPLICATION_MAX};
 use gfs_proto::{Error, Result};
 
@@ -24,6 +25,14 @@ pub enum Start {
     Join(Vec<String>),
 }
 
+/// The volume that a master with an empty data directory creates or joins.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VolumeStart {
+    pub path: FilePath,
+    /// Addresses of some masters of the root group.
+    pub root_masters: Vec<String>,
+}
+
 /// Settings of one master or shadow.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MasterConfig {
@@ -33,6 +42,8 @@ pub struct MasterConfig {
     pub advertise: Option<String>,
     /// How to start with an empty data directory.
     pub start: Start,
+    /// If set, `start` creates or joins this volume instead of a cluster.
+    pub volume: Option<VolumeStart>,
     /// Masters that may belong to the same cluster. Before this master creates a cluster, it asks them whether its
     /// address already belongs to an existing one.
     pub known_masters: Vec<String>,
@@ -59,6 +70,7 @@ impl MasterConfig {
             data: data.into(),
             advertise: None,
             start,
+            volume: None,
             known_masters: Vec::new(),
             shadow: false,
             chunk_bytes: ChunkBytes::DEFAULT,
@@ -77,6 +89,11 @@ impl MasterConfig {
         }
         if self.trash > TRASH_MAX {
             return Err(Error::bad_argument("deleted files can stay in the trash for at most ten years"));
+        }
+        if self.volume.is_some() && self.access.invite_file.is_some() {
+            return Err(Error::bad_argument(
+                "only the masters of the root group can keep invitations: leave out --invite-file",
+            ));
         }
         match &self.start {
             Start::Bootstrap if self.shadow => {

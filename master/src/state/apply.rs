@@ -4,7 +4,7 @@
 use gfs_proto::id::{ChunkHandle, LogIndex};
 use gfs_proto::time::UnixMs;
 
-use super::admin::{access, checks, registration, version_upgrade};
+use super::admin::{access, checks, own_volume, registration, version_upgrade, volume_list};
 use super::change::Change;
 use super::chunks::lease::{self, BaseMembers};
 use super::chunks::{add_chunk, copy_on_write, replace_lost, set_replication, truncate, write_tracking};
@@ -313,6 +313,13 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         }
         Command::Unlock { client, kept, changes_mark } => locks::unlock(change, *client, kept, *changes_mark),
         Command::FreeLocks { client } => locks::free_ended(change, *client),
+        Command::AddVolume { volume } => volume_list::add_volume(change, volume),
+        Command::ChangeVolume { before, state, masters } => {
+            volume_list::change_volume(change, before, *state, masters)
+        }
+        Command::BecomeVolume { new } => own_volume::become_volume(change, new),
+        Command::FollowRoot { position, news } => own_volume::follow_root(change, *position, news),
+        Command::RetireVolume {} => own_volume::retire(change),
         Command::Compare { .. } => Ok(Applied::Done {}),
         Command::NoteRound { round, was_flawless } => checks::note_round(change, round, *was_flawless),
         Command::StopDeletions { faults } => checks::stop_deletions(change, faults),

@@ -52,6 +52,10 @@ impl<'a> Change<'a> {
     pub(crate) fn with_client(self, client: Option<ClientId>) -> Self {
         Self { client, ..self }
     }
+    /// Lets claims hold against this command of the leader, as against a client that has none.
+    pub(crate) fn respect_claims(&mut self) {
+        self.client.get_or_insert_default();
+    }
     pub(crate) fn with_actor(self, actor: Option<&'a Actor>) -> Self {
         Self { overlay: self.overlay.acting_for(actor), ..self }
     }
@@ -153,6 +157,13 @@ impl<'a> Change<'a> {
     pub(crate) fn increment_file_count(&mut self) -> Result<(), Rejected> {
         self.update_counters(|counters| {
             counters.files = counters.files.checked_add(1)?;
+            Some(())
+        })
+    }
+    /// Counts a new directory whose id is not assigned here.
+    pub(crate) fn increment_directory_count(&mut self) -> Result<(), Rejected> {
+        self.update_counters(|counters| {
+            counters.directories = counters.directories.checked_add(1)?;
             Some(())
         })
     }

@@ -7,15 +7,18 @@
 
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId};
 use gfs_proto::time::UnixMs;
+use gfs_proto::volume::Group;
 
 use crate::state::change::Change;
-use crate::state::lookup::read;
+use crate::state::lookup::{read, volumes};
 use crate::state::schema::reply::{Applied, Rejected};
 
 /// The start of 2026. Ids are computed from the time that has passed since then.
 const DATED_FROM: UnixMs = UnixMs::from_raw(1_767_225_600_000);
 /// Number of ids for each millisecond since [`DATED_FROM`]: more than masters can assign in that time.
 const IDS_PER_MS: u64 = 64;
+/// In a cluster with volumes, later dates are ignored. The last ids of the range, a year's worth, are left for counting on.
+const DATED_MAX: u64 = Group::ROOT.ids().end - 365 * 24 * 3_600_000 * IDS_PER_MS;
 /// Minimum number of ids to skip, even if the clock has gone back.
 const SKIPPED_MIN: u64 = 1 << 20;
 
@@ -26,7 +29,14 @@ pub(crate) fn skip_ids(change: &mut Change<'_>) -> Result<Applied, Rejected> {
     let dated = u64::try_from(change.now().since(DATED_FROM).as_millis()).unwrap_or(u64::MAX);
     let used = [counters.next_entry.raw(), counters.next_chunk.raw(), id_from_log_index(change)?];
     let least = used.into_iter().max().and_then(|used| used.checked_add(SKIPPED_MIN));
-    let first = dated.saturating_mul(IDS_PER_MS).max(least.ok_or(Rejected::Exhausted {})?);
+    let dated = dated.saturating_mul(IDS_PER_MS);
+    let dated = match volumes::group_with_range(change.view())? {
+        // Guard date_out_of_range: one wrong clock must not move a group into the range of its neighbour.
+        Some(group) if dated < DATED_MAX => group.ids().start + dated,
+        Some(_) => 0,
+        None => dated,
+    };
+    let first = dated.max(least.ok_or(Rejected::Exhausted {})?);
     // After a restore from a backup, handles reserved for drafts may belong to files made after the backup.
     // Record them as skipped, so that their replicas are not deleted as garbage.
     for range in read::draft_ranges(change.view())? {

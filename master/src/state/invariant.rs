@@ -4,6 +4,7 @@
 mod locks;
 pub(crate) mod rows;
 mod tree;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +45,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_operator_decisions(view)?;
     check_sessions(view, &counters)?;
     locks::check(view)?;
+    volumes::check(view, &entries, &counters)?;
     super::admin::access::check_invariants(view)?;
     check_members(view, &counters)
 }
@@ -106,7 +108,7 @@ fn check_entry_counts(entries: &BTreeMap<u64, Entry>, counters: &Counters) -> Re
     ensure((files, directories) == (counters.files, counters.directories), || {
         format!("there are {files} files and {directories} directories, but {counters:?}")
     })?;
-    ensure(entries.keys().all(|id| *id < counters.next_entry.raw()), || {
+    ensure(entries.values().all(|entry| entry.id < counters.next_entry || entry.is_stub()), || {
         "an entry has an id that was never assigned".to_owned()
     })
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::args::cluster::masters::NewCluster;
+use crate::args::cluster::masters::{NEW_CLUSTER_FLAGS, NewCluster};
 use crate::args::{LogFormat, MasterCommand, parse_log_format};
 use crate::values::data_directories::{Directories, directories_parser};
 use crate::values::units::{parse_bytes, parse_call_log_size};
@@ -18,7 +18,7 @@ A closed group of three and a shadow:
   gfs master --data /srv/m3 --listen 10.0.0.3:7000 --invited
   gfs master --data /srv/s1 --listen 10.0.0.4:7000 --invited --shadow
 The same commands restart the masters later: each continues with the data in its directory. Masters join an open cluster
-with --join 10.0.0.1:7000 instead of --invited.";
+with --join 10.0.0.1:7000 instead of --invited. `gfs master create --help` shows how to add a volume.";
 
 #[derive(Args, Debug, Default)]
 #[command(after_help = MASTER_HELP, args_conflicts_with_subcommands = true)]
@@ -35,12 +35,15 @@ pub(crate) struct Master {
     #[arg(long, value_name = "ADDR")]
     pub(crate) advertise: Option<String>,
     /// Make a new cluster if the directory is empty, like `gfs master create`
-    #[arg(long, conflicts_with_all = ["join", "shadow"])]
+    #[arg(long, conflicts_with = "shadow")]
     pub(crate) bootstrap: bool,
     #[command(flatten)]
     pub(crate) new_cluster: NewCluster,
-    /// Join the cluster of these masters
-    #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
+    /// Serve this volume: join its masters, or make it with --bootstrap. Needed only for the first start
+    #[arg(long, value_name = "PATH", conflicts_with_all = NEW_CLUSTER_FLAGS)]
+    pub(crate) volume: Option<String>,
+    /// Join the cluster of these masters; with --volume, they are those of the root group
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',', alias = "masters")]
     pub(crate) join: Vec<String>,
     /// Join a closed cluster with the invitation in this file; without FILE it is asked for. Needed only for the
     /// first start, and after the masters have refused the server's certificate

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::{Error, Result, pb};
 use pb::snapshot_frame::Part;
@@ -22,6 +23,7 @@ use crate::raft::Node;
 use crate::raft::storage::codec::{SnapshotMetaRow, required};
 use crate::raft::storage::store::CheckpointHandle;
 use crate::raft::transport::checkpoint_transfer::{self, CheckpointReceiver};
+use crate::state::lookup::volumes::own_volume;
 
 const MAGIC: &[u8] = b"gfs-backup\n";
 /// The version that this release writes. Other versions are refused.
@@ -53,6 +55,9 @@ pub(crate) struct BackupHeader {
     /// Software release that wrote the backup.
     #[prost(string, tag = "4")]
     pub(crate) release: String,
+    /// The path of the volume; empty for a root group.
+    #[prost(string, tag = "5")]
+    pub(crate) volume: String,
 }
 
 /// Sends the parts of a backup to the client.
@@ -91,6 +96,7 @@ impl Node {
         let workers = self.inner.network.environment.workers.clone();
         let release = self.inner.network.own.report().release;
         let cluster = self.cluster().to_string();
+        let volume = own_volume(&self.view())?.map(|own| own.path.to_string()).unwrap_or_default();
         // Drop our reference to the node, so that a long transfer doesn't keep the node from closing.
         drop(self);
         let mut building = std::pin::pin!(workers.run(move || store.checkpoint_for_backup()));
@@ -101,8 +107,12 @@ impl Node {
             }
         };
         let meta = Some(checkpoint.meta().into());
-        send_part(parts, encode_header(&BackupHeader { cluster, date_ms: date.raw(), meta, release }), false)
-            .await?;
+        send_part(
+            parts,
+            encode_header(&BackupHeader { cluster, date_ms: date.raw(), meta, release, volume }),
+            false,
+        )
+        .await?;
         send_files(&checkpoint, parts).await
     }
 }
@@ -206,6 +216,11 @@ impl<Source: Read> BackupReader<Source> {
             required(head.meta.clone()).and_then(SnapshotMetaRow::into_meta).map_err(damaged_backup_error)?;
         Ok(receiver.finish(meta))
     }
+}
+
+/// The path of the volume whose backup begins with these bytes; `None` for the backup of a root group.
+pub fn volume_of_backup(beginning: impl Read) -> Result<Option<FilePath>> {
+    Ok(FilePath::parse(&BackupReader::open(beginning)?.1.volume).ok())
 }
 
 impl BackupHeader {

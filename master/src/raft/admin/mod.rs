@@ -6,3 +6,4 @@ pub(crate) mod backup;
 mod examine;
 pub(crate) mod group_changes;
 pub(crate) mod new_group;
+pub(super) mod new_volume;

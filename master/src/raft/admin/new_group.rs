@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
+use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result};
@@ -32,6 +33,7 @@ use crate::raft::storage::types::{
 use crate::raft::{Member, membership};
 use crate::state::admin::access;
 use crate::state::lookup::read;
+use crate::state::lookup::volumes::own_volume;
 use crate::state::schema::access::AccessChange;
 use crate::state::schema::command::ACCESS_LEVEL;
 use crate::state::{Command, Proposal};
@@ -52,6 +54,28 @@ pub struct FoundedGroup {
     pub master: MasterId,
     /// The new group has everything that was acknowledged before this date.
     pub date: UnixMs,
+    /// Set if the group is a volume.
+    pub volume: Option<RestoredVolume>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoredVolume {
+    pub path: FilePath,
+    /// The masters of the root group, as the volume last knew them.
+    pub root_masters: Vec<String>,
+    pub(crate) group: gfs_proto::volume::Group,
+    pub(crate) cluster: ClusterId,
+    pub(crate) root_cluster: ClusterId,
+}
+
+fn restored_volume(state: &StateStore, cluster: ClusterId) -> Result<Option<RestoredVolume>> {
+    Ok(own_volume(&state.view())?.map(|own| RestoredVolume {
+        path: own.path,
+        root_masters: own.root_masters,
+        group: own.group,
+        cluster,
+        root_cluster: own.root_cluster,
+    }))
 }
 
 /// Summary of a stopped master's data directory.
@@ -103,6 +127,11 @@ fn restore_blocking(
     let (reader, head) = BackupReader::open(backup)?;
     let cluster = ClusterId::from_hex(&head.cluster)
         .ok_or_else(|| Error::bad_argument("the backup is damaged: its cluster id is invalid"))?;
+    if access == RestoredAccess::Closed && !head.volume.is_empty() {
+        return Err(Error::bad_argument(
+            "this is the backup of a volume, which gets its keys from the root group: use --invited instead of --closed",
+        ));
+    }
     let mut data_dir = DataDir::open(dir, &*environment.random)?;
     if data_dir.member().is_some() || data_dir.log_dir().exists() || data_dir.state_dir().exists() {
         return Err(directory_error(dir, "it belongs to a master already: choose an empty one"));
@@ -123,6 +152,7 @@ fn restore_blocking(
             StateStore::open(&state, CACHE_BYTES, &environment.workers).map_err(Error::unavailable)?;
         store.install(checkpoint.meta(), &checkpoint).map_err(Error::unavailable)?;
         drop(checkpoint);
+        let volume = restored_volume(&store, cluster)?;
         let new =
             FirstMaster { uuid: data_dir.uuid(), address, date: environment.clock.wall(), term: 0, access };
         let (master, vote) = found_group(&Arc::new(store), &new, &environment.workers)?;
@@ -137,7 +167,7 @@ fn restore_blocking(
             .map_err(|error| directory_error(dir, error))?;
         data_dir.become_member(member)?;
         data_dir.mark_started()?;
-        Ok(FoundedGroup { cluster, master, date: head.date() })
+        Ok(FoundedGroup { cluster, master, date: head.date(), volume })
     })();
     if let Err(error) = fs::remove_dir_all(&unfinished) {
         tracing::warn!(path = %unfinished.display(), %error, "could not delete the temporary files of a restore");
@@ -178,12 +208,13 @@ pub async fn recover_from_directory(dir: &Path, environment: &Environment) -> Re
             &FirstMaster { uuid, address: &address, date, term, access: RestoredAccess::AsInBackup },
             &workers,
         )?;
+        let volume = restored_volume(&state, survivor.cluster)?;
         drop(state);
         let member = MemberIdentity { cluster: survivor.cluster, id: master };
         LogStore::set_owner_and_vote(&data_dir.log_dir(), &log_owner(member, uuid), &vote)
             .map_err(Error::unavailable)?;
         data_dir.assign_new_identity(uuid, member)?;
-        Ok(FoundedGroup { cluster: survivor.cluster, master, date: survivor.date })
+        Ok(FoundedGroup { cluster: survivor.cluster, master, date: survivor.date, volume })
     };
     environment.workers.run(founding).await?
 }

@@ -9,6 +9,7 @@ use gfs_proto::access::{
 };
 use gfs_proto::id::{ServerId, Uuid};
 use gfs_proto::net::Origin;
+use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result, pb};
 use std::sync::Arc;
 use tonic::{Request, Response};
@@ -34,7 +35,21 @@ impl Authenticator for Service {
         Some(&self.notebook)
     }
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Result<Caller>> {
-        Box::pin(self.access.authenticate(credential))
+        Box::pin(async move {
+            let caller = self.access.authenticate(credential).await;
+            // A volume without a recent update may just lack the user.
+            if let (Err(Error::NotLoggedIn { .. }), Credential::Secret { .. }) = (&caller, credential)
+                && !self.may_serve()
+            {
+                return Err(Error::unavailable(
+                    "this master can't check the token: the root group has not reached it",
+                ));
+            }
+            caller
+        })
+    }
+    fn admit(&self, method: Method, metadata: &axum::http::HeaderMap) -> Result<()> {
+        self.admit_call(method, metadata)
     }
     fn record_call(&self, call: &Call, method: Method, notes: Option<&CallNotes>, error: Option<&Error>) {
         self.record_in_audit_log(call, method, notes, error);
@@ -102,6 +117,10 @@ impl pb::access_server::Access for Service {
         let change =
             AccessChange::PutUser { user: parse_user(user)?, token: parse_hash(&token_hash)?, replace };
         let rev = self.change_access(change).await?;
+        // The token is meant to work everywhere at once. But a silent volume must not keep anybody from logging in.
+        if let Err(error) = self.update_all_volumes().await {
+            tracing::debug!(%error, "a volume will learn of a user later");
+        }
         // Read the authorities after the change, which counts as a confirmation of them.
         let contact = Some(self.access.contact(self.access.settings()?.as_deref()));
         Ok(Response::new(pb::PutUserReply { contact, rev }))
@@ -226,10 +245,14 @@ impl Service {
             tracing::info!(change = text, by = %current_call().caller, "access changed");
         }
         self.node.until_applied(gfs_proto::id::LogIndex::from_raw(rev)).await?;
+        self.put_access_into_effect().await?;
+        Ok(rev)
+    }
+
+    pub(crate) async fn put_access_into_effect(&self) -> Result<()> {
         // Use a separate task: the change may close this call's connection, which would cancel the call.
         let access = self.access.clone();
-        tokio::spawn(async move { access.follow_state().await }).await.map_err(Error::internal)??;
-        Ok(rev)
+        tokio::spawn(async move { access.follow_state().await }).await.map_err(Error::internal)?
     }
 
     pub(crate) fn uuid_of_server(&self, server: ServerId) -> Result<Uuid> {
@@ -295,7 +318,8 @@ impl Service {
         report: Option<&pb::AccessReport>,
         has_certificate: bool,
     ) -> Result<Option<pb::AccessUpdate>> {
-        let Some(report) = report else { return Ok(None) };
+        // Guard policy_of_volume: a volume may lag, and would reopen the server or bring back a revoked key.
+        let Some(report) = report.filter(|_| self.group().is_ok_and(Group::is_root)) else { return Ok(None) };
         self.access.reports.lock().insert(server, (report.clone(), self.environment.clock.moment()));
         let Some(settings) = self.access.settings()?.filter(|found| !found.is_temporary()) else {
             return Ok(None);

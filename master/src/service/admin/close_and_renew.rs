@@ -42,13 +42,13 @@ const OUTDATED_MASTER: &str =
     "it has missed a renewal: save `gfs invite master` in the file of its flag --invited FILE";
 
 impl Service {
-    /// Calls each other master and shadow at the same time.
-    async fn ask_other_masters<T, F>(&self, call: impl Fn(Master) -> F) -> Vec<(Member, Result<T>)>
+    /// Calls each other master and shadow at the same time, also those of the volumes.
+    async fn ask_other_masters<T, F>(&self, call: impl Fn(Master) -> F) -> Result<Vec<(Member, Result<T>)>>
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
         let others = self.node.membership().into_iter().filter(|member| member.id != self.node.id());
-        let asked = others.map(|member| {
+        let asked = others.chain(self.masters_of_volumes()?).map(|member| {
             let channel = net::channel(self.environment.net.clone(), &member.address, ASK_TIMEOUT);
             let answer = channel.map(|channel| tokio::time::timeout(ASK_TIMEOUT, call(Master::new(channel))));
             async move {
@@ -59,10 +59,10 @@ impl Service {
                 (member, answer.await)
             }
         });
-        futures::future::join_all(asked).await
+        Ok(futures::future::join_all(asked).await)
     }
 
-    async fn reports_of_other_masters(&self) -> Vec<(Member, Result<pb::AccessReport>)> {
+    async fn reports_of_other_masters(&self) -> Result<Vec<(Member, Result<pb::AccessReport>)>> {
         let ask = |master: Master| async move { master.access().report(pb::AccessReportRequest {}).await };
         self.ask_other_masters(ask).await
     }
@@ -74,7 +74,7 @@ impl Service {
             async move { master.access().find_proof(request).await }
         };
         let asked_at = self.environment.clock.moment();
-        let others = self.ask_other_masters(ask).await;
+        let others = self.ask_other_masters(ask).await?;
         let was_slow = self.environment.clock.moment().since(asked_at) >= ASK_TIMEOUT / 2;
         // Guard prepare_by_stranger: the caller must prove that it can write to a master's data directory, because
         // preparing a cluster decides which servers get certificates.
@@ -105,7 +105,7 @@ impl Service {
         let is_ready = |report: &pb::AccessReport| report.certified_by.contains(&newest.to_bytes());
         if !self
             .reports_of_other_masters()
-            .await
+            .await?
             .iter()
             .all(|(_, report)| report.as_ref().is_ok_and(is_ready))
         {
@@ -167,7 +167,7 @@ impl Service {
     async fn collect_access_status(&self, settings: Option<&AccessSettings>) -> Result<Status> {
         let newest = settings.and_then(|settings| settings.authorities.last()).map(Authority::fingerprint);
         let mut status = StatusBuilder { newest, ..StatusBuilder::default() };
-        let mut masters = self.reports_of_other_masters().await;
+        let mut masters = self.reports_of_other_masters().await?;
         let own = self.node.membership().into_iter().find(|member| member.id == self.node.id());
         masters.extend(own.map(|member| (member, self.access.report())));
         masters.sort_by_key(|(member, _)| member.id);
@@ -315,11 +315,14 @@ impl Service {
         })
     }
 
-    /// Puts the state's access settings into effect on this master. On the leader, also raises the pass epoch when
+    /// Puts the state's access settings into effect on this master. On the root group's leader, also raises the pass epoch when
     /// due, and drops the old certificate authority a month after a new one was added.
     pub(crate) async fn tick_access(&self) -> Result<()> {
         self.access.follow_state().await?;
         let Some(settings) = self.access.settings()? else { return Ok(()) };
+        if !self.group()?.is_root() {
+            return Ok(());
+        }
         if settings.is_temporary() && self.leader.require_leadership().is_ok() {
             return self.replace_temporary_authority(&settings).await;
         }

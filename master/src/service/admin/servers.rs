@@ -64,6 +64,10 @@ impl pb::servers_server::Servers for Service {
         if !cancel && !known.plans.drains {
             self.check_room_for_drain(server).await?;
         }
+        // A volume only checks its own chunks. The drain comes with the next update.
+        if !self.group()?.is_root() {
+            return Ok(Response::new(pb::RevReply { rev: self.node.applied_index().raw() }));
+        }
         let command = Command::PlanServer { server, drains: Some(!cancel), maintenance_until: None };
         let rev = self.propose(None, 0, command).await?.rev;
         self.soft.with(|cluster, view, now| cluster.load_server_plans(view, now));

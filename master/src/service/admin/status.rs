@@ -236,6 +236,10 @@ impl Service {
         if !request.give_up {
             self.check_has_no_last_replica(id)?;
         }
+        // A volume only checks its own chunks. The change comes with the next update.
+        if !self.group()?.is_root() {
+            return Ok(pb::RevReply { rev: self.node.applied_index().raw() });
+        }
         let command = Command::RegisterServer { uuid: row.uuid, address: String::new(), rack: row.rack };
         let rev = self.propose(None, 0, command).await?.rev;
         tracing::warn!(server = %id, address = row.address, "an operator removed a lost chunkserver");

@@ -13,12 +13,13 @@ use crate::leader::{ClientRequest, Truncation};
 use crate::raft::ReadView;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
+use crate::service::volumes::volumes_serial_of;
 use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::find::Search;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read::NameFilter;
-use crate::state::lookup::{path_permissions, path_walk, read};
+use crate::state::lookup::{path_permissions, path_walk, read, volumes};
 use crate::state::metadata::{extended_attributes, quota};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
 use crate::state::{Address, Applied, Command, Condition, Entry, replication_and_quota_left, trash_ms_in};
@@ -54,6 +55,7 @@ impl pb::files_server::Files for Service {
     }
 
     async fn find(&self, request: Request<pb::FindRequest>) -> Answer<pb::FindReply> {
+        let known_volumes = volumes_serial_of(&request);
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
         self.note_lookup("search", || at.clone());
@@ -66,20 +68,28 @@ impl pb::files_server::Files for Service {
         let depth_max = if request.depth_max == 0 { u32::MAX } else { request.depth_max };
         let page = |view: &ReadView| {
             let matches = |entry: &Entry| attributes::matches_search(&request, entry);
-            let search = Search { at, name, path, depth_max, matches: &matches };
+            let search =
+                Search { at, name, path, depth_max, is_from_above: request.from_above, matches: &matches };
             let found = search.page(view, after.as_ref(), page_limit(request.limit))?;
             let mut items = Vec::with_capacity(found.items.len());
             for (path, entry) in found.items {
                 let file = Some(attributes::describe_entry(view, &entry)?);
-                items.push(pb::Found { path, file, closed: false });
+                items.push(pb::Found { path, file, closed: false, enters_volume: false });
             }
-            for closed in found.closed.into_iter().rev().filter(|_| request.report_closed) {
-                let file = Some(attributes::describe_entry(view, &closed.entry)?);
-                items.insert(closed.items_before, pb::Found { path: closed.path, file, closed: true });
+            for closed in found.closed.into_iter().rev() {
+                let enters_volume = closed.entry.is_stub();
+                if enters_volume || request.report_closed {
+                    let file = Some(attributes::describe_entry(view, &closed.entry)?);
+                    let item = pb::Found { path: closed.path, file, closed: !enters_volume, enters_volume };
+                    items.insert(closed.items_before, item);
+                }
             }
             Ok((items, found.next.unwrap_or_default()))
         };
         let ((found, next), rev) = self.read_state(request.freshness, page).await?;
+        if found.iter().any(|item| item.enters_volume) {
+            self.check_knows_volumes(known_volumes)?;
+        }
         Ok(Response::new(pb::FindReply { found, next, rev }))
     }
 
@@ -246,10 +256,14 @@ impl pb::files_server::Files for Service {
             };
             let trash = quota::trash_sums(view, entry.id)?;
             let trash_ms = entry.is_directory().then(|| trash_ms_in(view, entry.id)).transpose()?;
-            Ok((entry, sums, trash, trash_ms, is_complete, allowance))
+            let below = volumes::volumes_below(view, &entry)?;
+            Ok((entry, sums, trash, trash_ms, is_complete, allowance, below))
         };
-        let ((entry, sums, trash, trash_ms, complete, allowance), rev) =
+        let ((entry, sums, trash, trash_ms, complete, allowance, below), rev) =
             self.read_state(request.freshness, usage).await?;
+        if !below.is_empty() && !request.knows_volumes {
+            return Err(Error::HasVolumes {}.into());
+        }
         Ok(Response::new(pb::UsageReply {
             trash_ms,
             files: sums.files,
@@ -263,6 +277,7 @@ impl pb::files_server::Files for Service {
             bytes_left: allowance.1,
             trash_entries: trash.entries(),
             trash_bytes: trash.bytes,
+            volumes: below.iter().map(|row| row.group.number()).collect(),
         }))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use gfs_proto::id::{ChunkIndex, ClientId, EntryId, LogIndex, ServerId};
+use gfs_proto::leader::VOLUMES_KEY;
 use gfs_proto::path::{FilePath, Name};
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
@@ -17,8 +18,10 @@ use crate::raft::ReadView;
 use crate::service::admin::fsck::read_chunk_page;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
+use crate::service::volumes::volumes_serial_of;
 use crate::service::{Answer, CommittedCommand, Service, to_millis};
 use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::volumes::volume_list;
 use crate::state::lookup::{path_permissions, read};
 use crate::state::metadata::quota;
 use crate::state::schema::address::Address;
@@ -39,13 +42,18 @@ pub(crate) fn page_limit(wanted: u32) -> usize {
 impl pb::master_server::Master for Service {
     async fn leader(&self, _: Request<pb::LeaderRequest>) -> Answer<pb::LeaderReply> {
         let leadership = self.node.leadership().borrow().clone();
-        Ok(Response::new(pb::LeaderReply {
+        let mut reply = Response::new(pb::LeaderReply {
             cluster: self.node.cluster().to_string(),
             term: leadership.term.raw(),
             leader: leadership.leader.map(|(_, address)| address).unwrap_or_default(),
             members: self.members_reply().members,
             chunk_bytes: read::settings(&self.node.view()).map_or(0, |settings| settings.chunk_bytes.raw()),
-        }))
+        });
+        let volumes = volume_list(&self.node.view()).unwrap_or_default();
+        if volumes.in_tree().next().is_some() {
+            reply.metadata_mut().insert(VOLUMES_KEY, volumes.serial.into());
+        }
+        Ok(reply)
     }
 
     async fn open_session(&self, request: Request<pb::OpenSessionRequest>) -> Answer<pb::OpenSessionReply> {
@@ -173,6 +181,7 @@ impl pb::master_server::Master for Service {
     }
 
     async fn list_trash(&self, request: Request<pb::ListTrashRequest>) -> Answer<pb::ListTrashReply> {
+        let known_volumes = volumes_serial_of(&request);
         let request = request.into_inner();
         let below =
             if request.path.is_empty() { FilePath::root() } else { convert::parse_path(&request.path)? };
@@ -183,6 +192,7 @@ impl pb::master_server::Master for Service {
             read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))
         };
         let (page, rev) = self.read_state(request.freshness, page).await?;
+        self.check_trash_is_here(&below, known_volumes)?;
         Ok(Response::new(convert::trash_reply(&page, rev)))
     }
 

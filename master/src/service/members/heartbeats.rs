@@ -16,7 +16,7 @@ use crate::raft::ReadView;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::service::messages::convert;
 use crate::service::{Answer, Service, to_millis};
-use crate::state::lookup::read;
+use crate::state::lookup::{read, volumes};
 use crate::state::schema::command::{GROUPS_LEVEL, WriteReport};
 use crate::state::{Applied, Command, Point, Rejected, Server};
 
@@ -66,7 +66,11 @@ impl pb::registry_server::Registry for Service {
     async fn report(&self, request: Request<pb::ReportRequest>) -> Answer<pb::ReportReply> {
         let request = request.into_inner();
         self.check_cluster(&request.cluster)?;
-        let report = convert::parse_report(&request)?;
+        let mut report = convert::parse_report(&request)?;
+        // Guard foreign_garbage: the sweep deletes replicas that it doesn't know, so it must never see another group's.
+        if let Some(group) = volumes::group_with_range(&self.node.view()).map_err(Error::from)? {
+            report.replicas.retain(|(handle, _)| group.owns(handle.raw()));
+        }
         let server = ServerId::from_raw(request.server);
         self.check_caller_is_server(server)?;
         let taken = self.soft.with(|cluster, view, now| cluster.add_report(server, &report, view, now));
@@ -82,6 +86,7 @@ impl pb::registry_server::Registry for Service {
         let has_certificate = self.check_caller_is_server(server)?;
         let space = convert::parse_disk_space(&request);
         fault::try_reach("registry::heartbeat_received").await?;
+        self.note_reported_volumes(&request.volumes);
         let known = self.soft.with(|cluster, _, now| {
             let known = cluster.record_heartbeat(server, epoch, space, now);
             if known {
@@ -111,6 +116,7 @@ impl pb::registry_server::Registry for Service {
         // Guard policy_of_old_leader: only a leader that a quorum has confirmed knows the present access policy.
         if known && (reply.leader || reply.full_report_wanted) {
             reply.access = self.access_update(server, request.access.as_ref(), has_certificate)?;
+            reply.volumes = self.volume_messages()?;
         }
         fault::try_reach("registry::before_heartbeat_reply").await?;
         Ok(Response::new(reply))
@@ -144,7 +150,9 @@ impl pb::registry_server::Registry for Service {
             // Skip session ids that were not given out yet: a client can send any id with a write. If such an id
             // counted as expired, the chunkserver would refuse the writes of the session that gets it later.
             let newest = read::first_id_after_skip(view)?.saturating_add(view.applied().raw());
-            for client in request.clients.iter().filter(|client| **client <= newest) {
+            // Guard foreign_sessions: another group's session is not missing here because it has ended.
+            let oldest = volumes::group_with_range(view)?.map_or(0, |group| group.ids().start);
+            for client in request.clients.iter().filter(|client| (oldest..=newest).contains(*client)) {
                 match read::session(view, ClientId::from_raw(*client)) {
                     Err(Rejected::SessionExpired { .. }) => expired.push(*client),
                     other => other.map(drop)?,
@@ -174,6 +182,19 @@ impl Service {
             let view = self.node.view();
             (read::server(&view, stated_id)?, read::server_by_uuid(&view, uuid)?)
         };
+        if let Some(own) = self.own_volume()? {
+            if request.cluster.is_empty() {
+                return Err(own.wrong_group_error());
+            }
+            // Guard servers_numbered_twice: only the root group registers servers. The next update brings the row.
+            let is_copied =
+                |row: &Server| (row.uuid, &row.address, &row.rack) == (uuid, &request.address, &request.rack);
+            let row = by_id.filter(is_copied);
+            let row = row.ok_or_else(|| {
+                Error::unavailable("the root group has not told this volume of the server yet")
+            })?;
+            return self.admit_process(&row, request).map(|()| row.server);
+        }
         if by_id.is_some_and(|row| row.uuid != uuid) {
             return Err(Error::WrongServer { ours: 0, theirs: request.server });
         }

@@ -143,6 +143,7 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
         device,
         settled,
         extended: Vec::new(),
+        is_stub: entry.is_stub(),
     }
 }
 

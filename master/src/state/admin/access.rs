@@ -3,6 +3,8 @@
 mod invitations;
 pub(crate) mod renewal;
 
+use std::collections::BTreeMap;
+
 use gfs_proto::access::certificate::AUTHORITIES_MAX;
 use gfs_proto::access::{Fingerprint, User, UserKind};
 use gfs_proto::id::Uuid;
@@ -46,11 +48,12 @@ pub(crate) fn user_with_token(view: &dyn View, token: Fingerprint) -> Result<Opt
 }
 /// At most `limit` users whose names come after `after`.
 pub(crate) fn users(view: &dyn View, after: &str, limit: usize) -> Result<Vec<User>, Rejected> {
+    Ok(user_rows(view, after, limit)?.into_iter().map(|row| row.user).collect())
+}
+pub(crate) fn user_rows(view: &dyn View, after: &str, limit: usize) -> Result<Vec<UserRow>, Rejected> {
     let from = [&key_of(system::USERS, after.as_bytes())[..], &[0]].concat();
     let rows = view.scan(Table::System, &from, &[system::USERS + 1], limit);
-    rows.iter()
-        .map(|(_, row)| decode(row).map(|row: UserRow| row.user).map_err(|_| Rejected::Damaged {}))
-        .collect()
+    rows.iter().map(|(_, row)| decode(row).map_err(|_| Rejected::Damaged {})).collect()
 }
 pub(crate) fn invitation(view: &dyn View, secret: Fingerprint) -> Result<Option<InvitationRow>, Rejected> {
     read::row(view, Table::System, &key_of(system::INVITATIONS, &secret.0))
@@ -147,17 +150,45 @@ fn put_user(change: &mut Change<'_>, new: &User, token: Fingerprint, replace: bo
     if user_with_token(change.view(), token)?.is_some() {
         return Err(AccessRefusal::TokenInUse {}.into());
     }
-    if new.kind == UserKind::Monitor {
-        let mut monitors = monitor_tokens(change.view())?;
-        if monitors.len() >= MONITORS_MAX {
-            return Err(AccessRefusal::TooManyMonitors {}.into());
-        }
-        monitors.push(token);
-        change.put_system_row(system::MONITORS.to_vec(), &monitors);
+    if new.kind == UserKind::Monitor && monitor_tokens(change.view())?.len() >= MONITORS_MAX {
+        return Err(AccessRefusal::TooManyMonitors {}.into());
     }
     let user = User { id: change.change_counter(), ..new.clone() };
-    change.put_system_row(key_of(system::TOKENS, &token.0), &new.name);
-    change.put_system_row(key_of(system::USERS, new.name.as_bytes()), &UserRow { user, token });
+    put_user_row(change, &UserRow { user, token })
+}
+
+/// The name and the token must be free.
+fn put_user_row(change: &mut Change<'_>, row: &UserRow) -> Result<(), Rejected> {
+    if row.user.kind == UserKind::Monitor {
+        let mut monitors = monitor_tokens(change.view())?;
+        monitors.push(row.token);
+        change.put_system_row(system::MONITORS.to_vec(), &monitors);
+    }
+    change.put_system_row(key_of(system::TOKENS, &row.token.0), &row.user.name);
+    change.put_system_row(key_of(system::USERS, row.user.name.as_bytes()), row);
+    Ok(())
+}
+
+/// In a volume: replaces the users `present` by the root group's. They keep their ids, which sessions and audit lines name.
+pub(crate) fn replace_users(
+    change: &mut Change<'_>,
+    present: &[UserRow],
+    wanted: &[UserRow],
+) -> Result<(), Rejected> {
+    let wanted_by_name: BTreeMap<&str, &UserRow> = wanted.iter().map(|row| (&*row.user.name, row)).collect();
+    for row in present.iter().filter(|row| !wanted_by_name.contains_key(&*row.user.name)) {
+        remove_user(change, row)?;
+    }
+    for row in wanted_by_name.into_values() {
+        if user(change.view(), &row.user.name)?.as_ref() == Some(row) {
+            continue;
+        }
+        let holder = user_with_token(change.view(), row.token)?.map(|holder| holder.name);
+        for name in holder.iter().chain([&row.user.name]) {
+            user(change.view(), name)?.map_or(Ok(()), |old| remove_user(change, &old))?;
+        }
+        put_user_row(change, row)?;
+    }
     Ok(())
 }
 

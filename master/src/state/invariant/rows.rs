@@ -68,7 +68,7 @@ impl<'a> Rules<'a> {
     fn check_entry(&self, key: &[u8], entry: &Entry) -> Result<(), Broken> {
         require(key == format::entry_key(entry.id), WRONG_KEY)?;
         let is_assigned = self.counters.as_ref().is_some_and(|counters| entry.id < counters.next_entry);
-        require(is_assigned, "the entry's id was never assigned")?;
+        require(is_assigned || entry.is_stub(), "the entry's id was never assigned")?;
         match &entry.place {
             Place::Root {} => {
                 require(entry.id == EntryId::ROOT && entry.is_directory(), "the entry has no directory")?;

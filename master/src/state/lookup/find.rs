@@ -30,6 +30,8 @@ pub(crate) struct Search<'a> {
     pub(crate) path: Option<PathPattern>,
     /// Maximum depth below the start; `u32::MAX` for no limit.
     pub(crate) depth_max: u32,
+    /// In a volume: whether the search may start at the copy of a directory above it.
+    pub(crate) is_from_above: bool,
     /// An additional condition on the entry.
     pub(crate) matches: &'a dyn Fn(&Entry) -> bool,
 }
@@ -38,7 +40,7 @@ pub(crate) struct Search<'a> {
 pub(crate) struct SearchPage {
     /// The entries that were found, with their paths. The path of the start is `/`.
     pub(crate) items: Vec<(String, Entry)>,
-    /// The directories that were not entered because the actor may not list them, in the order of the search.
+    /// The directories that were not entered, in the order of the search: the actor may not list them, or they are stubs.
     pub(crate) closed: Vec<ClosedDirectory>,
     /// The path after which the next page begins; `None` on the last page.
     pub(crate) next: Option<String>,
@@ -60,14 +62,15 @@ impl Search<'_> {
         after: Option<&FilePath>,
         limit: usize,
     ) -> Result<SearchPage, Rejected> {
-        let start = path_walk::look_up(view, &self.at)?;
+        let look_up = if self.is_from_above { path_walk::look_up_even_stand_in } else { path_walk::look_up };
+        let start = look_up(view, &self.at)?;
         if start.is_directory() && self.path.is_none() {
             permissions::check_list(view, &start, &self.at)?;
         }
         let mut visited = 0;
         let mut found = SearchPage::default();
         let mut stack = match after {
-            Some(after) => self.reopen_directories(view, &start, after)?,
+            Some(after) => self.reopen_directories(view, &start, after, &mut found.closed)?,
             None => {
                 visited = 1;
                 let is_wanted =
@@ -85,6 +88,11 @@ impl Search<'_> {
             let path = format!("{}/{}", level.path, entry.name());
             let depth = level.depth + 1;
             visited += 1;
+            // No page ends at such a stub: the next one would report it again.
+            if self.enters_volume(&entry, depth) {
+                found.closed.push(ClosedDirectory { items_before: found.items.len(), path, entry });
+                continue;
+            }
             if self.matches_at_depth(depth, &entry) {
                 found.items.push((path.clone(), entry.clone()));
             }
@@ -102,7 +110,15 @@ impl Search<'_> {
     }
 
     fn is_wanted(&self, entry: &Entry) -> bool {
-        self.name.as_ref().is_none_or(|name| name.matches(entry.name())) && (self.matches)(entry)
+        let is_copy = entry.is_stand_in() && !entry.is_stub();
+        !is_copy && self.name.as_ref().is_none_or(|name| name.matches(entry.name())) && (self.matches)(entry)
+    }
+
+    /// Whether this is a stub, below which entries can match.
+    fn enters_volume(&self, entry: &Entry, depth: u32) -> bool {
+        entry.is_stub()
+            && depth < self.depth_max
+            && self.path.as_ref().is_none_or(|path| path.names().len() > depth as usize)
     }
 
     /// Whether an entry at this depth matches. The names in its path were already matched against the path pattern
@@ -149,12 +165,14 @@ impl Search<'_> {
         Some(OpenDirectory { directory: entry.id, path, depth, pattern, from, until, rows, is_read: false })
     }
 
-    /// Reopens the directories on the path where the previous page ended, down to the last one that still exists.
+    /// Reopens the directories on the path where the previous page ended, down to the last one that still exists. A stub
+    /// on that path is added to `closed`.
     fn reopen_directories(
         &self,
         view: &dyn View,
         start: &Entry,
         after: &FilePath,
+        closed: &mut Vec<ClosedDirectory>,
     ) -> Result<Vec<OpenDirectory>, Rejected> {
         let mut stack = Vec::new();
         let mut at = start.clone();
@@ -173,6 +191,10 @@ impl Search<'_> {
             let Some(id) = read::child_id(view, directory, name)? else { return Ok(stack) };
             at = read::entry(view, id).map_err(|_| Rejected::Damaged {})?;
             path = format!("{path}/{name}");
+            if !is_skipped && self.enters_volume(&at, depth + 1) {
+                closed.push(ClosedDirectory { items_before: 0, path, entry: at });
+                return Ok(stack);
+            }
         }
         let depth = u32::try_from(after.names().count()).unwrap_or(u32::MAX);
         stack.extend(self.open_directory(view, &at, path, depth, ""));

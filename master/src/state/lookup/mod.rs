@@ -11,3 +11,4 @@ pub(crate) mod path_permissions;
 pub(crate) mod path_walk;
 pub(crate) mod permissions;
 pub mod read;
+pub mod volumes;

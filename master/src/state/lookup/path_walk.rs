@@ -5,11 +5,12 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::read;
+use crate::state::lookup::{read, volumes};
 use crate::state::schema::address::Address;
 use crate::state::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::state::schema::reply::{Denial, Rejected};
 use crate::state::schema::table::{Table, View};
+use crate::state::schema::volumes::VolumeRefusal;
 
 /// Maximum number of symbolic links followed for one path, as on Linux. A path with more links counts as a loop.
 pub(crate) const LINKS_MAX: u32 = 40;
@@ -24,13 +25,31 @@ enum WalkError {
     NotADirectory(usize),
     Links,
     Denied(Denial),
+    /// The path goes on in another group. Holds the path from the root, with the names that are not resolved yet.
+    Elsewhere(String),
     /// The state can't be read.
     Damaged,
 }
 
 impl WalkError {
-    fn to_refusal(&self, path: &FilePath) -> Rejected {
+    /// Adds the names that were left when the walk reached another group.
+    fn with_rest<'n>(mut self, rest: impl Iterator<Item = &'n str>) -> Self {
+        if let Self::Elsewhere(path) = &mut self {
+            path.extend(rest.filter(|name| !matches!(*name, "" | ".")).flat_map(|name| ["/", name]));
+        }
+        self
+    }
+
+    /// `path` is the part of the address `asked` that was followed.
+    fn to_refusal(&self, asked: &Address, path: &FilePath) -> Rejected {
         match self {
+            Self::Elsewhere(rest) if rest.split('/').any(|name| name == "..") => {
+                VolumeRefusal::LinkLeadsBack { path: asked.path.clone() }.into()
+            }
+            Self::Elsewhere(rest) => match FilePath::parse(rest) {
+                Ok(rest) => Rejected::Elsewhere { asked: asked.clone(), path: Some(rest) },
+                Err(_) => Rejected::TooManyLinks { path: asked.path.clone() },
+            },
             Self::NotFound(count) => Rejected::NotFound { path: path_prefix(path, *count) },
             Self::NotADirectory(count) => Rejected::NotADirectory { path: path_prefix(path, *count) },
             Self::Links => Rejected::TooManyLinks { path: path.clone() },
@@ -52,6 +71,14 @@ fn path_prefix(path: &FilePath, count: usize) -> FilePath {
         first = first.split().map_or_else(FilePath::root, |(parent, _)| parent);
     }
     first
+}
+
+/// The end of a walk at a stand-in.
+fn leave_at(view: &dyn View, stand_in: &Entry) -> WalkError {
+    match volumes::path_at_border(view, stand_in) {
+        Ok(path) => WalkError::Elsewhere(path.as_str().trim_end_matches('/').to_owned()),
+        Err(_) => WalkError::Damaged,
+    }
 }
 
 struct PathWalk<'a> {
@@ -87,7 +114,8 @@ impl<'a> PathWalk<'a> {
             if !here.is_directory() {
                 return Err(WalkError::NotADirectory(at));
             }
-            if !name.is_empty() {
+            // The group of the real directory checks the rights.
+            if !name.is_empty() && !here.is_stand_in() {
                 path_permissions::check_name(self.view, here, name).map_err(WalkError::Denied)?;
             }
             match name {
@@ -100,7 +128,14 @@ impl<'a> PathWalk<'a> {
                 _ => {}
             }
             let directory = here.id;
-            let id = read::child_id(self.view, directory, name)?.ok_or(WalkError::NotFound(at + 1))?;
+            let Some(id) = read::child_id(self.view, directory, name)? else {
+                // Guard stub_takes_names: only the group of the real directory knows its names.
+                if here.is_stand_in() {
+                    let rest = std::iter::once(name).chain(names.map(|(_, name)| name));
+                    return Err(leave_at(self.view, here).with_rest(rest));
+                }
+                return Err(WalkError::NotFound(at + 1));
+            };
             let entry = read::entry(self.view, id)?.with_name_if_hard_linked(directory, name);
             if let EntryKind::Symlink { target } = &entry.kind
                 && (follow_last || names.peek().is_some())
@@ -108,6 +143,7 @@ impl<'a> PathWalk<'a> {
                 path_permissions::check_link(self.view, here, &entry).map_err(WalkError::Denied)?;
                 self.follow_link(target).map_err(|error| match error {
                     WalkError::NotFound(_) | WalkError::NotADirectory(_) => WalkError::NotFound(at + 1),
+                    WalkError::Elsewhere(_) => error.with_rest(names.by_ref().map(|(_, name)| name)),
                     WalkError::Links | WalkError::Denied(_) | WalkError::Damaged => error,
                 })?;
             } else {
@@ -149,11 +185,31 @@ impl<'a> PathWalk<'a> {
     }
 }
 
-/// The entries on the way to an address, from the base or the root down to the entry itself. If a file has
-/// several names, the returned entry has the name in this path.
-pub(crate) fn resolve(view: &dyn View, at: &Address) -> Result<Vec<Entry>, Rejected> {
+/// The entries on the way to an address, from the base or the root down to the entry itself, which may be a stand-in. If
+/// a file has several names, the returned entry has the name in this path.
+fn resolve(view: &dyn View, at: &Address) -> Result<Vec<Entry>, Rejected> {
     let mut walk = PathWalk::starting_at(view, at.start_directory())?;
-    walk.follow_names(at.path.names(), at.follow).map_err(|error| error.to_refusal(&at.path))?;
+    walk.follow_names(at.path.names(), at.follow).map_err(|error| error.to_refusal(at, &at.path))?;
+    Ok(walk.ancestors)
+}
+
+/// Like [`resolve`], for the directory of an address, whose path consists of `directory` and `name`. The last entry is a
+/// stand-in only if the name is that of this volume's top directory.
+pub(crate) fn resolve_directory(
+    view: &dyn View,
+    at: &Address,
+    directory: &FilePath,
+    name: &str,
+) -> Result<Vec<Entry>, Rejected> {
+    let refuse = |error: WalkError| error.with_rest(std::iter::once(name)).to_refusal(at, directory);
+    let mut walk = PathWalk::starting_at(view, at.start_directory())?;
+    walk.follow_names(directory.names(), true).map_err(refuse)?;
+    if let Some(stand_in) = walk.ancestors.last().filter(|last| last.is_stand_in()) {
+        let named = read::child_id(view, stand_in.id, name)?.map(|id| read::entry(view, id)).transpose()?;
+        if named.is_none_or(|named| named.is_stand_in()) {
+            return Err(refuse(leave_at(view, stand_in)));
+        }
+    }
     Ok(walk.ancestors)
 }
 
@@ -167,12 +223,19 @@ pub(crate) fn resolve_existing_prefix(
     let reached = match walk.follow_names(at.path.names(), true) {
         Ok(()) => at.path.names().count(),
         Err(WalkError::NotFound(count)) => count.saturating_sub(1),
-        Err(error) => return Err(error.to_refusal(&at.path)),
+        Err(error) => return Err(error.to_refusal(at, &at.path)),
     };
+    volumes::check_is_here(view, walk.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
     Ok((walk.ancestors, reached))
 }
 
 pub(crate) fn look_up(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
+    let entry = look_up_even_stand_in(view, at)?;
+    volumes::check_is_here(view, &entry, at)?;
+    Ok(entry)
+}
+
+pub(crate) fn look_up_even_stand_in(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
     resolve(view, at)?.pop().ok_or(Rejected::Damaged {})
 }
 

@@ -8,7 +8,7 @@ use gfs_proto::time::UnixMs;
 
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
-use crate::state::lookup::{holders, path_walk};
+use crate::state::lookup::{holders, path_walk, volumes};
 use crate::state::schema::address::Address;
 use crate::state::schema::codec::{Encodable, decode};
 use crate::state::schema::format::{
@@ -131,7 +131,7 @@ pub fn is_orphaned(view: &dyn View, handle: ChunkHandle, version: ChunkVersion) 
 
 /// An entry by its id, also if it is in the trash.
 pub fn entry(view: &dyn View, id: EntryId) -> Result<Entry, Rejected> {
-    row(view, Table::Entry, &format::entry_key(id))?.ok_or(Rejected::NoSuchEntry { entry: id })
+    row(view, Table::Entry, &format::entry_key(id))?.ok_or_else(|| volumes::refuse_missing_id(view, id))
 }
 
 pub(crate) fn child_id(view: &dyn View, directory: EntryId, name: &str) -> Result<Option<EntryId>, Rejected> {

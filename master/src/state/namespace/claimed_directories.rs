@@ -7,6 +7,8 @@ use crate::state::change::Change;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read::{self, claiming_session};
+use crate::state::lookup::volumes;
+use crate::state::schema::address::Address;
 use crate::state::schema::command::CLAIMS_LEVEL;
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 
@@ -73,6 +75,7 @@ pub(crate) fn claim_directory(
     Limit::Ids {}.check(ids as usize, IDS_MAX as usize)?;
     let session = read::session(change.view(), client)?;
     let entry = path_permissions::entry_by_id(change.view(), directory)?;
+    volumes::check_is_here(change.view(), &entry, &Address::of_id(directory))?;
     if !entry.is_directory() || !read::has_path(change.view(), directory)? {
         return Err(Rejected::NoSuchEntry { entry: directory });
     }

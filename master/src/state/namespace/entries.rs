@@ -9,12 +9,13 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 use gfs_proto::size::REPLICATION_MAX;
 use gfs_proto::time::UnixMs;
+use gfs_proto::volume::Group;
 
 use crate::state::change::Change;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
-use crate::state::lookup::{frozen, path_walk};
+use crate::state::lookup::{frozen, path_walk, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
@@ -49,11 +50,10 @@ impl NameSlot {
         let Some((path, name)) = at.path.split() else {
             return Self::of_entry_id(view, at.start_directory());
         };
-        let directory = Address { base: at.base, path, follow: true };
-        let mut ancestors = path_walk::resolve(view, &directory)?;
+        let mut ancestors = path_walk::resolve_directory(view, at, &path, name)?;
         let parent = ancestors.last().ok_or(Rejected::Damaged {})?;
         if !parent.is_directory() {
-            return Err(Rejected::NotADirectory { path: directory.path });
+            return Err(Rejected::NotADirectory { path });
         }
         path_permissions::check_name(view, parent, name).map_err(|denial| denial.refuse(at))?;
         let parent = parent.id;
@@ -70,6 +70,9 @@ impl NameSlot {
     /// Finds the directory and name of an entry that is addressed by its id alone.
     fn of_entry_id(view: &dyn View, id: EntryId) -> Result<Self, Rejected> {
         let entry = read::entry(view, id)?;
+        if !entry.is_stub() {
+            volumes::check_is_here(view, &entry, &Address::of_id(id))?;
+        }
         path_permissions::check_main_name(view, &entry)?;
         match &entry.place {
             Place::Root {} => Err(Rejected::Root {}),
@@ -167,7 +170,11 @@ pub(crate) fn make_entry(
         && let Some((path, _)) = at.path.split()
     {
         let directory = Address { base: at.base, path, follow: true };
-        make_directories(change, &directory, &changes.owner_and_group_only())?;
+        match make_directories(change, &directory, &changes.owner_and_group_only()) {
+            // The next step says where the whole address leads.
+            Ok(_) | Err(Rejected::Elsewhere { .. }) => {}
+            Err(rejected) => return Err(rejected),
+        }
     }
     let slot = NameSlot::find_free(change, at)?;
     quota::check_trash_time(change, &slot.ancestors, None, changes, at)?;
@@ -217,7 +224,7 @@ fn make_directories(change: &mut Change<'_>, at: &Address, changes: &Changes) ->
 fn check_and_count_reserved_id(change: &mut Change<'_>, id: EntryId) -> Result<EntryId, Rejected> {
     let is_reserved =
         id < read::counters(change.view())?.next_entry && claimed_directories::may_use_id(change, id)?;
-    if !is_reserved || read::entry(change.view(), id).is_ok() {
+    if !is_reserved || !matches!(read::entry(change.view(), id), Err(Rejected::NoSuchEntry { .. })) {
         return Err(Rejected::Changed { entry: id });
     }
     change.increment_file_count()?;
@@ -280,6 +287,44 @@ pub(crate) fn insert_entry(
     Ok(entry)
 }
 
+/// A stand-in, or the top directory of a volume. Its id is the same in all groups.
+pub(crate) struct BorderDirectory {
+    pub(crate) id: EntryId,
+    pub(crate) stands_for: Option<Group>,
+    pub(crate) attributes: Changes,
+}
+
+/// Makes a directory at the border of a volume, whatever the rights and quotas. The name must be free.
+pub(crate) fn insert_border_directory(
+    change: &mut Change<'_>,
+    parent: EntryId,
+    name: &str,
+    new: &BorderDirectory,
+) -> Result<(), Rejected> {
+    check_replication(&new.attributes)?;
+    let now = change.date();
+    let mut entry = Entry {
+        id: new.id,
+        kind: EntryKind::Directory {},
+        place: Place::Root {},
+        created_at: now,
+        modified_at: now,
+        replication: 0,
+        chunk_count: 0,
+        more: Attributes {
+            change: change.change_counter(),
+            stands_for: new.stands_for,
+            ..Attributes::default()
+        },
+    };
+    entry.apply_changes(&new.attributes, now)?;
+    extended_attributes::put_attributes(change, &mut entry, &new.attributes.extended)?;
+    change.increment_directory_count()?;
+    change.put_in_directory(&mut entry, parent, name);
+    let ancestors = path_walk::directories_from_root(change.view(), parent)?;
+    directory_sums::update_ancestors_after_add(change, &ancestors, &entry)
+}
+
 /// Moves an entry into the trash, with everything below it.
 pub(crate) fn delete(change: &mut Change<'_>, path: &FilePath, recursive: bool) -> Result<Applied, Rejected> {
     let options = RemoveOptions {
@@ -310,6 +355,10 @@ pub(crate) fn remove(
 ) -> Result<Applied, Rejected> {
     let slot = NameSlot::find(change, at)?;
     let entry = slot.entry.clone().ok_or_else(|| Rejected::NotFound { path: at.path.clone() })?;
+    // Before the rights: a volume does not know those of the directory above it.
+    if *options.only != (KindFilter::File {}) {
+        volumes::check_is_no_volume(change.view(), slot.directory()?, &entry)?;
+    }
     permissions::check_remove(change.view(), slot.directory()?, &entry, at)?;
     options.condition.check(&entry)?;
     match options.only {
@@ -342,6 +391,7 @@ pub(crate) fn unlink_and_trash_if_last(
     forever: bool,
 ) -> Result<Option<UnixMs>, Rejected> {
     if entry.is_directory() {
+        check_name_may_end(change.view(), slot, &entry)?;
         claimed_directories::check_not_claimed(change, entry.id)?;
     }
     change.raise_epoch_if_directory(&entry);
@@ -353,6 +403,12 @@ pub(crate) fn unlink_and_trash_if_last(
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);
     Ok(None)
+}
+
+/// Guard volume_moved: clients go straight to a volume by its path, so no name on that path may change.
+fn check_name_may_end(view: &dyn View, slot: &NameSlot, entry: &Entry) -> Result<(), Rejected> {
+    volumes::check_is_no_volume(view, slot.directory()?, entry)?;
+    volumes::check_has_no_volume_below(view, entry)
 }
 
 /// Moves an entry to another directory or name, with everything below it.
@@ -388,6 +444,7 @@ pub(crate) fn move_entry(
 ) -> Result<MovedEntry, Rejected> {
     let from = NameSlot::find(change, source)?;
     let mut entry = from.entry.clone().ok_or_else(|| Rejected::NotFound { path: source.path.clone() })?;
+    check_name_may_end(change.view(), &from, &entry)?;
     let to = NameSlot::find(change, target)?;
     // A directory moved below itself would be cut off from the root (traps T45).
     if to.ancestors.iter().any(|above| above.id == entry.id) {

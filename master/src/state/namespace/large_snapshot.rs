@@ -16,7 +16,7 @@ use crate::state::change::Change;
 use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::permissions;
-use crate::state::lookup::read;
+use crate::state::lookup::{read, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
@@ -52,6 +52,7 @@ pub(crate) fn begin_snapshot(
         return if is_this { Ok(Applied::Done {}) } else { Err(Rejected::Frozen { entry: build.source }) };
     }
     let original = read::stat(change.view(), source)?;
+    volumes::check_has_no_volume_below(change.view(), &original)?;
     if target.is_within(source) && target != source && !original.is_file() {
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }
@@ -177,6 +178,8 @@ fn is_source_unmoved(view: &dyn View, build: &SnapshotBuild) -> Result<bool, Rej
             Rejected::NotFound { .. }
             | Rejected::NotADirectory { .. }
             | Rejected::TooManyLinks { .. }
+            | Rejected::Elsewhere { .. }
+            | Rejected::Volume { .. }
             | Rejected::Denied { .. },
         ) => Ok(false),
         Err(rejected) => Err(rejected),

@@ -13,9 +13,9 @@ use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::{self, MovedEntry};
 use crate::state::schema::address::Address;
-use crate::state::schema::attributes::{Changes, Condition};
+use crate::state::schema::attributes::{Changes, Condition, SEARCH_FOR_ALL};
 use crate::state::schema::format::Entry;
-use crate::state::schema::reply::{Applied, Rejected};
+use crate::state::schema::reply::{Applied, Denial, Rejected};
 
 /// Changes the attributes of an entry. A deleted entry can still be changed while a session keeps it open.
 pub(crate) fn change_attributes(
@@ -29,6 +29,12 @@ pub(crate) fn change_attributes(
     if changes.trash_ms.is_some() {
         let above = named.parent().map(|parent| directory_sums::directories_down_to(change.view(), parent));
         quota::check_trash_time(change, &above.transpose()?.unwrap_or_default(), Some(&named), changes, at)?;
+    }
+    // Guard closed_above_volume: clients go straight to the volume, which does not know this mode.
+    if named.more.volumes_below > 0
+        && changes.mode.is_some_and(|mode| mode & SEARCH_FOR_ALL != SEARCH_FOR_ALL)
+    {
+        return Err(Denial::AboveVolume {}.refuse(at));
     }
     condition.check(&named)?;
     let mut entry = read_changeable_entry(change.view(), &named)?;

@@ -11,7 +11,7 @@ use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::frozen;
 use crate::state::lookup::permissions;
-use crate::state::lookup::read;
+use crate::state::lookup::{read, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::namespace::claimed_directories;
@@ -79,6 +79,8 @@ pub(crate) fn make_snapshot(
         return Err(Rejected::Frozen { entry: build.source });
     }
     let root = read::stat(change.view(), source)?;
+    // Guard snapshot_without_volume: the copy would silently lack the volume's files.
+    volumes::check_has_no_volume_below(change.view(), &root)?;
     if target.is_within(source) && target != source && !root.is_file() {
         return Err(Rejected::IntoItself { source: source.clone(), target: target.clone() });
     }

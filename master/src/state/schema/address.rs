@@ -27,6 +27,10 @@ impl From<&FilePath> for Address {
 }
 
 impl Address {
+    /// The address of an entry by its id alone.
+    pub fn of_id(id: EntryId) -> Self {
+        Self { base: id, path: FilePath::root(), follow: false }
+    }
     pub fn start_directory(&self) -> EntryId {
         if self.base == EntryId::default() { EntryId::ROOT } else { self.base }
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use gfs_proto::id::EntryId;
 use gfs_proto::time::UnixMs;
+use gfs_proto::volume::Group;
 
 use crate::state::schema::codec::{record, sparse};
 use crate::state::schema::format::{Entry, EntryKind, Place};
@@ -11,6 +12,8 @@ use crate::state::schema::reply::Rejected;
 
 /// The bits that a mode may have: permissions, set-uid, set-gid and sticky.
 pub const MODE_MASK: u32 = 0o7777;
+/// The bits of a mode that let everybody search a directory.
+pub(crate) const SEARCH_FOR_ALL: u32 = 0o111;
 /// This value of `trash_ms` means that the time is inherited from a directory above.
 pub const TRASH_INHERITED: u64 = u64::MAX;
 
@@ -55,6 +58,10 @@ sparse! {
         /// Of a deleted entry: the entries and bytes that it counts for the quotas of those directories.
         19 counted_entries: u64,
         20 counted_bytes: u64,
+        /// Of a stand-in (`lookup/volumes.rs`): the group that has the real directory. Stored from cluster version 12 on.
+        21 stands_for: Option<Group>,
+        /// Of a directory in the root group: number of stubs below it.
+        22 volumes_below: u32,
     }
 }
 
@@ -200,6 +207,16 @@ impl Entry {
     }
     pub fn is_directory(&self) -> bool {
         self.kind == EntryKind::Directory {}
+    }
+    /// Whether this directory only stands for one of another group.
+    pub fn is_stand_in(&self) -> bool {
+        self.more
+            .stands_for
+            .is_some_and(|group| group.is_root() || !gfs_proto::fault::has_bug("stub_takes_names"))
+    }
+    /// Whether this is the root group's stand-in for the top directory of a volume.
+    pub fn is_stub(&self) -> bool {
+        self.more.stands_for.is_some_and(|group| !group.is_root())
     }
     /// The entry's name in its directory; empty for the root and in the trash.
     pub fn name(&self) -> &str {

@@ -11,6 +11,7 @@ use gfs_proto::locks::{LockRange, LockTarget};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
+use gfs_proto::volume::VolumeState;
 
 use crate::state::schema::access::AccessChange;
 use crate::state::schema::actor::Actor;
@@ -20,6 +21,7 @@ use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 use crate::state::schema::locks::HolderInfo;
+use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
 
 /// The newest level (cluster version) that this release knows. A master that finds an unknown command in the log
 /// has to stop, so commands of a level above 0 are proposed only after [`Command::RaiseLevel`].
@@ -37,7 +39,10 @@ use crate::state::schema::locks::HolderInfo;
 /// - 9: the changes of access from tag 12 on, and new results of older commands (see the constants below)
 /// - 10: tags 87 to 92. While deletions are stopped, the commands that delete for good are refused
 /// - 11: tags 93 to 95. The end of a session that has locks changes their rows
-pub const LEVEL: u32 = 11;
+/// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
+pub const LEVEL: u32 = 12;
+/// From this level on, a cluster can have volumes.
+pub const VOLUMES_LEVEL: u32 = 12;
 /// From this level on, sessions can lock files.
 pub const LOCKS_LEVEL: u32 = 11;
 /// From this level on, the masters compare their states, and know the date of the last backup.
@@ -621,6 +626,28 @@ tagged! {
         95 FreeLocks {
             client: ClientId,
         }
+        /// In the root group: lists a volume, or gives it other masters. This and the next four commands need level 12.
+        96 AddVolume {
+            volume: VolumeRow,
+        }
+        /// In the root group: sets the state and the masters of a volume. One that leaves the tree loses its stub.
+        97 ChangeVolume {
+            /// The row that the leader has seen: compare-and-set.
+            before: VolumeRow,
+            state: VolumeState,
+            masters: Vec<(MasterId, String)>,
+        }
+        /// Turns a group that has just been created into a volume.
+        98 BecomeVolume {
+            new: NewVolume,
+        }
+        /// In a volume: one call of an update from the root group.
+        99 FollowRoot {
+            position: RootPosition,
+            news: RootNews,
+        }
+        /// An empty volume refuses all names from now on.
+        100 RetireVolume {}
     }
 }
 

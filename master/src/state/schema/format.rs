@@ -47,6 +47,8 @@
 //!             37 client(8)                          LockHolder
 //!             38 file(8) kind(1)                    list of session and range: the locks of `flock` or `fcntl`
 //!             39 client(8) file(8) kind(1)          LastGrant
+//!             3a                                    VolumeList (`volumes.rs` has this and the next one)
+//!             3b                                    OwnVolume
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute
@@ -458,6 +460,8 @@ pub(crate) mod system {
     pub(crate) const ROUND: [u8; 2] = [0x0e, 0x02];
     pub(crate) const BACKUPS: [u8; 1] = [0x0f];
     pub(crate) const DIRECTORY_EPOCH: [u8; 1] = [0x35];
+    pub(crate) const VOLUMES: [u8; 1] = [0x3a];
+    pub(crate) const OWN_VOLUME: [u8; 1] = [0x3b];
 
     // The first byte of each kind of multi-byte key. All keys of one kind lie in the range `[byte]..[byte + 1]`.
     pub(crate) const SERVERS: u8 = 0x10;

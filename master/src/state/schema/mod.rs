@@ -14,3 +14,4 @@ pub mod format;
 pub mod locks;
 pub mod reply;
 pub mod table;
+pub mod volumes;

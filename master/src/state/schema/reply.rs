@@ -13,8 +13,10 @@ use gfs_proto::path::{FilePath, PathError};
 use gfs_proto::time::UnixMs;
 
 use crate::state::schema::access::AccessRefusal;
+use crate::state::schema::address::Address;
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
 use crate::state::schema::format::Entry;
+use crate::state::schema::volumes::VolumeRefusal;
 
 record! {
     /// The answer to a proposal, as raft carries it to the proposer.
@@ -356,6 +358,20 @@ tagged! {
         }
         /// The command would delete something for good while the alarm is raised. From cluster version 10 on.
         43 DeletionsStopped {}
+        /// The address leads to another group. This and the next two are from cluster version 12 on.
+        44 Elsewhere {
+            asked: Address,
+            /// Where it leads, with the links resolved so far; `None` if its id belongs to another group.
+            path: Option<FilePath>,
+        }
+        /// The directory is a volume, or lies above one.
+        45 HoldsVolume {
+            path: FilePath,
+            volume: FilePath,
+        }
+        46 Volume {
+            why: VolumeRefusal,
+        }
     }
 }
 
@@ -427,6 +443,7 @@ tagged! {
         12 ForeignLink {}
         13 Reserved {}
         14 TrashTime {}
+        15 AboveVolume {}
     }
 }
 
@@ -455,6 +472,9 @@ impl fmt::Display for Denial {
             Self::ForeignLink {} => "it leads through another user's symbolic link in a sticky directory",
             Self::Reserved {} => "only an administrator may do this",
             Self::TrashTime {} => "under a quota, only an administrator may lengthen the time in the trash",
+            Self::AboveVolume {} => {
+                "a directory above a volume gives x to everybody: protect the volume's own directory"
+            }
         })
     }
 }
@@ -583,6 +603,9 @@ impl fmt::Display for Rejected {
             Self::Draining { server } => write!(f, "{server} is being drained"),
             Self::Claimed { directory, client } => write!(f, "{directory} is claimed by {client}"),
             Self::Changed { .. }
+            | Self::Elsewhere { .. }
+            | Self::HoldsVolume { .. }
+            | Self::Volume { .. }
             | Self::Denied { .. }
             | Self::DeletionsStopped {}
             | Self::OverQuota { .. }
@@ -675,6 +698,15 @@ impl From<Rejected> for Error {
             Rejected::TooEarly {} => Self::NotUpgraded { what: rejected.to_string() },
             Rejected::DeletionsStopped {} => Self::DeletionsStopped {},
             Rejected::Access { why } => Self::from(&why),
+            Rejected::Volume { why } => Self::from(&why),
+            Rejected::Elsewhere { asked, path } => Self::Elsewhere {
+                asked_base: asked.base,
+                asked_path: asked.path.to_string(),
+                path: path.as_ref().map(FilePath::to_string).unwrap_or_default(),
+            },
+            Rejected::HoldsVolume { path, volume } => {
+                Self::HoldsVolume { path: path.to_string(), volume: volume.to_string() }
+            }
             Rejected::Changed { entry } => Self::Changed { what: entry.to_string() },
             Rejected::Denied { what, why } => Self::Denied { what: format!("{what}: {why}") },
             Rejected::OverQuota { directory, what, limit } => {

@@ -4,7 +4,7 @@ use gfs_proto::id::ClientId;
 
 use super::{
     ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, COPIES_LEVEL, Command, GROUPS_LEVEL,
-    KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL,
+    KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VOLUMES_LEVEL,
 };
 use crate::state::schema::attributes::Condition;
 
@@ -79,6 +79,11 @@ impl Command {
             | Self::ResumeDeletions { .. }
             | Self::NoteBackup { .. }
             | Self::SetBackupPeriod { .. }
+            | Self::AddVolume { .. }
+            | Self::ChangeVolume { .. }
+            | Self::BecomeVolume { .. }
+            | Self::FollowRoot { .. }
+            | Self::RetireVolume { .. }
             | Self::Unclaim { .. }
             // Locks are few, and programs need them to free room.
             | Self::Lock { .. }
@@ -137,6 +142,7 @@ impl Command {
             86 => GROUPS_LEVEL,
             87..=92 => CHECKS_LEVEL,
             93..=95 => LOCKS_LEVEL,
+            96..=100 => VOLUMES_LEVEL,
             _ => LEVEL,
         }
     }

@@ -171,6 +171,15 @@ impl fmt::Display for Command {
             Self::Lock { client, target, range, .. } => write!(f, "lock {target} for {client}, {range}"),
             Self::Unlock { client, kept, .. } => write!(f, "unlock {} files for {client}", kept.len()),
             Self::FreeLocks { client } => write!(f, "free the locks of {client}"),
+            Self::AddVolume { volume } => write!(f, "list {} as {}", volume.path, volume.group),
+            Self::ChangeVolume { before, state, .. } => {
+                write!(f, "list the volume {} as {}", before.path, state.name())
+            }
+            Self::BecomeVolume { new } => write!(f, "become the volume {}", new.path),
+            Self::FollowRoot { position, .. } => {
+                write!(f, "follow the root group at index {}", position.index)
+            }
+            Self::RetireVolume {} => f.write_str("retire this volume"),
             Self::SetBackupPeriod { period_ms } => write!(f, "expect a backup every {period_ms} ms"),
             Self::CopyChunk { file, index, old, version, copy, members } => {
                 write!(

@@ -1,0 +1,187 @@
+//! Which calls a group takes. A volume leaves access and shared settings to the root group, and serves only while it has
+//! a recent update. A root group with volumes refuses callers that would take its answer for the whole cluster's.
+
+use axum::http::HeaderMap;
+use gfs_proto::access::table::Method;
+use gfs_proto::id::MasterId;
+use gfs_proto::leader::{CLUSTER_KEY, VOLUMES_KEY};
+use gfs_proto::path::FilePath;
+use gfs_proto::volume::Group;
+use gfs_proto::{Error, Result};
+use tonic::Request;
+
+use super::serving_time;
+use crate::service::Service;
+use crate::state::lookup::read;
+use crate::state::lookup::volumes::{own_volume, volume_list};
+use crate::state::schema::volumes::OwnVolume;
+
+/// Whether the root group's answer to this call is only a part of the truth, or its change only a part of the work.
+fn concerns_all_groups(method: Method) -> bool {
+    use Method::*;
+    matches!(
+        method,
+        MasterClusterStatus
+            | MasterClusterDetails
+            | MasterListOrphans
+            | MasterReleaseOrphans
+            | MasterForgetServer
+            | MasterHoldVersion
+            | ServersList
+            | ServersDrain
+            | ServersCheckStop
+            | ServersSurvey
+            | MastersBackup
+            | ChecksStatus
+            | ChecksCompareAll
+            | ChecksSetDeletions
+            | ChecksNoteBackup
+            | LocksList
+            | InsightFullQuotas
+            | AccessChange
+            | AccessRemoveUser
+            | AccessRevoke
+    )
+}
+
+/// Whether only the root group takes this call. Volumes copy what it changes.
+fn is_for_root_group(method: Method) -> bool {
+    use Method::*;
+    matches!(
+        method,
+        AccessIdentify
+            | AccessPrepare
+            | AccessStatus
+            | AccessChange
+            | AccessPutUser
+            | AccessRemoveUser
+            | AccessListUsers
+            | AccessInvite
+            | AccessEnroll
+            | AccessRenew
+            | AccessCertifyHttps
+            | AccessRevoke
+            | MasterSetMinReplicas
+            | ServersMaintain
+            | ServersSetLostAfter
+            | ServersSetRepairRate
+            | VolumesList
+            | VolumesAdd
+            | VolumesAttach
+            | VolumesRemove
+            | VolumesAwaitUpdates
+    )
+}
+
+/// Whether a volume takes this call without a recent update: servers need it to bring the volume back.
+fn is_always_taken(method: Method) -> bool {
+    use Method::*;
+    matches!(method, VolumesUpdate | VolumesDescribe | VolumesRetire | PeerStateHash)
+        || (method.is_only_for_servers() && !is_for_root_group(method))
+}
+
+fn parse_serial(text: Option<&str>) -> u64 {
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// The serial of the list of volumes that the sender of a request knows; 0 if it knows none.
+pub(in crate::service) fn volumes_serial_of<T>(request: &Request<T>) -> u64 {
+    parse_serial(request.metadata().get(VOLUMES_KEY).and_then(|value| value.to_str().ok()))
+}
+
+impl OwnVolume {
+    pub(in crate::service) fn wrong_group_error(&self) -> Error {
+        Error::IsVolume { volume: self.path.to_string(), root_masters: self.root_masters.clone() }
+    }
+}
+
+impl Service {
+    /// The group of this master. Fails while a master that has just joined can't tell.
+    pub(crate) fn group(&self) -> Result<Group> {
+        if Group::ROOT.owns(self.node.id().raw()) {
+            return Ok(Group::ROOT);
+        }
+        if let Some(group) = self.volumes.group.get() {
+            return Ok(*group);
+        }
+        // A root group's master has a high id if the clocks were once decades ahead. Its first master had the id 1.
+        let view = self.node.view();
+        let of_root = read::master(&view, MasterId::from_raw(1))?.map(|_| Group::ROOT);
+        let group = own_volume(&view)?.map(|own| own.group).or(of_root);
+        let group = group.ok_or_else(|| Error::unavailable("this master is catching up"))?;
+        Ok(*self.volumes.group.get_or_init(|| group))
+    }
+
+    /// The row of this master's volume; `None` in the root group.
+    pub(crate) fn own_volume(&self) -> Result<Option<OwnVolume>> {
+        if self.group()?.is_root() { Ok(None) } else { Ok(own_volume(&self.node.view())?) }
+    }
+
+    pub(in crate::service) fn admit_call(&self, method: Method, metadata: &HeaderMap) -> Result<()> {
+        if is_always_taken(method) {
+            return Ok(());
+        }
+        let Some(own) = self.own_volume()? else {
+            if !concerns_all_groups(method) {
+                return Ok(());
+            }
+            return self.check_knows_volumes(parse_serial(
+                metadata.get(VOLUMES_KEY).and_then(|value| value.to_str().ok()),
+            ));
+        };
+        // Guard volume_taken_for_cluster: only the root group's list tells a caller this cluster id.
+        if is_for_root_group(method) || !metadata.contains_key(CLUSTER_KEY) {
+            return Err(own.wrong_group_error());
+        }
+        if matches!(method, Method::MasterLeader | Method::MastersNextLeader) {
+            return Ok(());
+        }
+        self.check_may_serve(&own)
+    }
+
+    /// Guard group_taken_for_whole: refuses a caller whose list, with this serial, may lack a volume.
+    pub(in crate::service) fn check_knows_volumes(&self, serial: u64) -> Result<()> {
+        let list = volume_list(&self.node.view())?;
+        let lacks_one = serial < list.serial && list.in_tree().next().is_some();
+        if lacks_one { Err(Error::HasVolumes {}) } else { Ok(()) }
+    }
+
+    /// Refuses to list the root group's trash inside a volume, and above one for a caller that would not ask there, too.
+    pub(in crate::service) fn check_trash_is_here(&self, below: &FilePath, serial: u64) -> Result<()> {
+        let list = volume_list(&self.node.view())?;
+        if list.in_tree().any(|row| below.is_within(&row.path)) {
+            let path = below.to_string();
+            return Err(Error::Elsewhere { asked_base: Default::default(), asked_path: path.clone(), path });
+        }
+        if list.in_tree().any(|row| row.path.is_within(below)) {
+            self.check_knows_volumes(serial)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// False on a volume without a recent update.
+    pub(crate) fn may_serve(&self) -> bool {
+        self.own_volume().is_ok_and(|own| own.is_none_or(|own| self.has_recent_update(&own)))
+    }
+
+    /// Guard serves_without_update: a volume that is cut off, restarted or restored may have users who were removed.
+    pub(super) fn has_recent_update(&self, own: &OwnVolume) -> bool {
+        let now = self.environment.clock.wall();
+        // A date in the future counts, too: the clocks may have been set back since.
+        let age = now.since(own.updated_at).max(own.updated_at.since(now));
+        age < serving_time()
+            && self.node.ids_are_safe()
+            && read::first_id_after_skip(&self.node.view()) == Ok(own.first_id_at_update)
+    }
+
+    pub(in crate::service) fn check_may_serve(&self, own: &OwnVolume) -> Result<()> {
+        if self.has_recent_update(own) {
+            return Ok(());
+        }
+        // The state of the leader may be newer.
+        self.leader.require_leadership()?;
+        let why = "its masters serve only while the root group reaches them: see `gfs cluster status`";
+        Err(Error::VolumeUnavailable { volume: own.path.to_string(), why: why.to_owned() })
+    }
+}

@@ -1,0 +1,274 @@
+//! The root group's calls that list, add, attach and remove volumes.
+
+use std::time::Duration;
+
+use gfs_proto::id::{ClusterId, MasterId};
+use gfs_proto::leader::{Master, REQUEST_TIMEOUT};
+use gfs_proto::path::FilePath;
+use gfs_proto::text::shell_quote;
+use gfs_proto::volume::{Group, VOLUMES_MAX, Volume, VolumeState};
+use gfs_proto::{Error, Result, Retry, net, pb};
+
+use super::updates::unavailable_error;
+use crate::leader::busy_error;
+use crate::service::Service;
+use crate::service::audit::note_change;
+use crate::service::messages::convert;
+use crate::state::Command;
+use crate::state::admin::volume_list::describe_new_volume;
+use crate::state::lookup::volumes::volume_list;
+use crate::state::schema::codec::encode;
+use crate::state::schema::command::VOLUMES_LEVEL;
+use crate::state::schema::volumes::{VolumeList, VolumeRefusal, VolumeRow};
+
+/// How long a volume's masters may take to answer: well below the time that a caller waits for the leader.
+const ASK_PATIENCE: Duration = Duration::from_millis(1200);
+const _: () = assert!(ASK_PATIENCE.as_millis() < REQUEST_TIMEOUT.as_millis());
+/// How long a master tries to catch up before it answers with the list that it has.
+const CATCH_UP_PATIENCE: Duration = Duration::from_millis(300);
+/// Maximum number of addresses at which an operator lets the leader look for a volume.
+const ADDRESSES_MAX: usize = 64;
+/// The first release whose chunkservers serve volumes.
+const FIRST_RELEASE: [u32; 2] = [0, 6];
+
+impl Service {
+    pub(super) async fn list_volumes(&self) -> Result<pb::ListVolumesReply> {
+        // Without a leader, clients must still find the volumes.
+        drop(tokio::time::timeout(CATCH_UP_PATIENCE, self.catch_up_with_leader()).await);
+        let list = volume_list(&self.node.view())?;
+        let unlisted = self.unlisted_volumes()?.iter().map(pb::Volume::from).collect();
+        Ok(pb::ListVolumesReply { serial: list.serial, volumes: to_messages(&list), unlisted })
+    }
+
+    /// The list for chunkservers.
+    pub(in crate::service) fn volume_messages(&self) -> Result<Vec<pb::Volume>> {
+        Ok(to_messages(&volume_list(&self.node.view())?))
+    }
+
+    async fn newest_list(&self) -> Result<VolumeList> {
+        self.require_leader_at_level(VOLUMES_LEVEL).await?;
+        self.catch_up_with_leader().await?;
+        Ok(volume_list(&self.node.view())?)
+    }
+
+    pub(super) async fn add_volume(&self, request: pb::AddVolumeRequest) -> Result<pb::AddVolumeReply> {
+        let path = convert::parse_path(&request.path)?;
+        let cluster = ClusterId::from_hex(&request.cluster).filter(|cluster| *cluster != self.node.cluster());
+        let cluster = cluster.ok_or_else(|| Error::bad_argument("the volume has no valid cluster id"))?;
+        convert::check_address(&request.address)?;
+        self.check_cluster(&request.root_cluster)?;
+        let list = self.newest_list().await?;
+        let known = list.volumes.iter().find(|row| row.cluster == cluster);
+        let (group, state) = match (request.number, known) {
+            (0, Some(row)) => (row.group, VolumeState::New),
+            (0, None) => (self.choose_group(&list, &path)?, VolumeState::New),
+            (number, _) => {
+                let group =
+                    Group::from_number(number).ok_or_else(|| Error::from(&VolumeRefusal::WrongGroup {}))?;
+                (group, VolumeState::Serving)
+            }
+        };
+        if let Some(row) = known.filter(|_| state == VolumeState::Serving) {
+            let advice = "stop them first, if this backup is to replace them and their newer files";
+            self.check_is_silent(row, advice).await?;
+        }
+        let masters = vec![(MasterId::from_raw(group.top_directory().raw()), request.address)];
+        self.commit_volume(VolumeRow { group, path, cluster, state, masters }).await?;
+        let new = describe_new_volume(&self.node.view(), cluster, self.master_addresses())?;
+        let new = new.ok_or_else(|| Error::from(&VolumeRefusal::Changed {}))?;
+        Ok(pb::AddVolumeReply { beginning: encode(&new).into() })
+    }
+
+    /// The number for a new volume at `path`.
+    fn choose_group(&self, list: &VolumeList, path: &FilePath) -> Result<Group> {
+        if !self.soft.has_all_reports()? {
+            return Err(busy_error("the leader", "chunkservers are still reporting"));
+        }
+        if self.unlisted_volumes()?.iter().any(|volume| volume.path == *path) {
+            return Err(Error::bad_argument(format!(
+                "the chunkservers have a volume {path} already: `gfs volume attach {}` lists it again",
+                shell_quote(path.as_str())
+            )));
+        }
+        self.check_chunkservers_know_volumes()?;
+        // Guard number_given_twice: after a restore from a backup, only the chunkservers know the later volumes.
+        let listed = list.volumes.last().map_or(Group::ROOT, |row| row.group);
+        Group::from_number(listed.max(self.highest_reported_group()).number() + 1).ok_or_else(|| {
+            let what = "the number of volumes that this cluster has ever had".to_owned();
+            Error::TooLarge { what, size: u64::from(VOLUMES_MAX) + 1, limit: VOLUMES_MAX.into() }
+        })
+    }
+
+    fn check_chunkservers_know_volumes(&self) -> Result<()> {
+        let older = self.soft.with(|cluster, _, now| {
+            let mut servers = cluster.servers().iter();
+            servers.find(|(_, server)| server.is_alive(now) && is_older(&server.release)).map(|(id, _)| *id)
+        });
+        older.map_or(Ok(()), |server| {
+            let what = format!(
+                "the chunkserver {server} runs a release without volumes: upgrade all chunkservers first"
+            );
+            Err(Error::NotUpgraded { what })
+        })
+    }
+
+    async fn commit_volume(&self, volume: VolumeRow) -> Result<u64> {
+        let path = volume.path.clone();
+        let rev = self.propose(None, 0, Command::AddVolume { volume }).await?.rev;
+        tracing::info!(volume = %path, "listed a volume");
+        Ok(rev)
+    }
+
+    /// Refuses to replace or give up a volume whose masters answer.
+    async fn check_is_silent(&self, row: &VolumeRow, advice: &str) -> Result<()> {
+        let masters = Volume::from(row).masters;
+        match self.describe_volume_at(&masters).await {
+            Ok((found, _)) if found.cluster == row.cluster && found.state.is_in_tree() => {
+                Err(Error::bad_argument(format!("the masters of the volume {} answer: {advice}", row.path)))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Asks these masters, and the leader that they name, for their volume and its root group's cluster id.
+    async fn describe_volume_at(&self, masters: &[String]) -> Result<(Volume, String)> {
+        let net = self.access.environment_for_keys().net;
+        let ask = async |address: &str| {
+            let mut volumes = Master::new(net::channel(net.clone(), address, ASK_PATIENCE)?).volumes();
+            Ok::<_, Error>(volumes.describe(pb::DescribeVolumeRequest {}).await?.into_inner())
+        };
+        let ask = &ask;
+        let asked = masters.iter().take(ADDRESSES_MAX).map(|address| {
+            Box::pin(async move {
+                match ask(address).await {
+                    Err(Error::NotLeader { leader: Some(leader) }) => ask(&leader).await,
+                    answer => answer,
+                }
+            })
+        });
+        let asked: Vec<_> = asked.collect();
+        if asked.is_empty() {
+            return Err(Error::bad_argument("no master of the volume is known"));
+        }
+        let answer = tokio::time::timeout(ASK_PATIENCE, futures::future::select_ok(asked)).await;
+        let (reply, _) = answer.map_err(|_| Error::unavailable("its masters don't answer"))??;
+        Ok((Volume::try_from(&reply.volume.unwrap_or_default())?, reply.root_cluster))
+    }
+
+    pub(super) async fn attach_volume(&self, request: pb::AttachVolumeRequest) -> Result<u64> {
+        let path = convert::parse_path(&request.path)?;
+        request.masters.iter().try_for_each(|address| convert::check_address(address))?;
+        let list = self.newest_list().await?;
+        note_change(format_args!("attach the volume {path}"));
+        let mut masters = request.masters;
+        if masters.is_empty() {
+            let known =
+                self.unlisted_volumes()?.into_iter().chain(list.volumes.iter().rev().map(Volume::from));
+            masters = known
+                .into_iter()
+                .find(|volume| volume.path == path)
+                .map(|volume| volume.masters)
+                .ok_or_else(|| {
+                    Error::bad_argument(format!(
+                        "no chunkserver knows a volume {path}: give its masters with --at"
+                    ))
+                })?;
+        }
+        let (found, root) = self.describe_volume_at(&masters).await.map_err(|error| {
+            if error.retry() == Retry::Never { error } else { unavailable_error(&path, &error) }
+        })?;
+        let refuse =
+            |why: String| Err(Error::bad_argument(format!("the masters {} {why}", masters.join(","))));
+        if root != self.node.cluster().to_string() {
+            return refuse("belong to another cluster".to_owned());
+        }
+        if found.path != path {
+            return refuse(format!("serve the volume {}, not {path}", found.path));
+        }
+        if !found.state.is_in_tree() {
+            return refuse(format!(
+                "have removed the volume {path}: make a new one with `gfs master create`"
+            ));
+        }
+        let listed = list.in_tree().find(|row| row.cluster == found.cluster);
+        if let Some(row) = listed.filter(|row| row.masters.iter().all(|(_, at)| !found.masters.contains(at)))
+        {
+            self.check_is_silent(row, "stop them first, if the others are to replace them").await?;
+        }
+        // The next update brings the ids of the masters.
+        let masters = found.masters.into_iter().map(|address| (MasterId::default(), address)).collect();
+        let state = VolumeState::Serving;
+        self.commit_volume(VolumeRow { group: found.group, path, cluster: found.cluster, state, masters })
+            .await
+    }
+
+    pub(super) async fn remove_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
+        let list = self.newest_list().await?;
+        let row = Group::from_number(request.volume).and_then(|group| list.find(group));
+        let row = row.ok_or_else(|| Error::NotFound { what: format!("volume {}", request.volume) })?;
+        note_change(format_args!(
+            "remove the volume {}{}",
+            row.path,
+            if request.lost { " as lost" } else { "" }
+        ));
+        let state = match (row.state, request.lost) {
+            (VolumeState::Removed | VolumeState::Lost, _) | (VolumeState::Leaving, true) => {
+                return Ok(self.node.applied_index().raw());
+            }
+            (VolumeState::New | VolumeState::Serving | VolumeState::Leaving, false) => {
+                self.retire_volume(row).await?;
+                VolumeState::Removed
+            }
+            // No update has let it serve.
+            (VolumeState::New, true) => VolumeState::Lost,
+            (VolumeState::Serving, true) => {
+                self.check_is_silent(row, "empty it and remove it without --lost, or stop its masters first")
+                    .await?;
+                VolumeState::Leaving
+            }
+        };
+        self.commit_state(row, state).await
+    }
+
+    async fn retire_volume(&self, row: &VolumeRow) -> Result<()> {
+        let retire = |master: Master| async move {
+            match master.volumes().retire(pb::RetireVolumeRequest {}).await.map_err(Error::from) {
+                // Pass this on at once: the caller repeats its call.
+                Err(busy @ Error::Busy { .. }) => Ok(Err(busy)),
+                answer => answer.map(|_| Ok(())),
+            }
+        };
+        self.channel_to(row)?.call(ASK_PATIENCE, retire).await.map_err(|error| {
+            let is_silence = matches!(error, Error::DeadlineExceeded { .. });
+            if is_silence { unavailable_error(&row.path, &error) } else { error }
+        })?
+    }
+
+    pub(super) async fn commit_state(&self, row: &VolumeRow, state: VolumeState) -> Result<u64> {
+        let command = Command::ChangeVolume { before: row.clone(), state, masters: row.masters.clone() };
+        let rev = self.propose(None, 0, command).await?.rev;
+        tracing::info!(volume = %row.path, state = state.name(), "a volume has a new state");
+        Ok(rev)
+    }
+}
+
+fn to_messages(list: &VolumeList) -> Vec<pb::Volume> {
+    list.volumes.iter().map(|row| (&Volume::from(row)).into()).collect()
+}
+
+/// Whether a release, as `gfs --version` prints it, has no volumes. The first releases don't report their number.
+fn is_older(release: &str) -> bool {
+    let mut numbers = release.split(['.', ' ']).map(|number| number.parse().unwrap_or(0));
+    [numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)] < FIRST_RELEASE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_older;
+
+    #[test]
+    fn releases_are_compared_by_their_numbers() {
+        assert!(["", "0.1.0", "0.5.9 (19c21ed2)"].into_iter().all(is_older));
+        assert!(!["0.6.0 (abc)", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")].into_iter().any(is_older));
+    }
+}
