@@ -25,26 +25,38 @@ struct Line {
     subject: String,
     text: String,
     since_ms: u64,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    volume: String,
 }
 
 impl Line {
     fn encode(change: &FindingChange) -> Option<String> {
-        let Finding { light, subject, text, since_ms, .. } = change.finding.clone()?;
+        let Finding { light, subject, text, since_ms, volume, .. } = change.finding.clone()?;
         let color = change.finding.as_ref()?.color().name().to_owned();
         Some(
-            serde_json::to_string(&Self { at_ms: change.at_ms, color, light, subject, text, since_ms })
-                .ok()?
+            serde_json::to_string(&Self {
+                at_ms: change.at_ms,
+                color,
+                light,
+                subject,
+                text,
+                since_ms,
+                volume,
+            })
+            .ok()?
                 + "\n",
         )
     }
 
     fn decode(line: &[u8]) -> Option<FindingChange> {
-        let Self { at_ms, color, light, subject, text, since_ms } = serde_json::from_slice(line).ok()?;
+        let Self { at_ms, color, light, subject, text, since_ms, volume } =
+            serde_json::from_slice(line).ok()?;
         let mut finding = Finding::default();
         finding.set_color(
             [Color::Green, Color::Yellow, Color::Red].into_iter().find(|known| known.name() == color)?,
         );
         (finding.light, finding.subject, finding.text, finding.since_ms) = (light, subject, text, since_ms);
+        finding.volume = volume;
         let mut change = FindingChange::default();
         (change.at_ms, change.finding) = (at_ms, Some(finding));
         Some(change)
@@ -107,13 +119,18 @@ impl FindingHistory {
             finding.since_ms = known.map_or(now.raw(), |known| known.since_ms);
         }
         let current = with_unjudged(&self.current, findings);
-        let mut changes = FindingChange::between(&self.current, &current, now);
-        changes.retain(|change| {
-            change.finding.as_ref().is_some_and(|finding| !finding.is(gfs_proto::overview::Light::Unmeasured))
-        });
+        let without_grey = |findings: &[Finding]| -> Vec<Finding> {
+            findings.iter().filter(|finding| finding.color() != Color::Grey).cloned().collect()
+        };
+        let changes = FindingChange::between(&without_grey(&self.current), &without_grey(&current), now);
         changes.iter().for_each(|change| self.push(change.clone()));
         self.current = current;
         changes
+    }
+
+    /// The findings that have begun and not ended.
+    pub(crate) fn current(&self) -> &[Finding] {
+        &self.current
     }
 
     pub(crate) fn changes_since(&self, since_ms: u64) -> Vec<FindingChange> {
@@ -197,6 +214,23 @@ mod tests {
                 "5 chunks_below_goal green"
             ]
         );
+    }
+
+    #[test]
+    fn late_volume_is_not_kept_but_a_silent_one_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE_NAME);
+        let mut history = FindingHistory::default();
+        for (now, color) in (1..).zip([Some(Color::Grey), None, Some(Color::Grey), Some(Color::Red)]) {
+            let mut findings: Vec<_> =
+                color.iter().map(|color| Finding::new(Light::VolumeSilent, *color, "text")).collect();
+            findings.iter_mut().for_each(|finding| finding.volume = "/v".to_owned());
+            history.update(&mut findings, UnixMs::from_raw(now));
+        }
+        assert_eq!(history.changes_since(0).len(), 1);
+        history.take_unsaved().unwrap().write(&path).unwrap();
+        let loaded = FindingHistory::load(&path);
+        assert_eq!((&*loaded.current()[0].volume, loaded.current()[0].since_ms), ("/v", 3));
     }
 
     #[test]

@@ -2,20 +2,24 @@
 //! reported. Every master and shadow has it, so the next leader goes on with the same curves and dates. None of it is in
 //! the log. `plan/findings/` judges, and `service/admin/overview.rs` measures and answers.
 //!
-//! May use: `state`.
+//! May use: `plan`, `state`.
 
 pub(crate) mod finding_history;
 pub(crate) mod full_quotas;
 pub(crate) mod master_reports;
 pub(crate) mod traffic_meter;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gfs_proto::monitor::TrafficCounters;
 use gfs_proto::overview::ClusterOverview;
 use gfs_proto::pb::{CheckStatus, ClusterDetailsReply};
 use gfs_proto::time::Moment;
+use gfs_proto::volume::Group;
 use parking_lot::Mutex;
+
+use crate::plan::findings::HeardVolume;
 
 /// An overview, and the details from which the leader has made it.
 #[derive(Debug)]
@@ -24,6 +28,7 @@ pub(crate) struct Measured {
     pub(crate) overview: ClusterOverview,
     pub(crate) details: ClusterDetailsReply,
     pub(crate) checks: CheckStatus,
+    pub(crate) volumes: Vec<HeardVolume>,
 }
 
 #[derive(Default)]
@@ -34,6 +39,8 @@ pub(crate) struct OverviewState {
     pub(crate) fetched: tokio::sync::Mutex<Option<Arc<Measured>>>,
     /// When this process first had a count of all replicas.
     pub(crate) first_count: std::sync::OnceLock<Moment>,
+    /// When this process first saw each volume as the root group's leader. There are at most 63.
+    pub(crate) volumes_seen: Mutex<BTreeMap<Group, Moment>>,
     /// The calls of clients to this master.
     pub(crate) own_traffic: TrafficCounters,
     pub(crate) traffic: Mutex<traffic_meter::TrafficMeter>,

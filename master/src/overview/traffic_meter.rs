@@ -106,6 +106,8 @@ impl Curve {
 #[derive(Debug, Default)]
 pub(crate) struct TrafficMeter {
     sources: BTreeMap<Source, SourceState>,
+    /// On the root group's leader: the calls at the masters of volumes, and when they were noted.
+    of_volumes: Option<(Moment, Rates)>,
     latest: Option<TrafficPoint>,
     hour: Curve,
     day: Curve,
@@ -120,6 +122,11 @@ impl TrafficMeter {
             .latest = report;
     }
 
+    pub(crate) fn record_volumes(&mut self, point: TrafficPoint, at: Moment) {
+        self.of_volumes =
+            Some((at, Rates([point.read_bytes, point.written_bytes, point.calls, point.errors])));
+    }
+
     /// Computes the rates since the last sample, and adds their sum to the curves.
     pub(crate) fn sample(&mut self, now: Moment, date: UnixMs) {
         self.sources.retain(|_, source| now.since(source.latest.at) < SILENCE);
@@ -129,7 +136,9 @@ impl TrafficMeter {
                 source.sampled = source.latest;
             }
         }
-        let sum = self.sources.values().filter_map(|source| source.rates).reduce(Rates::plus);
+        let of_volumes = self.of_volumes.filter(|(at, _)| now.since(*at) < SILENCE).map(|(_, rates)| rates);
+        let sum =
+            self.sources.values().filter_map(|source| source.rates).chain(of_volumes).reduce(Rates::plus);
         self.latest = sum.map(|sum| sum.to_point(date.raw()));
         if let Some(sum) = sum {
             self.hour.add(HOUR, sum, date);

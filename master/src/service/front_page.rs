@@ -9,8 +9,10 @@ use gfs_proto::Result;
 use gfs_proto::access::Mode;
 use gfs_proto::front_page::{FrontPage, Viewed};
 use gfs_proto::overview::{ClusterOverview, FindingChange, TrafficCurve};
+use gfs_proto::pb::VolumeOverview;
 
 use super::Service;
+use crate::state::lookup::volumes::own_volume;
 
 impl Service {
     pub(super) fn offer_to_browser(&self) -> FrontPage {
@@ -26,7 +28,17 @@ impl Service {
 
 impl Viewed for Service {
     fn overview(&self) -> BoxFuture<'_, Result<ClusterOverview>> {
-        self.overview_for_viewers().map(Ok).boxed()
+        async move {
+            let mut overview = self.overview_for_viewers().await;
+            // The page knows the overview of a volume by this row, which has the overview's own leader.
+            if let Some(own) = own_volume(&self.node.view())? {
+                let mut row = VolumeOverview::default();
+                (row.path, row.leader) = (own.path.to_string(), overview.leader.clone());
+                overview.volumes = vec![row];
+            }
+            Ok(overview)
+        }
+        .boxed()
     }
 
     fn traffic(&self, day: bool) -> BoxFuture<'_, Result<TrafficCurve>> {

@@ -1,4 +1,4 @@
-//! The metrics and the readiness of a master. Only the leader reports on the whole cluster.
+//! The metrics and the readiness of a master. Only the leader of the root group reports on the whole cluster.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use metrics::gauge;
 
 use super::{CALLS_MAX, Service};
 use crate::overview::Measured;
+use crate::plan::findings::HeardVolume;
+use crate::state::lookup::volumes::own_volume;
 
 /// A master whose state is older than this is not ready to answer lookups.
 const AGE_MAX: Duration = Duration::from_secs(3);
@@ -23,28 +25,33 @@ impl Monitored for Service {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
         async move {
             let leadership = self.node.leadership().borrow().clone();
-            gauge!("gfs_master_leads").set(gauge_value(leadership.leading.into()));
             gauge!("gfs_master_term").set(gauge_value(leadership.term.raw()));
             gauge!("gfs_master_applied_index")
                 .set(gauge_value(self.node.watch_applied_index().borrow().raw()));
-            gauge!("gfs_master_ready")
-                .set(gauge_value(self.state_age().is_some_and(|age| age < AGE_MAX).into()));
+            gauge!("gfs_master_ready").set(gauge_value(self.readiness().is_ok().into()));
             gauge!("gfs_master_calls").set(gauge_value((CALLS_MAX - self.calls.available_permits()) as u64));
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
             let measured = tokio::time::timeout(MEASURE_PATIENCE, self.measure_as_leader()).await;
+            let measured = measured.ok().and_then(Result::ok);
+            // A leader that has lost its majority does not step down.
+            let leads = leadership.leading && (measured.is_some() || self.reaches_leader());
+            // Guard one_leader_in_metrics: alerts take `gfs_master_leads` and the cluster's figures for the root group's.
+            if let Ok(Some(own)) = own_volume(&self.node.view()) {
+                let path = own.path.to_string();
+                gauge!("gfs_volume_master_leads", "volume" => path.clone()).set(gauge_value(leads.into()));
+                gauge!("gfs_volume_update_age_seconds", "volume" => path.clone())
+                    .set(self.environment.clock.wall().since(own.updated_at));
+                measured.iter().for_each(|measured| update_own_volume_metrics(&path, measured));
+                return;
+            }
+            gauge!("gfs_master_leads").set(gauge_value(leads.into()));
             match measured {
-                Ok(Ok(measured)) => update_cluster_metrics(&measured),
+                Some(measured) => update_cluster_metrics(&measured),
                 // A former leader must not go on showing its findings. Each master knows whether it reaches a leader.
-                Ok(Err(_)) | Err(_) if self.state_age().is_some_and(|age| age < AGE_MAX) => {
-                    update_finding_metrics(&[])
-                }
-                Ok(Err(_)) | Err(_) => {
-                    // A leader that has lost its majority does not step down.
-                    gauge!("gfs_master_leads").set(0.0);
-                    update_finding_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")])
-                }
+                None if self.reaches_leader() => update_finding_metrics(&[]),
+                None => update_finding_metrics(&[Finding::new(Light::NoLeader, Color::Red, "")]),
             }
         }
         .boxed()
@@ -55,11 +62,7 @@ impl Monitored for Service {
     }
 
     fn check_ready(&self) -> BoxFuture<'_, Result<(), String>> {
-        let ready = match self.state_age() {
-            Some(age) if age < AGE_MAX => Ok(()),
-            _ => Err("no leader has answered within 3 s: is a majority of the masters running?".to_owned()),
-        };
-        futures::future::ready(ready).boxed()
+        futures::future::ready(self.readiness().map_err(str::to_owned)).boxed()
     }
 
     fn count_call(&self, method: Method, is_fault: bool) {
@@ -73,9 +76,21 @@ impl Monitored for Service {
 }
 
 impl Service {
-    /// Time since this master's state was last known to be the newest.
-    fn state_age(&self) -> Option<Duration> {
-        self.fresh_at.lock().map(|at| self.environment.clock.moment().since(at))
+    /// Whether this master's state was known to be the newest a moment ago.
+    fn reaches_leader(&self) -> bool {
+        self.fresh_at.lock().is_some_and(|at| self.environment.clock.moment().since(at) < AGE_MAX)
+    }
+
+    fn readiness(&self) -> Result<(), &'static str> {
+        if !self.reaches_leader() {
+            Err("no leader has answered within 3 s: is a majority of the masters running?")
+        } else if !self.may_serve() {
+            Err(
+                "this volume has no recent update from the root group: do its masters run, and can they reach these?",
+            )
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -98,30 +113,80 @@ fn update_task_metrics(overview: &ClusterOverview) {
     }
 }
 
-fn update_cluster_metrics(Measured { overview, details, checks, .. }: &Measured) {
+fn update_cluster_metrics(measured: &Measured) {
+    let Measured { overview, details, volumes, .. } = measured;
     let Some(status) = &details.status else { return };
     update_finding_metrics(&overview.findings);
-    update_task_metrics(overview);
-    update_check_metrics(checks);
-    gauge!("gfs_replicas_counted").set(gauge_value(status.counted.into()));
+    update_group_metrics(measured);
+    update_volume_metrics(volumes);
+    let is_counted = |heard: &HeardVolume| heard.current().is_some_and(|now| now.chunks_below_goal.is_some());
+    gauge!("gfs_replicas_counted")
+        .set(gauge_value((status.counted && volumes.iter().all(is_counted)).into()));
     gauge!("gfs_lock_holders").set(overview.lock_holders);
     gauge!("gfs_lock_waits").set(overview.lock_waits);
-    gauge!("gfs_files").set(gauge_value(status.files));
-    gauge!("gfs_directories").set(gauge_value(status.directories));
-    gauge!("gfs_trash_entries").set(gauge_value(details.trash_entries));
-    if let Some(bytes) = details.trash_bytes {
+    gauge!("gfs_files").set(gauge_value(overview.files));
+    gauge!("gfs_directories").set(gauge_value(overview.directories));
+    gauge!("gfs_trash_entries").set(gauge_value(overview.trash_entries));
+    if let Some(bytes) = overview.trash_bytes {
         gauge!("gfs_trash_bytes").set(gauge_value(bytes));
     }
-    gauge!("gfs_date_ahead_seconds").set(gauge_value(details.date_ahead_ms / 1000));
-    gauge!("gfs_chunks").set(gauge_value(status.chunks));
+    gauge!("gfs_chunks").set(gauge_value(overview.chunks));
     // Before all chunkservers have reported, these numbers mean nothing.
     if status.counted {
-        gauge!("gfs_chunks_below_goal").set(gauge_value(status.chunks_below_goal));
-        gauge!("gfs_chunks_without_replica").set(gauge_value(status.chunks_without_replica));
+        // A silent volume must not end the alerts about the other groups, so these add what is known.
+        let with_volumes = |own: u64, count: fn(&ClusterOverview) -> Option<u64>| {
+            gauge_value(
+                volumes
+                    .iter()
+                    .filter_map(HeardVolume::current)
+                    .filter_map(count)
+                    .fold(own, u64::saturating_add),
+            )
+        };
+        gauge!("gfs_chunks_below_goal")
+            .set(with_volumes(status.chunks_below_goal, |now| now.chunks_below_goal));
+        gauge!("gfs_chunks_without_replica")
+            .set(with_volumes(status.chunks_without_replica, |now| now.chunks_unreadable));
         gauge!("gfs_chunks_misplaced").set(gauge_value(details.chunks_misplaced));
         gauge!("gfs_chunks_without_place").set(gauge_value(details.chunks_without_place));
     }
-    for master in &status.masters {
+    for (server, more) in status.servers.iter().zip(&details.servers) {
+        update_server_metrics(server, more);
+    }
+}
+
+/// At the root group's leader.
+fn update_volume_metrics(volumes: &[HeardVolume]) {
+    for heard in volumes {
+        let set = |name: &'static str, value| {
+            gauge!(name, "volume" => heard.volume.path.to_string()).set(gauge_value(value));
+        };
+        set("gfs_volume_answers", heard.answers().into());
+        if let Some(last) = &heard.overview {
+            set("gfs_volume_files", last.files);
+            set("gfs_volume_chunks", last.chunks);
+        }
+    }
+}
+
+/// At a volume's leader: what the root group can't add to its own figures.
+fn update_own_volume_metrics(path: &str, measured: &Measured) {
+    update_group_metrics(measured);
+    let details = &measured.details;
+    if details.status.as_ref().is_some_and(|status| status.counted) {
+        gauge!("gfs_chunks_misplaced", "volume" => path.to_owned())
+            .set(gauge_value(details.chunks_misplaced));
+        gauge!("gfs_chunks_without_place", "volume" => path.to_owned())
+            .set(gauge_value(details.chunks_without_place));
+    }
+}
+
+/// What the leader of each group reports about that group alone.
+fn update_group_metrics(Measured { overview, details, checks, .. }: &Measured) {
+    update_task_metrics(overview);
+    update_check_metrics(checks);
+    gauge!("gfs_date_ahead_seconds").set(gauge_value(details.date_ahead_ms / 1000));
+    for master in details.status.iter().flat_map(|status| &status.masters) {
         let set = |name: &'static str, value| {
             gauge!(name, "master" => master.address.clone()).set(gauge_value(value));
         };
@@ -129,9 +194,6 @@ fn update_cluster_metrics(Measured { overview, details, checks, .. }: &Measured)
         if let Some(lag) = master.lag {
             set("gfs_master_lag_entries", lag);
         }
-    }
-    for (server, more) in status.servers.iter().zip(&details.servers) {
-        update_server_metrics(server, more);
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
                     list_names(&odd)
                 );
                 let advice = "Remove that master, and join it again with an empty directory. Then `gfs cluster set --deletions true`.";
-                alarm(Color::Red, text).advise(advice, format!("gfs master remove {name}"))
+                alarm(Color::Red, text).advise(advice, facts.master_command(&format!("remove {name}")))
             }
             (Some(fault), None) => alarm(
                 Color::Red,

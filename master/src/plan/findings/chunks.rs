@@ -65,7 +65,7 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     );
     let advice = "Start the silent chunkservers, if there are any. Or, if nobody needs what is in the trash:";
     let finding = Finding::new(Light::ChunksUnreadable, Color::Yellow, text).about("trash");
-    add(faults.unreadable_in_trash, finding.advise(advice, "gfs trash empty"));
+    add(faults.unreadable_in_trash, finding.advise(advice, facts.for_own_group("gfs trash empty", "")));
 
     add(faults.below_goal, below_goal(faults.below_goal, facts));
 

@@ -39,22 +39,22 @@ pub(super) fn judge(overview: &mut ClusterOverview, facts: &Facts, found: &mut F
     let ids = facts.details.status.iter().flat_map(|status| &status.masters).map(|master| master.id);
     for (master, id) in overview.masters.iter().zip(ids) {
         if master.lag.is_none() {
-            found.add(silent_master(master, spare, facts.reign));
+            found.add(silent_master(master, spare, facts));
             continue;
         }
         let faults = facts.masters.get(&id).copied().unwrap_or_default();
-        let findings = [full_disk(master), behind(master, faults), wrong_clock(master, faults)];
-        for finding in findings.into_iter().chain([lost_audit_lines(master, faults)]).flatten() {
+        let findings = [full_disk(master, facts), behind(master, faults, facts), wrong_clock(master, faults)];
+        for finding in findings.into_iter().chain([lost_audit_lines(master, faults, facts)]).flatten() {
             found.add(finding.about(&master.name));
         }
     }
     overview.spare_masters = Some(spare);
-    facts.failing_tasks.iter().for_each(|task| found.add(failing_task(task)));
+    facts.failing_tasks.iter().for_each(|task| found.add(failing_task(task, facts)));
 }
 
-fn silent_master(master: &MasterOverview, spare: u32, reign: Duration) -> Finding {
+fn silent_master(master: &MasterOverview, spare: u32, facts: &Facts) -> Finding {
     let MasterOverview { name, address, .. } = master;
-    if master.silent_ms.is_none() && reign < FIRST_ANSWER {
+    if master.silent_ms.is_none() && facts.reign < FIRST_ANSWER {
         let text = format!("{name} has not answered the new leader yet.");
         return Finding::new(Light::Unmeasured, Color::Grey, text)
             .about(name)
@@ -64,17 +64,18 @@ fn silent_master(master: &MasterOverview, spare: u32, reign: Duration) -> Findin
         master.silent_ms.map_or_else(|| "this leader".to_owned(), |ms| format!("for {}", show_millis(ms)));
     let (kind, danger) = match spare {
         _ if master.role == "shadow" => ("shadow", ""),
+        0 if facts.served_volume.is_some() => ("master", " If one more master fails, the volume stops."),
         0 => ("master", " If one more master fails, the cluster stops."),
         _ => ("master", ""),
     };
     let text = format!("The {kind} {name} at {address} has not answered {time}.{danger}");
     Finding::new(Light::MasterSilent, Color::Yellow, text).about(name).advise(
         format!("Start it again. If it is lost for good, add a new {kind}, and then remove this one:"),
-        format!("gfs master remove {name}"),
+        facts.master_command(&format!("remove {name}")),
     )
 }
 
-fn full_disk(master: &MasterOverview) -> Option<Finding> {
+fn full_disk(master: &MasterOverview, facts: &Facts) -> Option<Finding> {
     let MasterOverview { name, address, .. } = master;
     let (color, text) = match master.free_bytes? {
         0 => (
@@ -89,15 +90,15 @@ fn full_disk(master: &MasterOverview) -> Option<Finding> {
         _ => return None,
     };
     let advice = "Free some space on that machine, or enlarge the disk. This shows the space of each master:";
-    Some(Finding::new(Light::MasterFull, color, text).advise(advice, "gfs master list"))
+    Some(Finding::new(Light::MasterFull, color, text).advise(advice, facts.master_command("list")))
 }
 
-fn behind(master: &MasterOverview, faults: MasterFaults) -> Option<Finding> {
+fn behind(master: &MasterOverview, faults: MasterFaults, facts: &Facts) -> Option<Finding> {
     let MasterOverview { name, address, .. } = master;
     faults.is_behind.then(|| {
         let text = format!("{name} at {address} answers, but does not keep up with the leader.");
         let advice = "A new master catches up by itself. Otherwise check its disk and its network. This shows its lag:";
-        Finding::new(Light::MasterBehind, Color::Yellow, text).advise(advice, "gfs master list")
+        Finding::new(Light::MasterBehind, Color::Yellow, text).advise(advice, facts.master_command("list"))
     })
 }
 
@@ -115,18 +116,19 @@ fn wrong_clock(master: &MasterOverview, faults: MasterFaults) -> Option<Finding>
     )
 }
 
-fn lost_audit_lines(master: &MasterOverview, faults: MasterFaults) -> Option<Finding> {
+fn lost_audit_lines(master: &MasterOverview, faults: MasterFaults, facts: &Facts) -> Option<Finding> {
     (faults.audit_lines_lost > 0).then(|| {
         let lines = count_of(faults.audit_lines_lost, "line");
         let text = format!("{} at {} could not write {lines} of its audit log.", master.name, master.address);
         let advice =
             "Give its directory `audit` more space or a faster disk. On that machine, this shows the cause:";
+        let unit = if facts.served_volume.is_some() { "'gfs-master*'" } else { "gfs-master" };
         Finding::new(Light::AuditLinesLost, Color::Yellow, text)
-            .advise(advice, "journalctl -u gfs-master --grep 'audit log'")
+            .advise(advice, format!("journalctl -u {unit} --grep 'audit log'"))
     })
 }
 
-fn failing_task(task: &FailingTask) -> Finding {
+fn failing_task(task: &FailingTask, facts: &Facts) -> Finding {
     let FailingTask { name, purpose, time, error } = task;
     let time = show_rough_duration(*time);
     let fault = error.as_ref().map_or_else(
@@ -141,6 +143,6 @@ fn failing_task(task: &FailingTask) -> Finding {
     .about(*name)
     .advise(
         "The leader's log has the whole error. If the cause is on its machine, let another master lead:",
-        "gfs master transfer-leader",
+        facts.master_command("transfer-leader"),
     )
 }

@@ -1,5 +1,5 @@
 //! Turns what the leader has measured into findings: what is wrong, and what to do (docs/develop/decisions/0044). Every token
-//! may read them, so they name no files and no users.
+//! may read them, so they name no users, and no paths but those of volumes.
 //!
 //! May use: nothing beside it.
 
@@ -11,6 +11,7 @@ mod masters;
 mod others;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,13 +20,18 @@ use std::time::Duration;
 use gfs_proto::id::ServerId;
 use gfs_proto::overview::{ClusterOverview, Color, Finding, Light};
 use gfs_proto::pb::{CheckStatus, ClusterDetailsReply, DoorReport};
-use gfs_proto::text::{escape_controls, show_rough_duration};
+use gfs_proto::text::{escape_controls, shell_quote, show_rough_duration};
+use gfs_proto::volume::Volume;
 
 pub(crate) use chunks::ChunkFaults;
 pub(crate) use masters::{FailingTask, MasterFaults};
+pub(crate) use volumes::figures::calls_at_masters;
+pub(crate) use volumes::{HeardVolume, ServedVolume};
 
 /// Maximum number of findings of one kind. One more counts the rest.
 const PER_LIGHT_MAX: usize = 10;
+/// The subject of that one.
+const OTHERS: &str = "others";
 /// Maximum number of servers that one sentence names.
 const NAMED_MAX: usize = 6;
 
@@ -47,17 +53,43 @@ pub(crate) struct Facts {
     pub(crate) full_quotas: u64,
     pub(crate) checks: CheckStatus,
     pub(crate) doors: Vec<DoorReport>,
+    /// In the root group: the volumes in the tree.
+    pub(crate) volumes: Vec<HeardVolume>,
+    /// In the root group: the volumes that only chunkservers know.
+    pub(crate) unlisted_volumes: Vec<Volume>,
+    /// In a root group with volumes: the findings before this overview, which may be those of another leader.
+    pub(crate) earlier: Vec<Finding>,
+    /// `None` in the root group.
+    pub(crate) served_volume: Option<ServedVolume>,
+}
+
+impl Facts {
+    /// A command for the leader's own group: in a volume it ends with `flag` and the volume's path.
+    fn for_own_group(&self, command: &str, flag: &str) -> String {
+        match &self.served_volume {
+            Some(served) => format!("{command} {flag}{}", shell_quote(&served.path)),
+            None => command.to_owned(),
+        }
+    }
+
+    /// A `gfs master` command for the leader's own group. The short names of two groups' masters can be equal.
+    fn master_command(&self, arguments: &str) -> String {
+        self.for_own_group(&format!("gfs master {arguments}"), "--volume ")
+    }
 }
 
 /// Adds the findings to an overview, and what follows from them: the colors of its servers, and what may fail next.
 pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     let mut found = Found::default();
+    volumes::figures::add_contents(overview, facts);
     masters::judge(overview, facts, &mut found);
     chunks::judge(overview, facts, &mut found);
     chunkservers::judge(overview, facts, &mut found);
     checks::judge(overview, facts, &mut found);
     doors::judge(facts, &mut found);
     others::judge(overview, facts, &mut found);
+    volumes::judge(overview, facts, &mut found);
+    volumes::figures::add_verdicts(overview, facts, &found);
     let color_of = |name: &str| found.colors.get(name).copied().unwrap_or(Color::Green);
     for master in &mut overview.masters {
         master.set_color(color_of(&master.name));
@@ -113,7 +145,7 @@ fn limit_each_light(mut findings: Vec<Finding>) -> Vec<Finding> {
         let more = counts[&finding.light] - PER_LIGHT_MAX;
         if more > 1 {
             finding.text = format!("{} The same holds for {} more.", finding.text, more - 1);
-            finding.subject = "others".to_owned();
+            (finding.subject, finding.volume) = (OTHERS.to_owned(), String::new());
         }
         kept.push(finding);
     }

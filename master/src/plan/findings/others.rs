@@ -35,6 +35,11 @@ fn older_releases(overview: &ClusterOverview, facts: &Facts) -> Option<Finding> 
     let masters =
         overview.masters.iter().enumerate().filter(|(at, master)| master.lag.is_some() && has_reported(*at));
     let masters = masters.map(|(_, master)| (master.name.clone(), &master.release));
+    let of_volumes = overview.volumes.iter().flat_map(|volume| {
+        let heard = volume.masters.iter().filter(|master| master.lag.is_some() && !master.release.is_empty());
+        heard.map(|master| (format!("{} of {}", master.name, volume.path), &master.release))
+    });
+    let masters = masters.chain(of_volumes);
     let chunkservers = overview.chunkservers.iter().filter(|server| server.alive);
     let servers: Vec<_> =
         masters.chain(chunkservers.map(|server| (name_of(server.id), &server.release))).collect();

@@ -8,7 +8,7 @@ use gfs_proto::time::UnixMs;
 use super::*;
 
 /// Three masters and this many chunkservers in three racks, all well.
-fn healthy(servers: u64) -> Facts {
+pub(super) fn healthy(servers: u64) -> Facts {
     let master = |id| MasterStatus {
         id,
         address: format!("m:{id}"),
@@ -48,18 +48,18 @@ fn healthy(servers: u64) -> Facts {
     Facts { details, chunks, reign: Duration::from_secs(60), ..Facts::default() }
 }
 
-fn status(facts: &mut Facts) -> &mut ClusterStatusReply {
+pub(super) fn status(facts: &mut Facts) -> &mut ClusterStatusReply {
     facts.details.status.as_mut().unwrap()
 }
 
-fn judged(facts: &Facts) -> ClusterOverview {
+pub(super) fn judged(facts: &Facts) -> ClusterOverview {
     let mut overview = ClusterOverview::from_details(&facts.details, UnixMs::default());
     overview.replication = 3;
     judge(&mut overview, facts);
     overview
 }
 
-fn texts(facts: &Facts) -> Vec<String> {
+pub(super) fn texts(facts: &Facts) -> Vec<String> {
     judged(facts).findings.into_iter().map(|finding| finding.text).collect()
 }
 

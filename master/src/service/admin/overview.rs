@@ -18,9 +18,10 @@ use crate::leader::FAILING_AFTER;
 use crate::overview::Measured;
 use crate::overview::finding_history::{FILE_NAME, FindingHistory};
 use crate::overview::traffic_meter::Source;
-use crate::plan::findings::{self, Facts, MasterFaults};
+use crate::plan::findings::{self, Facts, HeardVolume, MasterFaults, ServedVolume};
 use crate::service::{Answer, Service, to_millis};
 use crate::state::Rejected;
+use crate::state::lookup::volumes::own_volume;
 use crate::state::lookup::{locks, read};
 
 /// Until the other masters have answered a new leader, their whole log counts as lag.
@@ -94,8 +95,8 @@ impl Service {
                 }
                 answer => answer?,
             };
-            let (details, checks) = Default::default();
-            Ok(Measured { at: self.moment(), overview, details, checks })
+            let (details, checks, volumes) = Default::default();
+            Ok(Measured { at: self.moment(), overview, details, checks, volumes })
         };
         let measured = match self.leader.require_leadership() {
             Ok(_) => self.measure_as_leader().await,
@@ -161,10 +162,17 @@ impl Service {
         facts.full_quotas = self.list_full_quotas().len() as u64;
         facts.checks = self.check_status()?;
         self.add_facts_of_doors(&mut overview, &mut facts);
+        self.add_facts_of_volumes(&mut facts, now)?;
         findings::judge(&mut overview, &facts);
         let changes = self.overview.history.lock().update(&mut overview.findings, date);
         changes.iter().filter_map(|change| change.finding.as_ref()).for_each(log_change);
-        Ok(Measured { at: now, overview, details: facts.details, checks: facts.checks })
+        Ok(Measured {
+            at: now,
+            overview,
+            details: facts.details,
+            checks: facts.checks,
+            volumes: facts.volumes,
+        })
     }
 
     fn add_facts_of_chunkservers(&self, overview: &mut ClusterOverview, facts: &mut Facts, date: UnixMs) {
@@ -218,6 +226,30 @@ impl Service {
             overview.doors.push(door);
             facts.doors.push(reporting.report);
         }
+    }
+
+    fn add_facts_of_volumes(&self, facts: &mut Facts, now: Moment) -> Result<()> {
+        if let Some(own) = own_volume(&self.node.view())? {
+            facts.served_volume =
+                Some(ServedVolume { path: own.path.to_string(), may_serve: self.may_serve() });
+            return Ok(());
+        }
+        facts.unlisted_volumes = self.unlisted_volumes()?;
+        for answer in self.volume_answers()? {
+            let seen_at = *self.overview.volumes_seen.lock().entry(answer.volume.group).or_insert(now);
+            facts.volumes.push(HeardVolume {
+                silence: answer.answered_at.map(|at| now.since(at)),
+                known_for: now.since(seen_at).min(facts.reign),
+                volume: answer.volume,
+                overview: answer.overview,
+                problem: answer.problem,
+            });
+        }
+        if !facts.volumes.is_empty() {
+            facts.earlier = self.overview.history.lock().current().to_vec();
+            self.overview.traffic.lock().record_volumes(findings::calls_at_masters(&facts.volumes), now);
+        }
+        Ok(())
     }
 
     fn list_full_quotas(&self) -> Vec<String> {
