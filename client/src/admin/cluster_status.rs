@@ -5,6 +5,7 @@ use std::time::Duration;
 use gfs_proto::id::{ChunkHandle, EntryId, MasterId, ServerId};
 use gfs_proto::leader::Master;
 use gfs_proto::pb::{ClusterStatusReply, LeaderReply, ServerStatus};
+use gfs_proto::volume::Volume;
 use gfs_proto::{Error, Result, pb};
 use tonic::{Code, Response, Status};
 
@@ -15,7 +16,8 @@ use crate::values::entry::Server;
 /// Number of chunks on one page. Most files have fewer.
 const PAGE_CHUNKS: u32 = 1024;
 
-/// The state of a cluster in detail.
+/// The state of a cluster in detail. The counts of files and chunks include the volumes. The masters and the version are
+/// those of the root group.
 #[derive(Clone, PartialEq, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterDetails {
@@ -76,6 +78,27 @@ pub struct ClusterDetails {
     pub unreachable: Vec<(ServerId, String)>,
     /// Masters and shadows that were removed or replaced. Empty if the leader is too old to report them.
     pub former_masters: Vec<MasterId>,
+    /// The volumes, by number.
+    pub volumes: Vec<VolumeDetails>,
+}
+
+/// The state of one volume.
+#[derive(Clone, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct VolumeDetails {
+    /// Its top directory.
+    pub path: String,
+    /// The addresses of its masters and shadows, as the root group lists them.
+    pub addresses: Vec<String>,
+    /// What its leader reports, without the chunkservers. Only
+    /// [`Admin::partial_cluster_details`](crate::fs::Admin::partial_cluster_details) leaves an error here.
+    pub details: Result<ClusterDetails>,
+}
+
+impl VolumeDetails {
+    pub(super) fn new(volume: &Volume, details: Result<ClusterDetails>) -> Self {
+        Self { path: volume.path.to_string(), addresses: volume.masters.clone(), details }
+    }
 }
 
 /// How much data still has to move to emptier chunkservers.
@@ -233,6 +256,7 @@ impl ClusterDetails {
             waiting_drains,
             unreachable,
             former_masters: reply.former_masters.into_iter().map(MasterId::from_raw).collect(),
+            volumes: Vec::new(),
         })
     }
 }
@@ -310,6 +334,9 @@ impl Core {
             answer.map(|reply| reply.into_inner().map(|reply| reply.version)).map_err(Error::from)
         };
         let answers = self.masters.ask_each(ask).await;
+        if answers.iter().any(|(_, answer)| matches!(answer, Err(Error::HasVolumes {}))) {
+            return Err(Error::HasVolumes {});
+        }
         let version = answers.iter().filter_map(|(_, answer)| answer.clone().ok().flatten()).max();
         let failed = answers.into_iter().find_map(|(_, answer)| answer.err());
         match (version, failed) {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use gfs_proto::id::{EntryId, shorten_server_id};
-use gfs_proto::leader::Master;
+use gfs_proto::leader::{Master, MasterChannel};
 use gfs_proto::process::RELAY_PATIENCE;
+use gfs_proto::volume::Volume;
 use gfs_proto::{Error, Result, Retry, net, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -17,12 +18,13 @@ const RELAYS_MAX: usize = 3;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ServerProcess {
-    /// `m` or `s`, and the whole id.
+    /// `m` or `s`, and the whole id. `m?` for the masters of a volume of which none answers.
     pub id: String,
     /// Where it listens.
     pub address: String,
     /// The masters that pass questions on to it, the best first.
     relays: Vec<String>,
+    volume: Option<Volume>,
 }
 
 impl ServerProcess {
@@ -34,6 +36,47 @@ impl ServerProcess {
     pub fn is_master(&self) -> bool {
         self.id.starts_with('m')
     }
+    /// The path of the volume whose master it is. `None` in the root group, and for chunkservers.
+    pub fn volume(&self) -> Option<&str> {
+        self.volume.as_ref().map(|volume| volume.path.as_str())
+    }
+
+    pub(super) fn silent_master(address: String) -> Self {
+        Self { id: "m?".to_owned(), address, relays: Vec::new(), volume: None }
+    }
+    pub(super) fn in_volume(self, volume: &Volume) -> Self {
+        Self { volume: Some(volume.clone()), ..self }
+    }
+}
+
+/// The masters of one group and the chunkservers, from the master that knows best.
+pub(super) async fn list_processes(masters: &MasterChannel) -> Result<Vec<ServerProcess>> {
+    let ask = |master: Master| async move {
+        let mut diagnosis = master.diagnosis();
+        let listed = diagnosis.list_processes(pb::ListProcessesRequest {}).map(unimplemented_to_not_upgraded);
+        Ok(listed.await?.into_inner())
+    };
+    let mut lists = Vec::new();
+    let mut failure = Error::unavailable("no master answers");
+    for (address, answer) in masters.ask_each(ask).await {
+        match answer {
+            Ok(list) => lists.push((address, list)),
+            // A refusal says more than the silence of another master.
+            Err(error) if error.retry() == Retry::Never => failure = error,
+            Err(_) => {}
+        }
+    }
+    // Without a leader, the longest list is the best guess.
+    lists.sort_by_key(|(_, list)| std::cmp::Reverse((list.is_leader, list.processes.len())));
+    let (_, best) = lists.first().ok_or(failure)?;
+    let with_relays = |pb::ListedProcess { id, address }: pb::ListedProcess| {
+        let mut relays: Vec<String> = lists.iter().map(|(relay, _)| relay.clone()).collect();
+        // A master that is cut off from the others still speaks for itself.
+        relays.sort_by_key(|relay| *relay != address);
+        relays.truncate(RELAYS_MAX);
+        ServerProcess { id, address, relays, volume: None }
+    };
+    Ok(best.processes.iter().cloned().map(with_relays).collect())
 }
 
 impl Core {
@@ -42,37 +85,6 @@ impl Core {
         let request = pb::ExplainRequest { file: file.raw(), first };
         self.ask_upgraded_leader(|master: Master| async move { master.diagnosis().explain(request).await })
             .await
-    }
-
-    #[gfs_proto::boxed]
-    pub(crate) async fn processes(&self) -> Result<Vec<ServerProcess>> {
-        let ask = |master: Master| async move {
-            let mut diagnosis = master.diagnosis();
-            let listed =
-                diagnosis.list_processes(pb::ListProcessesRequest {}).map(unimplemented_to_not_upgraded);
-            Ok(listed.await?.into_inner())
-        };
-        let mut lists = Vec::new();
-        let mut failure = Error::unavailable("no master answers");
-        for (address, answer) in self.masters.ask_each(ask).await {
-            match answer {
-                Ok(list) => lists.push((address, list)),
-                // A refusal says more than the silence of another master.
-                Err(error) if error.retry() == Retry::Never => failure = error,
-                Err(_) => {}
-            }
-        }
-        // Without a leader, the longest list is the best guess.
-        lists.sort_by_key(|(_, list)| std::cmp::Reverse((list.is_leader, list.processes.len())));
-        let (_, best) = lists.first().ok_or(failure)?;
-        let with_relays = |pb::ListedProcess { id, address }: pb::ListedProcess| {
-            let mut relays: Vec<String> = lists.iter().map(|(relay, _)| relay.clone()).collect();
-            // A master that is cut off from the others still speaks for itself.
-            relays.sort_by_key(|relay| *relay != address);
-            relays.truncate(RELAYS_MAX);
-            ServerProcess { id, address, relays }
-        };
-        Ok(best.processes.iter().cloned().map(with_relays).collect())
     }
 
     pub(crate) async fn log_filter(&self, process: &ServerProcess) -> Result<pb::ProcessReport> {
@@ -100,14 +112,21 @@ impl Core {
         process: &ServerProcess,
         question: pb::ProcessQuestion,
     ) -> Result<pb::ProcessReport> {
+        let cluster = process.volume.as_ref().map_or(self.cluster, |volume| volume.cluster);
         let question =
-            pb::ProcessQuestion { cluster: self.cluster.to_string(), id: process.id.clone(), ..question };
+            pb::ProcessQuestion { cluster: cluster.to_string(), id: process.id.clone(), ..question };
         let mut failure = Error::unavailable("no master answers");
         for relay in &process.relays {
             // The usual connection would give up before the relay does.
             let patience = 2 * RELAY_PATIENCE;
-            let mut diagnosis =
-                Master::new(net::channel(self.environment.net.clone(), relay, patience)?).diagnosis();
+            let channel = net::channel(self.environment.net.clone(), relay, patience)?;
+            // A volume answers only calls that name it.
+            let master = if process.volume.is_some() {
+                Master::of_cluster(channel, cluster)
+            } else {
+                Master::new(channel)
+            };
+            let mut diagnosis = master.diagnosis();
             match tokio::time::timeout(patience, diagnosis.relay(question.clone())).await {
                 Ok(Ok(reply)) => {
                     let pb::RelayReply { report, failure } = reply.into_inner();

@@ -3,6 +3,7 @@
 //! May use: `values`, `state`, `chunk`, `file`.
 
 pub(crate) mod access;
+pub(crate) mod all_groups;
 pub(crate) mod checks;
 pub(crate) mod chunk_checks;
 pub(crate) mod chunkservers;

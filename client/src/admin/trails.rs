@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::join_all;
 use gfs_proto::leader::Master;
-use gfs_proto::trail::{self, TrailId, TrailNote};
+use gfs_proto::trail::TrailNote;
+use gfs_proto::volume::Volume;
 use gfs_proto::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
@@ -28,29 +30,27 @@ pub struct TrailNotes {
 }
 
 impl Core {
-    pub(crate) async fn slow_calls(&self, age: Duration) -> Result<TrailNotes> {
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).max(1);
-        trail::scope(None, self.collect_notes(pb::CallsRequest { age_ms, ..Default::default() })).await
-    }
-
-    pub(crate) async fn calls_of_trails(&self, trails: &[TrailId]) -> Result<TrailNotes> {
-        if trails.is_empty() {
-            return Ok(TrailNotes::default());
-        }
-        let trails = trails.iter().map(|trail| trail.raw()).collect();
-        trail::scope(None, self.collect_notes(pb::CallsRequest { trails, ..Default::default() })).await
-    }
-
     /// Asks each master, because an earlier leader has what clients told it, and the leader also for the chunkservers.
     #[gfs_proto::boxed]
-    async fn collect_notes(&self, request: pb::CallsRequest) -> Result<TrailNotes> {
+    pub(super) async fn collect_notes(
+        &self,
+        request: pb::CallsRequest,
+        volumes: Vec<Volume>,
+    ) -> Result<TrailNotes> {
         let ask = |master: Master, relay| {
             let request = pb::CallsRequest { relay, ..request.clone() };
             async move { master.trails().calls(request).map(unimplemented_to_not_upgraded).await }
         };
-        let (leader, mut answers) = tokio::join!(
+        let own_notes = |master| ask(master, false).map(|reply| Ok(reply?.into_inner()));
+        let mut of_volumes = Vec::new();
+        for volume in &volumes {
+            let masters = self.masters.to_volume(volume)?;
+            of_volumes.push(async move { masters.ask_each(own_notes).await });
+        }
+        let (leader, mut answers, of_volumes) = tokio::join!(
             self.ask_leader(self.patience().min(LEADER_PATIENCE), |master| ask(master, true)),
-            self.masters.ask_each(|master| ask(master, false).map(|reply| Ok(reply?.into_inner()))),
+            self.masters.ask_each(own_notes),
+            join_all(of_volumes),
         );
         let mut found = TrailNotes::default();
         match leader {
@@ -67,6 +67,12 @@ impl Core {
                 found.silent.push("the chunkservers, which only a leader can ask".to_owned());
             }
             Err(error) => return Err(error),
+        }
+        for (volume, its) in volumes.iter().zip(of_volumes) {
+            answers.extend(its.into_iter().map(|(address, answer)| match answer {
+                Ok(_) => (address, answer),
+                Err(_) => (format!("{address} of the volume {}", volume.path), answer),
+            }));
         }
         let mut names = BTreeMap::new();
         for (address, answer) in answers {

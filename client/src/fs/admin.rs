@@ -12,8 +12,9 @@ use gfs_proto::pb::{
     ProcessReport, ServerStatus, StateComparison, SurveyCursor, SurveyReply,
 };
 
-use super::{File, Invitation, Result, Token, TrailId, run_change, run_read};
+use super::{File, Invitation, Result, Token, TrailId, Volume, run_change, run_read};
 use crate::admin::access::{AccessChange, AccessStatus, User};
+use crate::admin::all_groups::Scope;
 use crate::admin::chunkservers::{ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
 use crate::admin::compare_replicas::{Comparison, ReplicaBytes};
@@ -29,9 +30,13 @@ use crate::values::entry::{Chunk, Server};
 ///
 /// Each call names the [kinds](super::ErrorKind) of its errors. All can fail with `Unavailable`, and with
 /// `PermissionDenied` for those who are no administrators. `Unsupported` means that the masters are too old for the call.
+///
+/// The calls cover all [volumes](Volume), and fail with `Unavailable` if they need one that is silent; the error names it.
+/// A change of access, of a chunkserver or of a setting returns when every volume has it. After such an error, the root
+/// group keeps trying to pass the change on.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    core: Arc<Core>,
+    scope: Scope,
 }
 
 /// Runs an operator's change. It has no request id, so after any error it is reported as possibly made.
@@ -39,22 +44,47 @@ async fn run_admin_change<T>(path: &str, call: impl Future<Output = Result<T, Ca
     run_change(path, async { call.await.inspect_err(|_| mark_in_doubt()) }).await
 }
 
-/// Methods that call the method of `Core` with the same name.
+/// Methods that call the method of `Scope` with the same name, or after `@root` that of the root group's `Core`.
 macro_rules! calls {
-    ($wrapper:ident: $($(#[$doc:meta])* $name:ident($($argument:ident: $type:ty),*) -> $output:ty, fails $errors:literal;)*) => {$(
+    ($wrapper:ident: $($(#[$doc:meta])* $(@$root:ident)? $name:ident($($argument:ident: $type:ty),*) -> $output:ty, fails $errors:literal;)*) => {$(
         $(#[$doc])*
         ///
         /// # Errors
         #[doc = $errors]
         pub async fn $name(&self, $($argument: $type),*) -> Result<$output> {
-            $wrapper("", self.core.$name($($argument),*)).await
+            $wrapper("", self.scope$(.$root)?.$name($($argument),*)).await
         }
     )*};
 }
 
 impl Admin {
     pub(super) fn new(core: &Arc<Core>) -> Self {
-        Self { core: core.clone() }
+        Self { scope: Scope::all(core) }
+    }
+
+    /// The calls for one group of masters alone: the volume with this path, or the root group for `/`. Its status, checks,
+    /// surveys, orphans and backup leave out the other groups. Users, chunkservers and the [overview](Admin::overview) stay
+    /// those of the whole cluster.
+    ///
+    /// # Errors
+    /// [`NotFound`](super::ErrorKind::NotFound) if no volume has this path.
+    pub async fn of_volume(&self, path: &str) -> Result<Self> {
+        Ok(Self { scope: run_read("", self.scope.of_volume(path)).await? })
+    }
+    /// The volumes, by path. Unlike [`Gfs::volumes`](super::Gfs::volumes), this always asks the masters.
+    ///
+    /// # Errors
+    /// [`Unavailable`](super::ErrorKind::Unavailable) if no master of the root group answers.
+    pub async fn volumes(&self) -> Result<Vec<Volume>> {
+        Ok(run_read("", self.scope.volumes()).await?.into_iter().map(Volume::from).collect())
+    }
+    /// The volumes that chunkservers know and the root group does not, because it was restored from an older backup.
+    /// [`Admin::attach_volume`] lists them again.
+    ///
+    /// # Errors
+    /// [`Unavailable`](super::ErrorKind::Unavailable) if no master of the root group answers.
+    pub async fn unlisted_volumes(&self) -> Result<Vec<Volume>> {
+        Ok(run_read("", self.scope.unlisted_volumes()).await?.into_iter().map(Volume::from).collect())
     }
 
     /// Ends the session of a holder of locks, as [`Gfs::locks`](super::Gfs::locks) lists it. The holder loses all its locks and
@@ -63,7 +93,7 @@ impl Admin {
     /// # Errors
     /// [`NotFound`](super::ErrorKind::NotFound) if the session has no locks.
     pub async fn end_lock_holder(&self, session: u64) -> Result<()> {
-        run_admin_change("", self.core.end_lock_holder(session)).await
+        run_admin_change("", self.scope.end_lock_holder(session)).await
     }
 
     /// The chunks of a file and the servers of their replicas.
@@ -92,7 +122,8 @@ impl Admin {
         offset: u32,
         length: u32,
     ) -> Result<ReplicaBytes> {
-        run_read("", self.core.read_replica(chunk, server, offset, length)).await
+        let read = |core: Arc<Core>| async move { core.read_replica(chunk, server, offset, length).await };
+        run_read("", self.scope.ask_owner(chunk.handle.raw(), read)).await
     }
 
     calls! { run_read:
@@ -100,11 +131,11 @@ impl Admin {
         leader() -> LeaderReply, fails "`Unavailable` at once if no master knows a leader.";
         /// What is wrong with the cluster and what to do about it, with its servers, space and traffic. If no leader answers
         /// within a few seconds, that is the only finding. All tokens may call this, and the next two.
-        overview() -> ClusterOverview, fails "`PermissionDenied` without a valid token.";
+        @root overview() -> ClusterOverview, fails "`PermissionDenied` without a valid token.";
         /// The bytes and calls of clients over the last hour or day.
-        traffic(span: Span) -> TrafficCurve, fails "`Unsupported`.";
+        @root traffic(span: Span) -> TrafficCurve, fails "`Unsupported`.";
         /// When findings began and ended within the last `age`, the oldest first.
-        finding_changes(age: Duration) -> Vec<FindingChange>, fails "`Unsupported`.";
+        @root finding_changes(age: Duration) -> Vec<FindingChange>, fails "`Unsupported`.";
         /// The paths of the directories whose quotas have refused a change lately, and still would.
         full_quotas() -> Vec<String>, fails "`Unsupported`.";
         /// The notes about the slowest and the failed calls that ended within `age`, at most an hour. Monitors may call this,
@@ -117,9 +148,12 @@ impl Admin {
         /// The state of the cluster with its disks, silent masters and misplaced chunks. Older masters report only the
         /// status.
         cluster_details() -> ClusterDetails, fails "`Unavailable`.";
-        /// The chunkservers with their used and free space.
+        /// The same, but a volume that is silent for a few seconds is no error. The counts then lack it, `status.counted`
+        /// is false, and [`ClusterDetails::volumes`] says why.
+        partial_cluster_details() -> ClusterDetails, fails "`Unavailable` if the root group is silent.";
+        /// The chunkservers with their used and free space. All groups share them, so only one is asked.
         disk_free() -> Vec<ServerStatus>, fails "`Unavailable`.";
-        /// All chunkservers, with their drains and maintenance.
+        /// All chunkservers, with their drains and maintenance. While a volume is silent, the progress of drains is unknown.
         list_servers() -> Vec<ListedServer>, fails "`Unsupported`.";
         /// Which files would lose needed replicas if these chunkservers were stopped. With `Some(n)`, `n` remaining
         /// replicas of a chunk are enough. With `None`, each file needs its full replication.
@@ -137,9 +171,9 @@ impl Admin {
         /// need one master that answers, but no leader.
         processes() -> Vec<ServerProcess>, fails "`Unsupported`.";
         /// The release of a server and its log filter.
-        log_filter(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
+        @root log_filter(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
         /// The same with settings, metrics and the last log lines.
-        describe_process(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
+        @root describe_process(process: &ServerProcess) -> ProcessReport, fails "`Unavailable` if the server is silent or too old.";
         /// A chunk, with the state that each of its servers reports.
         inspect_chunk(handle: ChunkHandle) -> CheckedChunk, fails "`NotFound` or `Unavailable` if there is no such chunk.";
         /// The chunks of a file whose replicas are in fewer racks than they could be. The leader moves them.
@@ -148,21 +182,24 @@ impl Admin {
         /// no file because the masters were restored from a backup.
         orphans(after: ChunkHandle) -> Vec<Orphan>, fails "`Unavailable`.";
         /// Backs up names, attributes and the chunks of each file, but no file data. The backup has everything that was
-        /// acknowledged before the call.
-        backup() -> Backup, fails "`Unsupported`.";
+        /// acknowledged before the call. Each group of masters has its own: with volumes, call this on [`Admin::of_volume`]
+        /// for `/`, and then for each of the [`Admin::volumes`].
+        backup() -> Backup, fails "`InvalidInput` for a whole cluster that has volumes; `Unsupported`.";
         /// Whether the masters have found their states unsound and stopped all deletions, when they last compared them,
         /// and when the last backup was made. All tokens may call this.
         check_status() -> CheckStatus, fails "`Unsupported`.";
         /// Lets the masters compare all their rows now, and waits for the end. A fault stops all deletions.
         compare_states() -> StateComparison, fails "`Unsupported`.";
         /// Whom the cluster lets in, and who still comes without credentials.
-        access_status() -> AccessStatus, fails "`Unsupported`.";
+        @root access_status() -> AccessStatus, fails "`Unsupported`.";
         /// Issues an HTTPS certificate for these host names and addresses. Returns it and its authority's certificate,
         /// in DER. `public_key` is an uncompressed P-256 point. Gateways may call this, too.
-        certify_https(public_key: &[u8], names: &[String]) -> Vec<Vec<u8>>,
+        @root certify_https(public_key: &[u8], names: &[String]) -> Vec<Vec<u8>>,
             fails "`InvalidInput` for a bad name, or if the cluster has no keys; `Unsupported`.";
+        /// Waits until every volume has the present users, keys and settings of the root group.
+        await_volumes() -> (), fails "`Unavailable`, with the name of a volume that lacks them.";
         /// All users, by name.
-        list_users() -> Vec<User>, fails "`Unsupported`.";
+        @root list_users() -> Vec<User>, fails "`Unsupported`.";
     }
     calls! { run_admin_change:
         /// Lets the other chunkservers take over the replicas of this one, which gets no new ones. The masters go on
@@ -201,7 +238,7 @@ impl Admin {
             fails "`InvalidInput` if no decision is needed.";
         /// Adds `filter`, such as `debug` or `gfs_master::leader=debug`, to the log filter of a server, for at most a day. It
         /// replaces an earlier addition; an empty one ends it.
-        change_log_filter(process: &ServerProcess, filter: &str, duration: Duration) -> ProcessReport,
+        @root change_log_filter(process: &ServerProcess, filter: &str, duration: Duration) -> ProcessReport,
             fails "`InvalidInput`; `Unavailable` if the server is silent or too old.";
         /// Makes the chunkservers delete all orphans. Servers that are down delete theirs later.
         release_orphans() -> (), fails "`Unavailable`.";
@@ -222,23 +259,32 @@ impl Admin {
         /// Gives an open cluster its keys, and lets these chunkservers fetch a certificate. To prove its right,
         /// the caller first creates the file that [`proof_path`](gfs_proto::access::proof_path) names for the
         /// random bytes `proof`, in a master's data directory.
-        prepare_access(proof: &[u8], servers: &[ServerId]) -> (),
+        @root prepare_access(proof: &[u8], servers: &[ServerId]) -> (),
             fails "`PermissionDenied` without that file; `Unsupported`.";
         /// Closes or opens the cluster, or changes how it is protected.
         change_access(change: AccessChange) -> (),
             fails "`InvalidInput` if the cluster has no keys, or somebody would be locked out; `Unsupported`.";
         /// Makes a user, and returns its token. The cluster keeps only a hash of it.
         add_user(user: &User) -> Token, fails "`AlreadyExists`; `InvalidInput` for a bad name; `Unsupported`.";
-        /// Makes a user, replacing any user with this name and revoking the old token. Returns the new token.
+        /// Makes a user, replacing any user with this name and revoking the old token. Returns the new token, also
+        /// while a volume is silent. [`Admin::await_volumes`] says whether the old one has ended in all volumes.
         replace_user(user: &User) -> Token, fails "`InvalidInput` for a bad name; `Unsupported`.";
         /// Removes a user and revokes its token. The user's files stay.
         remove_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
         /// An invitation for masters and shadows, and how long it lasts.
-        invite_master() -> (Invitation, Duration), fails "`InvalidInput` if the cluster has no keys; `Unsupported`.";
+        @root invite_master() -> (Invitation, Duration), fails "`InvalidInput` if the cluster has no keys; `Unsupported`.";
         /// An invitation for chunkservers, and how long it lasts.
-        invite_chunkserver() -> (Invitation, Duration),
+        @root invite_chunkserver() -> (Invitation, Duration),
             fails "`InvalidInput` if the cluster has no keys; `Unsupported`.";
         /// Refuses the key of a chunkserver for good, for example after its theft.
         revoke_server(server: ServerId) -> (), fails "`NotFound`; `Unsupported`.";
+        /// Removes an empty volume with its directory. With `lost`, gives it up with all its files: then it stays among the
+        /// [`Admin::volumes`] for about twelve minutes, until none of its masters can serve any more.
+        remove_volume(path: &str, lost: bool) -> (),
+            fails "`NotFound`; `NotEmpty` or `InvalidInput` while it has entries, trash or chunks; `Unsupported`.";
+        /// Lists a running volume that the root group does not know, or not at these addresses. Without `masters`, the
+        /// addresses are those that the chunkservers know.
+        attach_volume(path: &str, masters: &[String]) -> (),
+            fails "`InvalidInput` if these are not its masters; `NotEmpty` or `AlreadyExists` if the path is taken; `Unsupported`.";
     }
 }

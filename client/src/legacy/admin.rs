@@ -9,19 +9,20 @@ use gfs_proto::pb::{
     SurveyCursor, SurveyReply,
 };
 
+use crate::admin::all_groups::Scope;
 use crate::admin::chunkservers::{ListedServer, StopCheck};
 use crate::admin::cluster_status::{ClusterDetails, MisplacedChunk};
 use crate::admin::masters_and_backup::Backup;
 use crate::admin::orphans::Orphan;
 use crate::state::handle::Client;
 
-/// Methods that call the method of `Core` with the same name.
+/// Methods that call the method of `Scope` with the same name.
 macro_rules! wrappers {
     ($($name:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {$(
         #[doc = concat!("As [`Admin::", stringify!($name), "`](crate::fs::Admin::", stringify!($name), ").")]
         #[deprecated(note = "use the same call of `Gfs::admin`")]
         pub async fn $name(&self, $($argument: $type),*) -> Result<$output> {
-            self.core.$name($($argument),*).await
+            Scope::all(&self.core).$name($($argument),*).await
         }
     )*};
 }

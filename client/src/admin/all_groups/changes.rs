@@ -1,0 +1,176 @@
+//! Changes of settings and access. The root group passes the shared ones on to the volumes; each group gets the others from
+//! the client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gfs_proto::access::Token;
+use gfs_proto::id::{MasterId, ServerId};
+use gfs_proto::leader::Master;
+use gfs_proto::pb::MasterMember;
+use gfs_proto::{Error, Result, pb};
+
+use super::{SHORT_PATIENCE, Scope, VolumeAnswer, with_last_error};
+use crate::admin::access::{AccessChange, User};
+use crate::admin::masters_and_backup::Backup;
+use crate::state::core::Core;
+
+/// Methods that make a change at the root group, and wait until all volumes have it.
+macro_rules! shared_changes {
+    ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
+        pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<()> {
+            self.ask_root(|core| async move { core.$name($($argument),*).await }).await?;
+            self.await_change().await
+        }
+    )*};
+}
+
+impl Scope {
+    shared_changes! {
+        maintain_server(server: ServerId, duration: Duration);
+        set_lost_after(time: Duration);
+        set_repair_rate(bytes_per_second: u64);
+        set_min_replicas(replicas: u32);
+        change_access(change: AccessChange);
+        remove_user(name: &str);
+        revoke_server(server: ServerId);
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn await_volumes(&self) -> Result<()> {
+        if !self.has_volumes() {
+            return Ok(());
+        }
+        let ask =
+            |master: Master| async move { master.volumes().await_updates(pb::AwaitUpdatesRequest {}).await };
+        match with_last_error(self.root.ask_upgraded_leader(ask)).await {
+            Err(Error::VolumeUnavailable { volume, why }) => {
+                let why = format!("{why}; the root group has the change, and keeps trying to pass it on");
+                Err(Error::VolumeUnavailable { volume, why })
+            }
+            answer => answer.map(drop),
+        }
+    }
+
+    async fn await_change(&self) -> Result<()> {
+        // Guard change_reaches_volumes: a removed user must be out of every volume when the call returns.
+        match self.await_volumes().await {
+            Err(Error::NotLoggedIn { .. }) => {
+                tracing::warn!(
+                    "can't wait for the volumes, because the change has ended this client's token"
+                );
+                Ok(())
+            }
+            awaited => awaited,
+        }
+    }
+
+    pub(crate) async fn add_user(&self, user: &User) -> Result<Token> {
+        Ok(self.after_short_wait(self.root.add_user(user).await?).await)
+    }
+
+    pub(crate) async fn replace_user(&self, user: &User) -> Result<Token> {
+        Ok(self.after_short_wait(self.root.replace_user(user).await?).await)
+    }
+
+    /// Lets the volumes that answer learn a new token. An error would lose the token, so a silent volume causes none.
+    async fn after_short_wait(&self, token: Token) -> Token {
+        tokio::time::timeout(SHORT_PATIENCE, self.await_volumes()).await.ok();
+        token
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn drain_server(&self, server: ServerId, cancel: bool) -> Result<()> {
+        let drain = |core: Arc<Core>| async move { core.drain_server(server, cancel).await };
+        self.change_after_checks(!cancel, drain).await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn forget_server(&self, server: ServerId, give_up: bool) -> Result<()> {
+        if !give_up {
+            self.refuse_unlisted_volumes().await?;
+        }
+        let forget = |core: Arc<Core>| async move { core.forget_server(server, give_up).await };
+        self.change_after_checks(!give_up, forget).await
+    }
+
+    /// Makes a change of a chunkserver at the root group. At a volume, the same call only checks whether it would do harm.
+    async fn change_after_checks<F>(&self, needs_checks: bool, call: impl Fn(Arc<Core>) -> F) -> Result<()>
+    where
+        F: Future<Output = Result<()>>,
+    {
+        let (call, all) = (&call, &Self::all(&self.root));
+        let check_and_change = |root| async move {
+            // Guard volumes_check_first: the root group knows nothing of the chunks of volumes.
+            let answers = if needs_checks { all.ask_others(None, call).await } else { Vec::new() };
+            for VolumeAnswer { volume, answer } in answers {
+                match answer {
+                    // The root group says whether the server exists.
+                    Ok(()) | Err(Error::NotFound { .. }) => {}
+                    Err(Error::BadArgument { what }) => {
+                        return Err(Error::bad_argument(format!("volume {}: {what}", volume.path)));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            call(root).await
+        };
+        self.ask_root(check_and_change).await?;
+        self.await_change().await
+    }
+
+    pub(crate) async fn set_deletions(&self, allowed: bool) -> Result<()> {
+        self.ask_all(|core| async move { core.set_deletions(allowed).await }, |(), _, ()| {}).await
+    }
+
+    pub(crate) async fn set_backup_period(&self, period: Duration) -> Result<()> {
+        // The root group accepts this call from a client with an outdated list.
+        if self.has_volumes() {
+            self.volumes().await?;
+        }
+        self.ask_all(|core| async move { core.set_backup_period(period).await }, |(), _, ()| {}).await
+    }
+
+    pub(crate) async fn note_backup(&self) -> Result<()> {
+        self.ask_all(|core| async move { core.note_backup().await }, |(), _, ()| {}).await
+    }
+
+    pub(crate) async fn hold_version(&self, hold: bool) -> Result<u32> {
+        let lowest = |lowest: &mut u32, _: &_, version: u32| *lowest = version.min(*lowest);
+        self.ask_all(|core| async move { core.hold_version(hold).await }, lowest).await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn backup(&self) -> Result<Backup> {
+        let backup = self.ask_first(|core| async move { core.backup().await }).await?;
+        // Guard partial_backup: a program would keep the root group's backup, and believe that it has all files.
+        match self.other_volumes().first() {
+            None => Ok(backup),
+            Some(volume) => Err(Error::bad_argument(format!(
+                "this cluster has volumes, such as {}, and each group has a backup of its own: call `Admin::of_volume` for / \
+                 and for each volume",
+                volume.path
+            ))),
+        }
+    }
+
+    pub(crate) async fn promote_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
+        self.ask_owner(master.raw(), |core| async move { core.promote_master(master).await }).await
+    }
+
+    pub(crate) async fn remove_master(&self, master: MasterId) -> Result<Vec<MasterMember>> {
+        self.ask_owner(master.raw(), |core| async move { core.remove_master(master).await }).await
+    }
+
+    pub(crate) async fn transfer_leader(&self, master: Option<MasterId>) -> Result<String> {
+        let transfer = |core: Arc<Core>| async move { core.transfer_leader(master).await };
+        match master {
+            Some(master) => self.ask_owner(master.raw(), transfer).await,
+            None => self.ask_first(transfer).await,
+        }
+    }
+
+    pub(crate) async fn end_lock_holder(&self, session: u64) -> Result<()> {
+        self.ask_owner(session, |core| async move { core.end_lock_holder(session).await }).await
+    }
+}

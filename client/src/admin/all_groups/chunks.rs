@@ -1,0 +1,113 @@
+//! Calls about chunks. The id of a file or chunk names its group, and a survey or a list of orphans goes through the groups in
+//! the order of their ids.
+
+use std::sync::Arc;
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::leader::Master;
+use gfs_proto::volume::{Group, Volume};
+use gfs_proto::{Result, pb};
+
+use super::{Scope, Selection};
+use crate::admin::cluster_status::MisplacedChunk;
+use crate::admin::orphans::Orphan;
+use crate::state::core::Core;
+use crate::values::address::At;
+
+/// In a survey: all files of the group.
+const WHOLE_GROUP: EntryId = EntryId::from_raw(0);
+
+impl Scope {
+    pub(crate) async fn check_chunks(&self, file: EntryId, first: u32) -> Result<pb::CheckChunksReply> {
+        self.ask_owner(file.raw(), |core| async move { core.check_chunks(file, first).await }).await
+    }
+
+    pub(crate) async fn explain(&self, file: EntryId, first: u32) -> Result<pb::Explanation> {
+        self.ask_owner(file.raw(), |core| async move { core.explain(file, first).await }).await
+    }
+
+    pub(crate) async fn misplaced_chunks(&self, file: EntryId) -> Result<Vec<MisplacedChunk>> {
+        self.ask_owner(file.raw(), |core| async move { core.misplaced_chunks(file).await }).await
+    }
+
+    pub(crate) async fn inspect_chunk(&self, handle: ChunkHandle) -> Result<pb::CheckedChunk> {
+        self.ask_owner(handle.raw(), |core| async move { core.inspect_chunk(handle).await }).await
+    }
+
+    pub(crate) async fn accept_replica(
+        &self,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        server: ServerId,
+        given_up: &[ServerId],
+    ) -> Result<ChunkVersion> {
+        self.ask_owner(handle.raw(), |core| async move {
+            core.accept_replica(handle, version, server, given_up).await
+        })
+        .await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn survey(
+        &self,
+        directory: EntryId,
+        after: Option<pb::SurveyCursor>,
+    ) -> Result<pb::SurveyReply> {
+        let is_whole = directory == WHOLE_GROUP || directory == EntryId::ROOT;
+        if is_whole && matches!(self.groups, Selection::One(_)) {
+            return self.ask_first(|core| async move { core.survey(WHOLE_GROUP, after).await }).await;
+        }
+        let place = after.map_or(0, |after| after.file).max(directory.raw());
+        let top = if Group::of_id(place) == Group::of_id(directory.raw()) { directory } else { WHOLE_GROUP };
+        let survey = |core: Arc<Core>| async move {
+            let top = if core.group.is_root() { directory } else { top };
+            core.survey(top, after).await
+        };
+        let mut page = match Group::ROOT.owns(place) {
+            true => self.ask_root(survey).await?,
+            false => self.ask_owner(place, survey).await?,
+        };
+        if page.next.is_none() {
+            let below = self.volumes_below(directory).await?;
+            let next = below.iter().map(|volume| volume.group.ids().start).find(|start| *start > place);
+            page.next = next.map(|file| pb::SurveyCursor { file, index: 0 });
+        }
+        Ok(page)
+    }
+
+    /// The volumes of this scope that lie below a directory, by number.
+    #[gfs_proto::boxed]
+    async fn volumes_below(&self, directory: EntryId) -> Result<Vec<Volume>> {
+        let mut volumes = self.other_volumes();
+        if volumes.is_empty() || directory == WHOLE_GROUP || directory == EntryId::ROOT {
+            return Ok(volumes);
+        }
+        if !Group::ROOT.owns(directory.raw()) {
+            return Ok(Vec::new());
+        }
+        let at = Some(At::from(directory).to_request_address(true)?);
+        let request = pb::UsageRequest { at, freshness: None, knows_volumes: true };
+        let ask = |master: Master| {
+            let request = request.clone();
+            async move { master.files().usage(request).await }
+        };
+        let below = self.root.ask_upgraded_leader(ask).await?.volumes;
+        volumes.retain(|volume| below.contains(&volume.group.number()));
+        Ok(volumes)
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn orphans(&self, after: ChunkHandle) -> Result<Vec<Orphan>> {
+        let mut page = self.ask_first(|core| async move { core.orphans(after).await }).await?;
+        for volume in self.other_volumes() {
+            if page.is_empty() && volume.group.ids().end > after.raw() {
+                page = self.ask_volume(&volume, |core| async move { core.orphans(after).await }).await?;
+            }
+        }
+        Ok(page)
+    }
+
+    pub(crate) async fn release_orphans(&self) -> Result<()> {
+        self.ask_all(|core| async move { core.release_orphans().await }, |(), _, ()| {}).await
+    }
+}

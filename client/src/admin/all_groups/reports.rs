@@ -1,0 +1,255 @@
+//! Adds up what the groups report. The root group's figures about disks stand for all, because the groups share them.
+
+use std::sync::Arc;
+
+use gfs_proto::id::ServerId;
+use gfs_proto::volume::Volume;
+use gfs_proto::{Error, Result, pb};
+
+use super::{SHORT_PATIENCE, Scope, VolumeAnswer};
+use crate::admin::chunkservers::{Drain, ListedServer, StopCheck};
+use crate::admin::cluster_status::{ClusterDetails, VolumeDetails};
+use crate::state::core::Core;
+
+/// As many files as one group names in a [`StopCheck`].
+const FILES_MAX: usize = 1000;
+
+impl Scope {
+    pub(crate) async fn disk_free(&self) -> Result<Vec<pb::ServerStatus>> {
+        self.ask_first(|core| async move { core.disk_free().await }).await
+    }
+
+    pub(crate) async fn leader(&self) -> Result<pb::LeaderReply> {
+        self.ask_first(|core| async move { core.leader().await }).await
+    }
+
+    pub(crate) async fn cluster_status(&self) -> Result<pb::ClusterStatusReply> {
+        self.ask_all(
+            |core| async move { core.cluster_status().await },
+            |all, volume, its| add_status(all, volume, &its),
+        )
+        .await
+    }
+
+    pub(crate) async fn cluster_details(&self) -> Result<ClusterDetails> {
+        self.ask_all(|core| async move { core.cluster_details().await }, add_details).await
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn partial_cluster_details(&self) -> Result<ClusterDetails> {
+        let ask = |core: Arc<Core>| async move { core.cluster_details().await };
+        let mut all = self.ask_first(ask).await?;
+        for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_PATIENCE), ask).await {
+            match answer {
+                Ok(its) => add_details(&mut all, &volume, its),
+                Err(error) => add_silent_volume(&mut all, &volume, error),
+            }
+        }
+        Ok(all)
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
+        let ask = |core: Arc<Core>| async move { core.list_servers().await };
+        let mut servers = self.ask_first(ask).await?;
+        if servers.iter().all(|server| server.drain.is_none()) {
+            return Ok(servers);
+        }
+        for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_PATIENCE), ask).await {
+            match answer {
+                Ok(its) => add_drains(&mut servers, &its),
+                Err(_) => make_drains_unknown(&mut servers, volume.path.as_str()),
+            }
+        }
+        match self.refuse_unlisted_volumes().await {
+            Err(Error::VolumeUnavailable { volume, .. }) => make_drains_unknown(&mut servers, &volume),
+            checked => checked?,
+        }
+        Ok(servers)
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn check_stop(&self, servers: &[ServerId], enough: Option<u32>) -> Result<StopCheck> {
+        let check = self
+            .ask_all(|core| async move { core.check_stop(servers, enough).await }, add_stop_check)
+            .await?;
+        self.refuse_unlisted_volumes().await?;
+        Ok(check)
+    }
+
+    pub(crate) async fn full_quotas(&self) -> Result<Vec<String>> {
+        let add = |all: &mut Vec<String>, _: &Volume, its: Vec<String>| all.extend(its);
+        self.ask_all(|core| async move { core.full_quotas().await }, add).await
+    }
+
+    pub(crate) async fn check_status(&self) -> Result<pb::CheckStatus> {
+        self.ask_all(|core| async move { core.check_status().await }, add_check_status).await
+    }
+
+    pub(crate) async fn compare_states(&self) -> Result<pb::StateComparison> {
+        self.ask_all(|core| async move { core.compare_states().await }, add_comparison).await
+    }
+}
+
+fn add_status(all: &mut pb::ClusterStatusReply, volume: &Volume, its: &pb::ClusterStatusReply) {
+    // Both groups count the root, the directories above the volume, and its top.
+    let copies = volume.path.names().count() as u64 + 1;
+    all.directories += its.directories.saturating_sub(copies);
+    all.files += its.files;
+    all.chunks += its.chunks;
+    all.chunks_below_goal += its.chunks_below_goal;
+    all.chunks_without_replica += its.chunks_without_replica;
+    all.counted &= its.counted;
+}
+
+fn add_details(all: &mut ClusterDetails, volume: &Volume, mut its: ClusterDetails) {
+    add_status(&mut all.status, volume, &its.status);
+    all.chunks_misplaced += its.chunks_misplaced;
+    all.chunks_without_place += its.chunks_without_place;
+    all.trash_entries += its.trash_entries;
+    all.trash_more |= its.trash_more;
+    all.trash_bytes = sum_if_known(all.trash_bytes, its.trash_bytes);
+    all.date_ahead = all.date_ahead.max(its.date_ahead);
+    all.uneven = all.uneven.or(its.uneven);
+    for (server, drain) in &mut all.drains {
+        add_drain(drain, its.drain_of(server.raw()));
+    }
+    add_other_servers(&mut all.waiting_drains, &its.waiting_drains);
+    add_other_servers(&mut all.unreachable, &its.unreachable);
+    add_other_servers(&mut all.slow, &its.slow);
+    (its.status.servers, its.disks, its.server_releases) = Default::default();
+    all.volumes.push(VolumeDetails::new(volume, Ok(its)));
+}
+
+fn add_silent_volume(all: &mut ClusterDetails, volume: &Volume, error: Error) {
+    (all.status.counted, all.trash_bytes) = (false, None);
+    all.waiting_drains.clear();
+    for (server, drain) in &mut all.drains {
+        add_drain(drain, None);
+        all.waiting_drains.push((*server, describe_wait(volume.path.as_str())));
+    }
+    all.volumes.push(VolumeDetails::new(volume, Err(error)));
+}
+
+/// Adds what `its` says about servers that `all` does not name.
+fn add_other_servers<T: Clone>(all: &mut Vec<(ServerId, T)>, its: &[(ServerId, T)]) {
+    for (server, fact) in its {
+        if all.iter().all(|(named, _)| named != server) {
+            all.push((*server, fact.clone()));
+        }
+    }
+}
+
+fn sum_if_known(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    Some(one?.saturating_add(other?))
+}
+
+/// Guard drained_everywhere: a volume that is silent, or has not heard of the drain, may still need the server.
+fn add_drain(all: &mut Drain, its: Option<Drain>) {
+    all.chunks_left = sum_if_known(all.chunks_left, its.and_then(|drain| drain.chunks_left));
+}
+
+fn add_drains(all: &mut [ListedServer], its: &[ListedServer]) {
+    for server in all {
+        let Some(drain) = &mut server.drain else { continue };
+        let same = its.iter().find(|same| same.status.id == server.status.id);
+        add_drain(drain, same.and_then(|same| same.drain));
+        if server.drain_waits_for.is_none() {
+            server.drain_waits_for = same.and_then(|same| same.drain_waits_for.clone());
+        }
+    }
+}
+
+fn make_drains_unknown(all: &mut [ListedServer], volume: &str) {
+    for server in all {
+        let Some(drain) = &mut server.drain else { continue };
+        add_drain(drain, None);
+        server.drain_waits_for = Some(describe_wait(volume));
+    }
+}
+
+fn describe_wait(volume: &str) -> String {
+    format!("the volume {volume}, which is unavailable")
+}
+
+fn add_stop_check(all: &mut StopCheck, _: &Volume, its: StopCheck) {
+    all.unreadable += its.unreadable;
+    all.below += its.below;
+    all.files.extend(its.files);
+    all.files
+        .sort_by(|one, other| (one.unreadable == 0, &one.path).cmp(&(other.unreadable == 0, &other.path)));
+    all.more |= its.more || all.files.len() > FILES_MAX;
+    all.files.truncate(FILES_MAX);
+}
+
+fn name_faults(volume: &Volume, faults: Vec<String>) -> impl Iterator<Item = String> {
+    faults.into_iter().map(move |fault| format!("volume {}: {fault}", volume.path))
+}
+
+/// Each date is that of the group which is furthest behind.
+fn add_check_status(all: &mut pb::CheckStatus, volume: &Volume, its: pb::CheckStatus) {
+    let earliest = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
+    all.deletions_stopped_ms = earliest(all.deletions_stopped_ms, its.deletions_stopped_ms);
+    all.backup_due_ms = earliest(all.backup_due_ms, its.backup_due_ms);
+    // `None` means never, and is less than every date.
+    all.compared_equal_ms = all.compared_equal_ms.min(its.compared_equal_ms);
+    all.round_ended_ms = all.round_ended_ms.min(its.round_ended_ms);
+    all.last_backup_ms = all.last_backup_ms.min(its.last_backup_ms);
+    all.odd_masters.extend(its.odd_masters);
+    all.faults.extend(name_faults(volume, its.faults));
+}
+
+fn add_comparison(all: &mut pb::StateComparison, volume: &Volume, its: pb::StateComparison) {
+    all.rows += its.rows;
+    all.compared_masters.extend(its.compared_masters);
+    all.silent_masters.extend(its.silent_masters);
+    all.faults.extend(name_faults(volume, its.faults));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::chunkservers::AffectedFile;
+
+    fn volume() -> Volume {
+        let row =
+            pb::Volume { number: 1, path: "/a/b".into(), cluster: "0".repeat(32), ..Default::default() };
+        Volume::try_from(&row).unwrap()
+    }
+
+    #[test]
+    fn drain_ends_only_when_every_group_has_counted_zero() {
+        let server = |drain: Option<Option<u64>>| {
+            [ListedServer { drain: drain.map(|chunks_left| Drain { chunks_left }), ..Default::default() }]
+        };
+        for (its, sum) in
+            [(Some(Some(0)), Some(0)), (Some(Some(3)), Some(3)), (Some(None), None), (None, None)]
+        {
+            let mut all = server(Some(Some(0)));
+            add_drains(&mut all, &server(its));
+            assert_eq!(all, server(Some(sum)), "{its:?}");
+        }
+    }
+
+    #[test]
+    fn unreadable_files_of_a_volume_stay_in_a_full_list() {
+        let mut all = StopCheck { files: vec![AffectedFile::default(); FILES_MAX], ..Default::default() };
+        let file = AffectedFile { unreadable: 1, ..Default::default() };
+        add_stop_check(
+            &mut all,
+            &volume(),
+            StopCheck { unreadable: 1, files: vec![file.clone()], ..Default::default() },
+        );
+        assert_eq!((all.is_ok(), all.more, all.files.len(), &all.files[0]), (false, true, FILES_MAX, &file));
+    }
+
+    #[test]
+    fn cluster_has_no_backup_while_a_volume_has_none() {
+        let mut all = pb::CheckStatus { last_backup_ms: Some(5), ..Default::default() };
+        let its =
+            pb::CheckStatus { deletions_stopped_ms: Some(7), faults: vec!["x".into()], ..Default::default() };
+        add_check_status(&mut all, &volume(), its);
+        assert_eq!((all.last_backup_ms, all.deletions_stopped_ms), (None, Some(7)));
+        assert_eq!(all.faults, ["volume /a/b: x"]);
+    }
+}

@@ -1,0 +1,84 @@
+//! Lists, selects, attaches and removes volumes.
+
+use gfs_proto::leader::Master;
+use gfs_proto::path::FilePath;
+use gfs_proto::volume::Volume;
+use gfs_proto::{Error, Result, pb};
+
+use super::{Scope, Selection, with_last_error};
+
+impl Scope {
+    /// The scope of the volume with this path, or of the root group alone.
+    #[gfs_proto::boxed]
+    pub(crate) async fn of_volume(&self, path: &str) -> Result<Self> {
+        let path = parse_path(path)?;
+        let groups = match path.is_root() {
+            true => Selection::Root,
+            false => Selection::One(find_by_path(self.volumes().await?, &path)?),
+        };
+        Ok(Self { root: self.root.clone(), groups })
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn volumes(&self) -> Result<Vec<Volume>> {
+        let mut volumes = parse_volumes(&self.root.refresh_volumes().await?.volumes)?;
+        volumes.retain(|volume| volume.state.is_in_tree());
+        Ok(volumes)
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn unlisted_volumes(&self) -> Result<Vec<Volume>> {
+        parse_volumes(&self.root.refresh_volumes().await?.unlisted)
+    }
+
+    /// Fails if chunkservers may have replicas that no listed group counts.
+    pub(super) async fn refuse_unlisted_volumes(&self) -> Result<()> {
+        if !self.has_volumes() || !matches!(self.groups, Selection::All) {
+            return Ok(());
+        }
+        let Some(unlisted) = self.unlisted_volumes().await?.into_iter().next() else { return Ok(()) };
+        let why =
+            "chunkservers know it, but the root group does not: see `gfs volume attach --help`".to_owned();
+        Err(Error::VolumeUnavailable { volume: unlisted.path.to_string(), why })
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn remove_volume(&self, path: &str, lost: bool) -> Result<()> {
+        let volume = find_by_path(self.volumes().await?, &parse_path(path)?)?;
+        let request = pb::RemoveVolumeRequest { volume: volume.group.number(), lost };
+        let remove = move |master: Master| async move { master.volumes().remove(request).await };
+        with_last_error(self.root.change_setting(remove)).await?;
+        // The volume is removed also if this fails. Later calls fetch the list again.
+        self.root.refresh_volumes().await.ok();
+        Ok(())
+    }
+
+    #[gfs_proto::boxed]
+    pub(crate) async fn attach_volume(&self, path: &str, masters: &[String]) -> Result<()> {
+        let request =
+            pb::AttachVolumeRequest { path: parse_path(path)?.to_string(), masters: masters.to_vec() };
+        let attach = |master: Master| {
+            let request = request.clone();
+            async move { master.volumes().attach(request).await }
+        };
+        with_last_error(self.root.change_setting(attach)).await?;
+        self.root.refresh_volumes().await.ok();
+        Ok(())
+    }
+}
+
+fn parse_path(path: &str) -> Result<FilePath> {
+    FilePath::parse(path).map_err(|why| Error::bad_path(path, why))
+}
+
+/// Parses the rows of a list, and sorts them by path.
+fn parse_volumes(rows: &[pb::Volume]) -> Result<Vec<Volume>> {
+    let mut volumes = rows.iter().map(Volume::try_from).collect::<Result<Vec<_>>>()?;
+    volumes.sort_by(|one, other| one.path.as_str().cmp(other.path.as_str()));
+    Ok(volumes)
+}
+
+fn find_by_path(volumes: Vec<Volume>, path: &FilePath) -> Result<Volume> {
+    let found = volumes.into_iter().find(|volume| volume.path == *path);
+    found.ok_or_else(|| Error::NotFound { what: format!("volume {path}") })
+}
