@@ -218,6 +218,11 @@ const MORE_SERVERS: &str = "start more chunkservers, or ask for fewer replicas w
 const FREE_SPACE: &str =
     "`gfs df` shows the free space of each server; `gfs trash empty` frees the space of deleted files";
 const SERVERS_DOWN: &str = "`gfs cluster status` shows which servers are down; --timeout waits longer";
+const VOLUME_DOWN: &str = "`gfs volume list` shows the volume's masters; --timeout waits longer";
+const COPY_CONTENT: &str = "copy with `gfs get -a` and `gfs put -a`, then remove the original with `gfs rm -r`; `mv` and `cp` on \
+                            a mount do that by themselves";
+const WORK_INSIDE: &str = "name the entries in the directory instead, as in 'DIRECTORY/*'; an administrator can remove an \
+                           empty volume with `gfs volume remove`";
 const START_SERVERS: &str = "start the servers that hold the chunk: `gfs fsck PATH` names them";
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "there is no advice for the other errors")]
@@ -232,10 +237,13 @@ fn general_advice(error: &anyhow::Error) -> Option<&'static str> {
         Error::NotEnoughServers { .. } => MORE_SERVERS,
         Error::NoReplica { .. } => START_SERVERS,
         Error::DiskFull { .. } => FREE_SPACE,
+        Error::VolumeUnavailable { .. } => VOLUME_DOWN,
         Error::Unavailable { .. } | Error::DeadlineExceeded { .. } | Error::NotLeader { .. } => SERVERS_DOWN,
         _ if is_timeout => SERVERS_DOWN,
         Error::NotFound { .. } => "`gfs ls -R /` lists all files; `gfs mkdir -p` makes directories",
         Error::AlreadyExists { .. } => "--force replaces a file; `mkdir -p` accepts a directory that exists",
+        Error::CrossesVolumes { .. } => COPY_CONTENT,
+        Error::HoldsVolume { .. } => WORK_INSIDE,
         Error::Denied { .. } => "`gfs whoami` shows who you are; `gfs ls -l` shows owners and modes",
         Error::IsADirectory { .. } => {
             "`gfs ls PATH` lists the directory; `gfs get -r` fetches it with its contents"
@@ -321,6 +329,7 @@ mod tests {
             (Error::NotEnoughServers { wanted: 3, alive: 1 }, "--replication"),
             (Error::NoReplica { handle: ChunkHandle::from_raw(1) }, "gfs fsck"),
             (Error::DiskFull { server: gfs_proto::id::ServerId::from_raw(1) }, "gfs trash empty"),
+            (Error::VolumeUnavailable { volume: "/v".into(), why: "x".into() }, "gfs volume list"),
             (Error::NotFound { what: "no live replica".into() }, "gfs cluster status"),
         ] {
             let timeout = fs::Error::timeout(std::time::Duration::from_secs(1), reason.clone()).into();
@@ -349,6 +358,8 @@ mod tests {
             (Error::NotLoggedIn { what: "x".into() }.into(), DENIED),
             (Error::Locked { what: "/x".into(), holder: "y".into() }.into(), LOCKED),
             (Error::LockLost { client: gfs_proto::id::ClientId::from_raw(1) }.into(), LOCK_LOST),
+            (Error::VolumeUnavailable { volume: "/v".into(), why: "x".into() }.into(), UNAVAILABLE),
+            (Error::CrossesVolumes { source_path: "/v/a".into(), target_path: "/a".into() }.into(), OTHER),
             (usage_error("no"), USAGE),
             (Error::internal("x").into(), OTHER),
             (PartialFailure { failed: 1, all: 2, given_up: false, code: EXISTS }.into(), EXISTS),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use gfs_client::fs::{self, At, Changes, ErrorKind, File, Find, Kind};
 
+use super::across_volumes::{Existing, stream_copy, stream_move};
 use super::api::path::Path;
 use super::api::{
     Attributes, CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload, ListResult,
@@ -171,12 +172,20 @@ impl ObjectStore for GfsStore {
         // The SDK would also copy a directory.
         open_object(self, from).await?;
         let (source, target) = (self.path_of(from), self.path_of(to));
-        let copied = match options.mode {
-            CopyMode::Create => self.fs.copy(source, target).parents().await,
-            CopyMode::Overwrite => match rights_of_replaced(self, to).await? {
-                Some(kept) => copy_over(&self.fs, source, target, kept).await,
-                None => self.fs.copy(source, target).parents().replace().await,
-            },
+        let existing = match options.mode {
+            CopyMode::Create => Existing::Refuse,
+            CopyMode::Overwrite => Existing::Replace(rights_of_replaced(self, to).await?),
+        };
+        let copied = match &existing {
+            Existing::Refuse => self.fs.copy(&source, &target).parents().await,
+            Existing::Replace(Some(kept)) => copy_over(&self.fs, &source, &target, kept.clone()).await,
+            Existing::Replace(None) => self.fs.copy(&source, &target).parents().replace().await,
+        };
+        let copied = match copied {
+            Err(error) if error.kind() == ErrorKind::CrossesVolumes => {
+                stream_copy(&self.fs, &source, &target, existing).await
+            }
+            copied => copied,
         };
         copied.map_err(|error| convert_move_error(error, from, to))
     }
@@ -184,19 +193,29 @@ impl ObjectStore for GfsStore {
     async fn rename_opts(&self, from: &Path, to: &Path, options: RenameOptions) -> Result<()> {
         // The SDK would also rename a directory.
         open_object(self, from).await?;
-        let rename = self.fs.rename(self.path_of(from), self.path_of(to)).parents();
-        let renamed = match options.target_mode {
-            RenameTargetMode::Create => rename.await,
-            RenameTargetMode::Overwrite => {
-                let kept = rights_of_replaced(self, to).await?.unwrap_or_default();
-                match rename.clone().replace().changes(kept).await {
+        let (source, target) = (self.path_of(from), self.path_of(to));
+        let existing = match options.target_mode {
+            RenameTargetMode::Create => Existing::Refuse,
+            RenameTargetMode::Overwrite => Existing::Replace(rights_of_replaced(self, to).await?),
+        };
+        let rename = self.fs.rename(&source, &target).parents();
+        let renamed = match &existing {
+            Existing::Refuse => rename.await,
+            Existing::Replace(kept) => {
+                match rename.clone().replace().changes(kept.clone().unwrap_or_default()).await {
                     // Only its owner may change the mode of the source. Another user's file is moved as it is.
                     Err(error) if error.kind() == ErrorKind::PermissionDenied => rename.replace().await,
                     renamed => renamed,
                 }
             }
         };
-        renamed.map(drop).map_err(|error| convert_move_error(error, from, to))
+        let renamed = match renamed {
+            Err(error) if error.kind() == ErrorKind::CrossesVolumes => {
+                stream_move(&self.fs, &source, &target, existing).await
+            }
+            renamed => renamed.map(drop),
+        };
+        renamed.map_err(|error| convert_move_error(error, from, to))
     }
 }
 
@@ -226,9 +245,9 @@ async fn rights_of_replaced(store: &GfsStore, location: &Path) -> Result<Option<
 }
 
 /// Copies under a hidden name, so that the copy gets its name and its rights in one step.
-async fn copy_over(fs: &fs::Gfs, source: String, target: String, rights: Changes) -> fs::Result<()> {
+async fn copy_over(fs: &fs::Gfs, source: &str, target: &str, rights: Changes) -> fs::Result<()> {
     let (directory, _) = target.rsplit_once('/').unwrap_or_default();
-    let hidden = format!("{directory}/{HIDDEN}put-{:016x}", RandomState::new().hash_one(&target));
+    let hidden = format!("{directory}/{HIDDEN}put-{:016x}", RandomState::new().hash_one(target));
     let copied = async {
         fs.copy(source, &hidden).await?;
         fs.rename(&hidden, target).replace().changes(rights).await.map(drop)

@@ -212,3 +212,32 @@ async fn objects_are_read_and_listed_while_replaced() {
     assert!(fs.attributes(old).await.is_ok(), "the stream holds its file");
     assert!(stream.bytes().await.unwrap() == vec![0; 20 << 20]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_are_copied_and_renamed_across_volumes() {
+    let (mut cluster, fs) = start().await;
+    cluster.add_volume("/volume", 1).await.unwrap();
+    let store = GfsStore::new(fs.clone());
+    let [outside, inside, taken, back] = ["a", "volume/d/b", "volume/taken", "e/back"].map(Path::from);
+    let content: Vec<u8> = (0..=250).cycle().take(3 << 20).collect();
+    let attributes = Attributes::from_iter([(Attribute::ContentType, "text/plain")]);
+    store.put_opts(&outside, content.clone().into(), attributes.clone().into()).await.unwrap();
+    fs.write("/volume/taken", "old").mode(0o640).await.unwrap();
+
+    for refused in
+        [store.copy_if_not_exists(&outside, &taken).await, store.rename_if_not_exists(&outside, &taken).await]
+    {
+        assert!(matches!(refused, Err(Error::AlreadyExists { .. })), "{refused:?}");
+    }
+    store.copy_if_not_exists(&outside, &inside).await.unwrap();
+    store.rename(&outside, &taken).await.unwrap();
+    store.rename_if_not_exists(&inside, &back).await.unwrap();
+
+    assert_eq!(sizes(&store).await, [("e/back".to_owned(), 3 << 20), ("volume/taken".to_owned(), 3 << 20)]);
+    assert_eq!(fs.attributes("/volume/taken").await.unwrap().mode, 0o640);
+    for location in [back, taken] {
+        let got = store.get(&location).await.unwrap();
+        assert_eq!(got.attributes, attributes);
+        assert!(got.bytes().await.unwrap() == content, "{location}");
+    }
+}

@@ -1,5 +1,7 @@
 //! The store for `object_store` 0.13, and what differs from the other release.
 
+#[path = "across_volumes.rs"]
+mod across_volumes;
 #[path = "attributes.rs"]
 mod attributes;
 #[path = "error.rs"]

@@ -11,8 +11,8 @@ use pyo3::prelude::*;
 use tokio::sync::Notify;
 
 use crate::convert::{
-    Attributes, Changes, Content, Entry, Location, Path, Usage, invalid_input, parse_kind, parse_seconds,
-    parse_version, raise, time_from_ns, xattrs_of,
+    Attributes, Changes, Content, Entry, Location, Path, Usage, Volume, invalid_input, parse_kind,
+    parse_seconds, parse_version, raise, time_from_ns, xattrs_of,
 };
 use crate::file::{File, SharedFile};
 use crate::lock::{Listed, Lock};
@@ -325,6 +325,10 @@ impl Connection {
 
     fn usage(&self, py: Python<'_>, at: Location) -> PyResult<Usage> {
         block_on(py, self.0.get()?.usage(at.0)).map(Into::into)
+    }
+
+    fn volumes(&self, py: Python<'_>) -> PyResult<Vec<Volume>> {
+        Ok(block_on(py, self.0.get()?.volumes())?.into_iter().map(Into::into).collect())
     }
 
     fn list(&self, py: Python<'_>, at: Location, options: ListOptions) -> PyResult<Entries> {

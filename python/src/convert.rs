@@ -44,6 +44,8 @@ pub(crate) fn raise(error: fs::Error) -> PyErr {
         ErrorKind::PermissionDenied => "PermissionDeniedError",
         ErrorKind::Locked => "LockedError",
         ErrorKind::LockLost => "LockLostError",
+        ErrorKind::CrossesVolumes => "CrossesVolumesError",
+        ErrorKind::HoldsVolume => "HoldsVolumeError",
         _ => "InternalError",
     };
     new_exception(class, |class| {
@@ -228,6 +230,8 @@ pub(crate) struct Attributes {
     target: Option<String>,
     device: Option<(u32, u32)>,
     xattrs: BTreeMap<String, Content>,
+    volume: u32,
+    is_stub: bool,
 }
 
 impl From<fs::Attributes> for Attributes {
@@ -237,6 +241,8 @@ impl From<fs::Attributes> for Attributes {
             kind: name_of_kind(entry.kind),
             version: entry.version().to_string(),
             target: entry.is_symlink().then(|| entry.target.clone()),
+            volume: entry.volume(),
+            is_stub: entry.is_stub,
             name: entry.name,
             parent: entry.parent.map(EntryId::raw),
             size: entry.length,
@@ -284,6 +290,21 @@ impl From<fs::Usage> for Usage {
             ..
         } = usage;
         Self { files, directories, bytes, entries_max, bytes_max, bytes_left, replication, complete }
+    }
+}
+
+/// The fields of `gfs.Volume`, as a `dict`.
+#[derive(IntoPyObject)]
+pub(crate) struct Volume {
+    number: u32,
+    path: String,
+    masters: Vec<String>,
+    state: &'static str,
+}
+
+impl From<fs::Volume> for Volume {
+    fn from(volume: fs::Volume) -> Self {
+        Self { number: volume.number, path: volume.path, masters: volume.masters, state: volume.state.name() }
     }
 }
 

@@ -1,6 +1,7 @@
 """One cluster for all tests that leave its servers alone, and a directory in it for each test."""
 
 import itertools
+import os
 
 import pytest
 
@@ -8,11 +9,13 @@ import gfs
 from cluster import Cluster
 
 numbers = itertools.count()
+# With GFS_IN_VOLUME=1, the directories of the tests are in a volume.
+IN_VOLUME = os.environ.get("GFS_IN_VOLUME") == "1"
 
 
 @pytest.fixture(scope="session")
 def cluster():
-    with Cluster(masters=1, chunkservers=3) as cluster:
+    with Cluster(masters=1, chunkservers=3, volumes=int(IN_VOLUME)) as cluster:
         yield cluster
 
 
@@ -34,7 +37,7 @@ def fs(connection):
 
 @pytest.fixture
 def home(connection):
-    path = f"/test-{next(numbers)}"
+    path = f"{'/vol1' if IN_VOLUME else ''}/test-{next(numbers)}"
     connection.mkdir(path)
     return path
 

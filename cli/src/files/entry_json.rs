@@ -37,6 +37,12 @@ pub(crate) struct EntryJson<'a> {
     target: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     device: Option<(u32, u32)>,
+    /// The number of the entry's volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<u32>,
+    /// Whether this stands in for the top directory of a volume that did not answer.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stub: bool,
 }
 
 impl<'a> EntryJson<'a> {
@@ -63,6 +69,8 @@ impl<'a> EntryJson<'a> {
             change: entry.change,
             target: entry.is_symlink().then_some(&entry.target),
             device: entry.device,
+            volume: Some(entry.volume()).filter(|number| *number != 0),
+            stub: entry.is_stub,
         }
     }
 }

@@ -42,7 +42,6 @@ impl Core {
     }
 
     /// Replaces each stub by its volume's top directory, if the volume answers in time.
-    #[gfs_proto::boxed]
     pub(super) async fn replace_stubs(self: &Arc<Self>, entries: Vec<&mut Attributes>, extended: &[String]) {
         let extended: Vec<&str> = extended.iter().map(String::as_str).collect();
         let mut replacing = Vec::new();

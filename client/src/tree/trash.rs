@@ -66,7 +66,7 @@ impl Core {
         })
     }
 
-    /// Restores a deleted entry. `path` is where it was deleted.
+    /// Restores a deleted entry. `path` names it in errors.
     pub(crate) async fn restore_in_tree(
         self: &Arc<Self>,
         id: EntryId,

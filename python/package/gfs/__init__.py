@@ -14,10 +14,12 @@ from ._connection import Gfs
 from ._errors import (
     AlreadyExistsError,
     ChangedError,
+    CrossesVolumesError,
     DamagedError,
     Error,
     ErrorKind,
     FullError,
+    HoldsVolumeError,
     InternalError,
     InvalidInputError,
     IsDirectoryError,
@@ -36,7 +38,7 @@ from ._file import File
 from ._lock import ListedLock, Lock, LockList
 from ._log import Log, Record, Records
 from ._native import VERSION
-from ._values import Attributes, Changes, Content, Found, Kind, Location, Trashed, Usage
+from ._values import Attributes, Changes, Content, Found, Kind, Location, Trashed, Usage, Volume
 
 __version__ = VERSION
 
@@ -46,6 +48,7 @@ __all__ = [
     "ChangedError",
     "Changes",
     "Content",
+    "CrossesVolumesError",
     "DamagedError",
     "Error",
     "ErrorKind",
@@ -53,6 +56,7 @@ __all__ = [
     "Found",
     "FullError",
     "Gfs",
+    "HoldsVolumeError",
     "InternalError",
     "InvalidInputError",
     "IsDirectoryError",
@@ -76,4 +80,5 @@ __all__ = [
     "UnavailableError",
     "UnsupportedError",
     "Usage",
+    "Volume",
 ]

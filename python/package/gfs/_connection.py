@@ -36,6 +36,7 @@ from ._values import (
     Path,
     Trashed,
     Usage,
+    Volume,
     encode_changes,
     parse_attributes,
     parse_trashed,
@@ -437,8 +438,13 @@ class Gfs:
 
         Raises:
             NotFoundError.
+            UnavailableError: Also if a volume below the directory does not answer.
         """
         return Usage(**self._connection.get().usage(_trimmed(path)))
+
+    def volumes(self) -> list[Volume]:
+        """The volumes, by path. An older connection may miss a cluster's first one until a call meets it."""
+        return [Volume(**fields) for fields in self._connection.get().volumes()]
 
     def listdir(self, path: Location) -> list[str]:
         """The sorted names in a directory.
@@ -577,7 +583,7 @@ class Gfs:
             **changes: Attributes to set in the same step.
 
         Raises:
-            NotFoundError, AlreadyExistsError.
+            NotFoundError, AlreadyExistsError, CrossesVolumesError, HoldsVolumeError.
             ChangedError: For the two conditions.
         """
         options = {
@@ -593,7 +599,7 @@ class Gfs:
         """Copies a file or a whole tree at once. Both share their data until one of them is written.
 
         Raises:
-            NotFoundError.
+            NotFoundError, CrossesVolumesError, HoldsVolumeError.
             AlreadyExistsError: Unless `replace` is set.
         """
         self._connection.get().copy(source, target, {"replace": replace, "parents": parents})

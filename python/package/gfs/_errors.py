@@ -23,6 +23,8 @@ class ErrorKind(enum.StrEnum):
     PERMISSION_DENIED = "permission_denied"
     LOCKED = "locked"
     LOCK_LOST = "lock_lost"
+    CROSSES_VOLUMES = "crosses_volumes"
+    HOLDS_VOLUME = "holds_volume"
 
 
 class Error(OSError):
@@ -166,6 +168,20 @@ class LockLostError(Error):
 
     kind = ErrorKind.LOCK_LOST
     _errno = errno.ENOLCK
+
+
+class CrossesVolumesError(Error):
+    """The call needs both places in one volume, or both outside of volumes: copy the content instead."""
+
+    kind = ErrorKind.CROSSES_VOLUMES
+    _errno = errno.EXDEV
+
+
+class HoldsVolumeError(Error):
+    """The directory is the top of a volume or lies above one, so it can't be moved, removed or copied."""
+
+    kind = ErrorKind.HOLDS_VOLUME
+    _errno = errno.EBUSY
 
 
 class InternalError(Error):

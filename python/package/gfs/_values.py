@@ -98,6 +98,10 @@ class Attributes:
     """The major and the minor number of a device."""
     xattrs: dict[str, bytes] = field(repr=False, hash=False)
     """The extended attributes that `Gfs.scandir` was asked for."""
+    volume: int = field(default=0, repr=False)
+    """The number of the `Volume` that has the entry; 0 outside of volumes."""
+    is_stub: bool = field(default=False, repr=False)
+    """Whether this lists a volume that did not answer. Only `name`, `kind`, `id` and `parent` are certain."""
 
     @property
     def created(self) -> datetime:
@@ -160,6 +164,18 @@ class Usage:
     """How many replicas a new file gets there."""
     complete: bool
     """Whether everything is counted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Volume:
+    """A subtree with masters of its own. Nothing can be renamed, linked or copied across its border."""
+
+    number: int
+    """From 1 to 63, and never used again."""
+    path: str
+    masters: list[str] = field(hash=False)
+    state: str
+    """`new`, `serving` or `leaving`. This does not say whether the volume answers."""
 
 
 def from_ns(ns: int) -> datetime:

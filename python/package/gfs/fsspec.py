@@ -22,6 +22,7 @@ from fsspec.spec import AbstractFileSystem
 
 from ._errors import (
     ChangedError,
+    CrossesVolumesError,
     InvalidInputError,
     IsDirectoryError,
     NotFoundError,
@@ -210,7 +211,7 @@ class GfsFileSystem(Lookups):  # type: ignore[metaclass]
         return f"{name}/" if os.fspath(path).endswith("/") and name != "/" else name
 
     def cp_file(self, path1: Path, path2: Path, **kwargs: Any) -> None:
-        """Copies a file at once, whatever its size. For a directory, makes an empty one."""
+        """Copies a file: at once, unless it goes to another volume. For a directory, makes an empty one."""
         taken(kwargs, frozenset())
         source, target = self._path(path1), self._path(path2)
         entry = self._stat_if_there(source) or self.gfs.stat(source, follow_symlinks=False)
@@ -225,7 +226,17 @@ class GfsFileSystem(Lookups):  # type: ignore[metaclass]
             ):
                 self.gfs.symlink(entry.target, target)
         else:
-            self.gfs.copy(source, target, replace=True, parents=True)
+            try:
+                self.gfs.copy(source, target, replace=True, parents=True)
+            except CrossesVolumesError:
+                self._copy_content(source, target, entry.permissions)
+
+    def _copy_content(self, source: str, target: str, permissions: int) -> None:
+        xattrs = {name: value for name, value in self.gfs.xattrs(source).items() if name.startswith("user.")}
+        with self.gfs.open(source, "rb") as file:
+            self.gfs.upload(
+                target, file, parents=True, fresh=True, permissions=permissions & 0o777, xattrs=xattrs
+            )
 
     def _make_copy_of_directory(self, name: str, permissions: int) -> None:
         """Makes a directory that is no more open than its source, unless it exists."""

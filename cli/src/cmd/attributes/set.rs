@@ -2,14 +2,14 @@
 
 use anyhow::{Result, bail};
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage};
-use gfs_proto::text::{escape_controls, show_bytes};
+use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use serde_json::{Value, json};
 
 use crate::args::Set;
 use crate::cmd::attributes::recursive_change::change;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
-use crate::exit::usage_error;
+use crate::exit::{print_to_stderr, usage_error};
 use crate::files::for_each_path::for_each_path;
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::values::entry_setting::Setting;
@@ -28,7 +28,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     for_each_path(paths, leader_probe(fs), async |path| {
         if args.changes.is_empty() {
             let entry = fs.attributes(path).await?;
-            let usage = fs.usage(path).await?;
+            let usage = fs.own_usage(path).await?;
             return session.print(&as_json(path, &entry, &usage), || as_text(path, &entry, &usage));
         }
         let top = fs.attributes(path).await?;
@@ -36,11 +36,30 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
         }
         change(session, At::from(path), args.recursive, |entry| {
-            changes_of(args, entry, entry.id == top.id).map(Into::into)
+            // Guard volume_inherits_nothing: without a setting of its own, a volume would fall back to the default.
+            changes_of(args, entry, entry.id == top.id || entry.is_volume_top()).map(Into::into)
         })
-        .await
+        .await?;
+        if !args.recursive {
+            note_volumes_below(fs, &top).await;
+        }
+        Ok(())
     })
     .await
+}
+
+/// Says that the settings of a directory don't apply to the volumes below it.
+async fn note_volumes_below(fs: &Gfs, directory: &Attributes) {
+    if fs.known_volumes().is_empty() || !directory.is_directory() || directory.volume() != 0 {
+        return;
+    }
+    // The change is made, so an error here must not fail the command.
+    for volume in fs.volumes_below(directory).await.unwrap_or_default() {
+        let (path, word) = (escape_controls(&volume.path), shell_quote(&volume.path));
+        print_to_stderr(&format!(
+            "gfs: this does not reach the volume {path}: `gfs set {word} ..` changes that one"
+        ));
+    }
 }
 
 /// Changes the settings of the entry with this id.

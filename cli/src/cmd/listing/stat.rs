@@ -1,7 +1,7 @@
 //! `gfs stat`
 
 use anyhow::Result;
-use gfs_client::fs::{At, Attributes};
+use gfs_client::fs::{At, Attributes, Volume};
 use gfs_proto::text::{escape_controls, show_bytes};
 
 use crate::args::Stat;
@@ -14,10 +14,13 @@ use crate::values::date::show_date;
 use crate::values::mode::show_mode;
 use crate::values::owners::NameCache;
 
-fn as_text(path: &str, entry: &Attributes, names: &mut NameCache) -> String {
+fn as_text(path: &str, entry: &Attributes, volume: Option<&Volume>, names: &mut NameCache) -> String {
     let mut lines = vec![format!("{}: {}", escape_controls(path), kind_name(entry.kind).replace('-', " "))];
     let mut line = |name: &str, value: &str| lines.push(format!("  {name:<9} {value}"));
     line("id", &entry.id.raw().to_string());
+    if let Some(volume) = volume {
+        line("volume", &escape_controls(&volume.path));
+    }
     if entry.is_symlink() {
         line("target", &escape_controls(&entry.target));
     }
@@ -50,7 +53,8 @@ pub(crate) async fn run(session: &Session, args: &Stat) -> Result<()> {
         let mut entry = fs.attributes(At::from(path).itself()).await?;
         let measured = fill_in_length(fs, &mut entry).await;
         session.print(&EntryJson::new(path, &entry, true), || {
-            as_text(path, &entry, &mut NameCache::default())
+            let volume = fs.known_volumes().into_iter().find(|volume| volume.number == entry.volume());
+            as_text(path, &entry, volume.as_ref(), &mut NameCache::default())
         })?;
         Ok(measured?)
     })

@@ -32,7 +32,7 @@ pub(crate) async fn run(session: &Session, args: &Ln) -> Result<()> {
         let name = base_name(source.trim_end_matches('/'));
         let target = if is_into_directory { join_path(&target, name) } else { target.clone() };
         let linked = create_link(fs, args, source, &target).await;
-        let entry = linked.map_err(|error| explain_directory_link(error.named(&target)))?;
+        let entry = linked.map_err(|error| explain_refusal(error.named(&target)))?;
         print_if_json(session, &target, &entry)
     })
     .await
@@ -66,9 +66,12 @@ async fn create_link(fs: &Gfs, args: &Ln, source: &str, target: &str) -> Result<
     rename_over_or_discard(fs, &temporary, target).await
 }
 
-fn explain_directory_link(error: Error) -> anyhow::Error {
-    match failed_with!(error, IsADirectory) {
-        true => exit::with_advice(error, "a directory has one name; -s makes a symbolic link to it"),
-        false => error.into(),
+fn explain_refusal(error: Error) -> anyhow::Error {
+    if failed_with!(error, IsADirectory | HoldsVolume) {
+        exit::with_advice(error, "a directory has one name; -s makes a symbolic link to it")
+    } else if failed_with!(error, CrossesVolumes) {
+        exit::with_advice(error, "-s makes a symbolic link, which may lead to another volume")
+    } else {
+        error.into()
     }
 }

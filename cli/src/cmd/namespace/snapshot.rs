@@ -24,12 +24,18 @@ pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
     let progress = move |copied: u64| shown.set_message(format!("{copied} names and chunks copied"));
     let id = session.fs.copy(source, target).progress(progress).returning_id().await;
     bar.finish_and_clear();
-    let id = id.map_err(explain_existing_target)?;
+    let id = id.map_err(explain_refusal)?;
     session.print(&json!({"source": source, "target": target, "id": id.raw()}), String::new)
 }
 
-/// Replaces the usual advice after "exists already", because `gfs snapshot` has no `--force`.
-fn explain_existing_target(error: Error) -> anyhow::Error {
+/// Replaces the usual advice, because `gfs snapshot` has no `--force`, and keeps the original.
+fn explain_refusal(error: Error) -> anyhow::Error {
+    if failed_with!(error, CrossesVolumes) {
+        return exit::with_advice(
+            error,
+            "choose a path in the same volume, or copy with `gfs get -a` and `gfs put -a`",
+        );
+    }
     if !failed_with!(error, AlreadyExists) {
         return error.into();
     }
@@ -44,7 +50,7 @@ mod tests {
 
     #[test]
     fn snapshot_error_does_not_suggest_force() {
-        let error = explain_existing_target(Cause::AlreadyExists { path: "/b".into() }.into());
+        let error = explain_refusal(Cause::AlreadyExists { path: "/b".into() }.into());
         assert_eq!((exit::code_of(&error), error.to_string().as_str()), (exit::EXISTS, "/b: exists already"));
         assert!(exit::advice_for(&error).unwrap().contains("gfs mv"));
     }

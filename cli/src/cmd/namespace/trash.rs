@@ -184,6 +184,10 @@ fn explain_restore_error(path: &str, target: &str, error: Error) -> anyhow::Erro
             format!("{path} can't be restored: {taken}: exists already"),
             "restore it elsewhere with --to PATH, or move the existing one away with `gfs mv`",
         ),
+        Some(Cause::CrossesVolumes { .. }) => (
+            format!("{path} can't be restored to {target}, which is in another volume"),
+            "restore it to a path in the volume where it was deleted; `gfs volume list` shows the volumes",
+        ),
         Some(_) | None => return error.into(),
     };
     error_with_advice(exit::code_of(&error.into()), what, step)

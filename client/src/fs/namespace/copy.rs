@@ -70,7 +70,7 @@ impl Copy {
     }
 
     async fn copy_once(&self) -> Result<EntryId> {
-        let (from, to) = (At::from(&self.from), At::from(&self.to));
+        let (from, to) = (At::from(&self.from).followed(), At::from(&self.to));
         let ends = Ends { source: &from, target: &to, replaces: self.replaces };
         let copy = |core: Arc<Core>, from: At, to: At| async move {
             match self.replaces {

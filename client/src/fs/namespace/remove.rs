@@ -94,7 +94,9 @@ impl Restore {
             None => run_read(&path, newest_id_at(fs.core().own_trash(&path, Duration::ZERO), &path)).await?,
         };
         let target = to.as_deref().unwrap_or(&path);
-        run_change(target, fs.core().restore_in_tree(id, &path, target)).await
+        // With an id, `path` need not be where the entry was.
+        let source = if to.is_some() { path.clone() } else { format!("the deleted entry {id}") };
+        run_change(target, fs.core().restore_in_tree(id, &source, target)).await
     }
 }
 impl_into_future!(Restore -> ());
