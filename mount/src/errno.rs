@@ -46,7 +46,8 @@ pub(crate) fn to_errno(error: &Error) -> Errno {
         Some(Cause::BadPath { reason: PathError::NameTooLong | PathError::PathTooLong, .. }) => {
             Errno::ENAMETOOLONG
         }
-        Some(Cause::BadPath { reason: PathError::Root, .. }) => Errno::EBUSY,
+        Some(Cause::BadPath { reason: PathError::Root, .. } | Cause::HoldsVolume { .. }) => Errno::EBUSY,
+        Some(Cause::CrossesVolumes { .. }) => Errno::EXDEV,
         Some(Cause::BadPath { .. } | Cause::BadRename { .. } | Cause::BadArgument { .. }) => Errno::EINVAL,
         Some(Cause::TooLarge { .. }) => Errno::EFBIG,
         Some(Cause::Changed { .. }) => Errno::ESTALE,

@@ -53,7 +53,7 @@ pub(crate) enum Order {
     BeforeLaterCalls,
 }
 
-/// Runs the calls of one mount so that their programs can be killed.
+/// Runs the calls of one mount to one group of masters, so that their programs can be killed.
 #[derive(Debug, Default)]
 pub(crate) struct KillableCalls {
     /// The number of running changes whose programs were killed.

@@ -11,6 +11,7 @@ mod errno;
 mod fuse;
 #[cfg(test)]
 mod fuzz;
+mod groups;
 mod killed;
 mod lifecycle;
 mod locks;

@@ -49,6 +49,15 @@ impl Gfs {
         self.core().group_of_id(id.raw())
     }
 
+    /// As [`Admin::disk_free`](super::Admin::disk_free), but asks the group that has this entry.
+    ///
+    /// # Errors
+    /// [`Unavailable`](super::ErrorKind::Unavailable) if that group does not answer.
+    #[doc(hidden)]
+    pub async fn own_disk_free(&self, id: EntryId) -> Result<Vec<crate::ServerStatus>> {
+        run_read("", async { self.core().core_of(self.group_of(id)).await?.disk_free().await }).await
+    }
+
     /// The volumes that this connection has heard of, without a message. They include the volume of each entry that it has
     /// returned, unless that is a [stub](super::Attributes::is_stub).
     #[doc(hidden)]

@@ -36,7 +36,7 @@ pub(super) async fn reply_names(
     }
     let count = reply.remaining_capacity() / NAMED_BYTES;
     let list = tree.list(listing, from.saturating_sub(DOTS_END), count);
-    tree.calls
+    tree.calls_on(listing.id)
         .run(caller, Order::Free, reply, list, |mut reply, listed| match listed {
             Ok(entries) => {
                 for (KernelEntry { entry, attributes, .. }, next) in entries {
@@ -68,7 +68,7 @@ pub(super) async fn reply_names_and_attributes(
     }
     let count = reply.remaining_capacity() / LISTED_BYTES;
     let list = tree.list(listing, from.saturating_sub(DOTS_END), count);
-    tree.calls
+    tree.calls_on(listing.id)
         .run(caller, Order::Free, reply, list, |mut reply, listed| match listed {
             Ok(entries) => {
                 for (shown, next) in entries {

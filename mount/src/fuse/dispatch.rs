@@ -122,7 +122,10 @@ impl FuseHandler {
             let make = Box::pin(tree.make((parent, &name), &wanted, target.as_deref()));
             let make = async { tree.change_names(caller, &[parent], make).await };
             let send = |reply, made| reply_entry(&tree, reply, made);
-            forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, make, send).await);
+            forget_unsent(
+                &tree,
+                tree.calls_on(parent).run(caller, Order::BeforeLaterCalls, reply, make, send).await,
+            );
         });
     }
     pub(super) fn open_listing(&self, handle: FileHandle) -> Option<Arc<OpenDirectory>> {

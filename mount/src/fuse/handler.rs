@@ -89,7 +89,7 @@ impl Filesystem for FuseHandler {
                 }
                 shown => reply_entry(&tree, reply, shown),
             };
-            forget_unsent(&tree, tree.calls.run(caller, Order::Free, reply, find, send).await);
+            forget_unsent(&tree, tree.calls_on(id).run(caller, Order::Free, reply, find, send).await);
         });
     }
     fn forget(&self, _: &Request, ino: INodeNo, count: u64) {
@@ -104,7 +104,9 @@ impl Filesystem for FuseHandler {
         self.answer("getattr", caller, move |tree| async move {
             let stat = tree.stat(caller, tree.view.entry_id(ino), is_for_read);
             let send = |reply, shown| reply_attributes(&tree, reply, shown);
-            tree.calls.run(caller, Order::Free, reply, stat, send).await;
+            tree.calls_that_describe(tree.view.entry_id(ino))
+                .run(caller, Order::Free, reply, stat, send)
+                .await;
         });
     }
     fn statx(
@@ -130,7 +132,9 @@ impl Filesystem for FuseHandler {
                 }
                 Err(error) => reply.error(error),
             };
-            tree.calls.run(caller, Order::Free, reply, stat, send).await;
+            tree.calls_that_describe(tree.view.entry_id(ino))
+                .run(caller, Order::Free, reply, stat, send)
+                .await;
         });
     }
     fn setattr(
@@ -166,7 +170,7 @@ impl Filesystem for FuseHandler {
             };
             let send =
                 |reply, changed| reply_attributes(&tree, reply, tree.refuse_if_gone(caller, id, changed));
-            tree.calls.run(caller, Order::BeforeLaterCalls, reply, change, send).await;
+            tree.calls_on(id).run(caller, Order::BeforeLaterCalls, reply, change, send).await;
             // This reply gives the kernel a new modification time without making it drop its cached pages. It
             // would then miss changes by other hosts, so drop the pages here.
             if let Some(file) = tree.files.find(id) {
@@ -185,7 +189,7 @@ impl Filesystem for FuseHandler {
                 Ok(target) => reply.data(target.as_bytes()),
                 Err(error) => reply.error(error),
             };
-            tree.calls.run(caller, Order::Free, reply, tree.read_link(id), send).await;
+            tree.calls_on(id).run(caller, Order::Free, reply, tree.read_link(id), send).await;
         });
     }
     fn mknod(
@@ -236,7 +240,10 @@ impl Filesystem for FuseHandler {
             let link = Box::pin(tree.link(caller, id, (parent, &name)));
             let link = async { tree.change_names(caller, &[id, parent], link).await };
             let send = |reply, linked| reply_entry(&tree, reply, linked);
-            forget_unsent(&tree, tree.calls.run(caller, Order::BeforeLaterCalls, reply, link, send).await);
+            forget_unsent(
+                &tree,
+                tree.calls_on(id).run(caller, Order::BeforeLaterCalls, reply, link, send).await,
+            );
         });
     }
 
@@ -246,7 +253,7 @@ impl Filesystem for FuseHandler {
         self.answer("unlink", caller, move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove(at, Remove::only_file);
-            tree.calls
+            tree.calls_on(at.0)
                 .run(
                     caller,
                     Order::BeforeLaterCalls,
@@ -263,7 +270,7 @@ impl Filesystem for FuseHandler {
         self.answer("rmdir", caller, move |tree| async move {
             let at = (tree.view.entry_id(parent), name.as_os_str());
             let remove = tree.remove_directory(at);
-            tree.calls
+            tree.calls_on(at.0)
                 .run(
                     caller,
                     Order::BeforeLaterCalls,
@@ -292,7 +299,7 @@ impl Filesystem for FuseHandler {
             let from = tree.view.entry_id(parent);
             let to = tree.view.entry_id(new_parent);
             let rename = tree.rename((from, &name), (to, &new_name), flags);
-            tree.calls
+            tree.calls_on(from)
                 .run(
                     caller,
                     Order::BeforeLaterCalls,
@@ -320,7 +327,9 @@ impl Filesystem for FuseHandler {
                 }
                 Err(error) => reply.error(error),
             };
-            if let Some(Ok((handle, _))) = tree.calls.run(caller, Order::Free, reply, open, send).await {
+            if let Some(Ok((handle, _))) =
+                tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, open, send).await
+            {
                 tree.files.release_unused_handle(handle);
             }
         });
@@ -353,7 +362,8 @@ impl Filesystem for FuseHandler {
                 }
                 Err(error) => reply.error(error),
             };
-            let unsent = tree.calls.run(caller, Order::BeforeLaterCalls, reply, create, send).await;
+            let unsent =
+                tree.calls_on(parent).run(caller, Order::BeforeLaterCalls, reply, create, send).await;
             if let Some(Ok((made, handle))) = unsent {
                 tree.files.release_unused_handle(handle);
                 tree.forget(made.entry.id, 1);
@@ -363,7 +373,7 @@ impl Filesystem for FuseHandler {
     fn read(
         &self,
         request: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         handle: FileHandle,
         offset: u64,
         size: u32,
@@ -381,13 +391,13 @@ impl Filesystem for FuseHandler {
                 }
                 Err(error) => reply.error(error),
             };
-            tree.calls.run(caller, Order::Free, reply, read, send).await;
+            tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, read, send).await;
         });
     }
     fn write(
         &self,
         request: &Request,
-        _: INodeNo,
+        ino: INodeNo,
         handle: FileHandle,
         offset: u64,
         data: &[u8],
@@ -430,7 +440,7 @@ impl Filesystem for FuseHandler {
             let changes_mode =
                 unprivileged && tree.files.handle(handle.0).is_ok_and(|handle| handle.file.has_set_id_bits());
             let order = if changes_mode { Order::BeforeLaterCalls } else { Order::Free };
-            tree.calls.run(caller, order, reply, write, send).await;
+            tree.calls_on(tree.view.entry_id(ino)).run(caller, order, reply, write, send).await;
         });
     }
     fn flush(
@@ -443,8 +453,10 @@ impl Filesystem for FuseHandler {
     ) {
         let (caller, locks) = (Caller(request.pid()), self.locks.clone());
         self.answer("flush", caller, move |tree| async move {
-            let (locks, id) = (Locks::new(&tree, &locks), tree.view.entry_id(ino));
-            locks.begin_close(id, calls::LockOwner(owner.0));
+            let id = tree.view.entry_id(ino);
+            if let Some(locks) = Locks::if_used(&tree, &locks, id) {
+                locks.begin_close(id, calls::LockOwner(owner.0));
+            }
             let save = async {
                 let handle = tree.files.handle(handle.0)?;
                 match tree.closes_fast {
@@ -454,18 +466,20 @@ impl Filesystem for FuseHandler {
             };
             let save = async {
                 let saved = save.await;
-                locks.end_close(id, handle.0);
+                if let Some(locks) = Locks::if_used(&tree, &locks, id) {
+                    locks.end_close(id, handle.0);
+                }
                 saved
             };
-            tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
+            tree.calls_on(id).run(caller, Order::Free, reply, save, reply_empty).await;
         });
     }
-    fn fsync(&self, request: &Request, _: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
+    fn fsync(&self, request: &Request, ino: INodeNo, handle: FileHandle, only_data: bool, reply: ReplyEmpty) {
         let caller = Caller(request.pid());
         let what = if only_data { SaveScope::Data } else { SaveScope::All };
         self.answer("fsync", caller, move |tree| async move {
             let save = async { tree.files.handle(handle.0)?.save(ReportingCall::Sync, what).await };
-            tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
+            tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, save, reply_empty).await;
         });
     }
     fn release(
@@ -481,7 +495,10 @@ impl Filesystem for FuseHandler {
         let (caller, locks) = (Caller(request.pid()), self.locks.clone());
         self.answer("release", caller, move |tree| async move {
             tree.files.release_handle(handle.0);
-            Locks::new(&tree, &locks).release_handle(tree.view.entry_id(ino), handle.0);
+            let id = tree.view.entry_id(ino);
+            if let Some(locks) = Locks::if_used(&tree, &locks, id) {
+                locks.release_handle(id, handle.0);
+            }
             reply.ok();
         });
     }
@@ -557,7 +574,9 @@ impl Filesystem for FuseHandler {
         let is_root = request.uid() == Some(0);
         self.answer("fallocate", caller, move |tree| async move {
             let allocate = tree.allocate(tree.view.entry_id(ino), handle.0, offset, length, is_root);
-            tree.calls.run(caller, Order::BeforeLaterCalls, reply, allocate, reply_empty).await;
+            tree.calls_on(tree.view.entry_id(ino))
+                .run(caller, Order::BeforeLaterCalls, reply, allocate, reply_empty)
+                .await;
         });
     }
 
@@ -574,7 +593,7 @@ impl Filesystem for FuseHandler {
                 listings.lock().insert(number, Arc::new(OpenDirectory::new(id)));
                 reply.opened(FileHandle(number), FopenFlags::empty());
             };
-            tree.calls.run(caller, Order::Free, reply, tree.check_may_list(caller, id), send).await;
+            tree.calls_on(id).run(caller, Order::Free, reply, tree.check_may_list(caller, id), send).await;
         });
     }
     fn readdir(&self, request: &Request, ino: INodeNo, handle: FileHandle, from: u64, reply: ReplyDirectory) {
@@ -614,15 +633,15 @@ impl Filesystem for FuseHandler {
                 tree.files.announce_new_files(Some(tree.view.entry_id(ino))).await;
                 Ok(())
             };
-            tree.calls.run(caller, Order::Free, reply, save, reply_empty).await;
+            tree.calls_on(tree.view.entry_id(ino)).run(caller, Order::Free, reply, save, reply_empty).await;
         });
     }
 
-    fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, ino: INodeNo, reply: ReplyStatfs) {
         let caller = Caller(request.pid());
         self.answer("statfs", caller, move |tree| async move {
-            let count = tree.space.block_counts(&tree.fs, tree.view.root);
-            tree.calls
+            let count = tree.block_counts_at(tree.view.entry_id(ino));
+            tree.calls_on(tree.view.entry_id(ino))
                 .run(caller, Order::Free, reply, count, |reply, counted| match counted {
                     Ok(blocks) => {
                         let all = blocks.all;
@@ -652,7 +671,7 @@ impl Filesystem for FuseHandler {
         self.answer("setxattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, set| reply_empty(reply, tree.refuse_if_gone(caller, id, set));
-            tree.calls
+            tree.calls_on(id)
                 .run(caller, Order::BeforeLaterCalls, reply, tree.set_extended(id, &name, value, how), send)
                 .await;
         });
@@ -668,7 +687,9 @@ impl Filesystem for FuseHandler {
         self.answer("getxattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, value| reply_xattr(reply, tree.refuse_if_gone(caller, id, value), room);
-            tree.calls.run(caller, Order::Free, reply, tree.extended_value(id, &name), send).await;
+            tree.calls_that_describe(id)
+                .run(caller, Order::Free, reply, tree.extended_value(id, &name), send)
+                .await;
         });
     }
     fn listxattr(&self, request: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
@@ -677,7 +698,9 @@ impl Filesystem for FuseHandler {
         self.answer("listxattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, names| reply_xattr(reply, tree.refuse_if_gone(caller, id, names), room);
-            tree.calls.run(caller, Order::Free, reply, tree.extended_names(id, is_root), send).await;
+            tree.calls_that_describe(id)
+                .run(caller, Order::Free, reply, tree.extended_names(id, is_root), send)
+                .await;
         });
     }
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -686,7 +709,7 @@ impl Filesystem for FuseHandler {
         self.answer("removexattr", caller, move |tree| async move {
             let id = tree.view.entry_id(ino);
             let send = |reply, removed| reply_empty(reply, tree.refuse_if_gone(caller, id, removed));
-            tree.calls
+            tree.calls_on(id)
                 .run(caller, Order::BeforeLaterCalls, reply, tree.remove_extended(id, &name), send)
                 .await;
         });

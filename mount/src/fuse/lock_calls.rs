@@ -45,7 +45,8 @@ impl FuseHandler {
     fn locks_for(&self, lock: KernelLock) -> KernelResult<(Locks, LockTarget)> {
         let tree = self.tree.get().ok_or(Errno::EIO)?;
         let target = LockTarget { file: tree.view.entry_id(lock.inode), kind: lock.kind };
-        Ok((Locks::new(tree, &self.locks), target))
+        let _runtime = self.runtime.enter();
+        Ok((Locks::for_file(tree, &self.locks, target.file)?, target))
     }
 
     fn lock_call(&self, lock: KernelLock, waiting_request: Option<u64>) -> KernelResult<(Locks, LockCall)> {
@@ -61,7 +62,7 @@ impl FuseHandler {
             };
             return self.answer("unlock", caller, move |tree| async move {
                 let unlock = locks.unlock(target, lock.locker, span);
-                tree.calls.run(caller, Order::Free, reply, unlock, reply_empty).await;
+                tree.calls_on(target.file).run(caller, Order::Free, reply, unlock, reply_empty).await;
             });
         }
         let (locks, call) = match self.lock_call(lock, waits.then_some(request.request_id().0)) {

@@ -15,6 +15,7 @@ use rustix::mount::MountFlags;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
+use tokio_util::sync::DropGuard;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::attributes::conversion::{IdSwap, KernelView};
@@ -45,9 +46,9 @@ const HURRY: Duration = Duration::from_secs(30);
 const LAST_ATTEMPT: Duration = Duration::from_secs(45);
 /// How long systemd waits by default for a process that it has told to exit.
 const KILLED_AFTER: Duration = Duration::from_secs(90);
-// The mount waits for the last calls, and as long again for the changes that it keeps on the local disk.
+// The mount waits for the last calls, and as long again for their changes and for those that it keeps on the local disk.
 const _: () =
-    assert!(HURRY.as_secs() + LAST_ATTEMPT.as_secs() + 2 * LAST_CALLS.as_secs() < KILLED_AFTER.as_secs());
+    assert!(HURRY.as_secs() + LAST_ATTEMPT.as_secs() + 3 * LAST_CALLS.as_secs() < KILLED_AFTER.as_secs());
 /// How long a kernel call waits for the mount to finish starting, if the cluster was reached before mounting.
 const READY: Duration = Duration::from_secs(10);
 /// Pause between two attempts to find the directory to mount.
@@ -131,6 +132,7 @@ pub struct Mount {
     /// The result of `served`.
     over: Option<io::Result<()>>,
     tasks: Option<[AbortOnDropHandle<()>; 2]>,
+    lock_tasks: Option<DropGuard>,
 }
 
 impl Mount {
@@ -202,7 +204,7 @@ impl Mount {
                     tracing::error!("the directory of a mount was set twice");
                 }
                 if !is_read_only {
-                    store_and_remove_kept_changes(&tree.fs, &tree.rights).await;
+                    store_and_remove_kept_changes(&tree.fs, &tree.rights, tree.groups()).await;
                 }
             })
         };
@@ -233,10 +235,10 @@ impl Mount {
             Ok(place)
         });
         let place = place.await.map_err(refused)?;
-        let ticks =
-            AbortOnDropHandle::new(tokio::spawn(run_ticks(found.clone(), locks.clone(), notifier.clone())));
+        let ticks = AbortOnDropHandle::new(tokio::spawn(run_ticks(found.clone(), notifier.clone())));
         let tasks = Some([ticks, finding]);
-        Ok(Self { tree: found, locks, place, notifier, served, over: None, tasks })
+        let lock_tasks = Some(locks.stop_on_drop());
+        Ok(Self { tree: found, locks, place, notifier, served, over: None, tasks, lock_tasks })
     }
 
     /// The connection to the cluster, if it was reached.
@@ -272,7 +274,7 @@ impl Mount {
         self.wait_until_unmounted().await;
         if let Some(tree) = self.tree.get() {
             let saved = tree.files.save_all().await;
-            Locks::new(tree, &self.locks).end(saved.is_ok()).await;
+            Locks::end_all(tree, &self.locks, saved.is_ok()).await;
             saved.map_err(|_| MountError::Lost)?;
         }
         let served = self.over.replace(Ok(())).unwrap_or(Ok(()));
@@ -300,6 +302,9 @@ impl Mount {
         // Stop the background tasks: they would lock the files that are saved below.
         drop(self.tasks.take());
         let tree = self.tree.get().cloned();
+        let has_volumes = tree.as_ref().is_some_and(|tree| !tree.fs.known_volumes().is_empty());
+        // While the mount waits for a volume, other hosts must get its locks outside of that volume.
+        drop(self.lock_tasks.take_if(|_| !has_volumes));
         let is_mounted = self.over.is_none();
         let mut saved = Ok(());
         if let Some(tree) = &tree {
@@ -320,9 +325,12 @@ impl Mount {
             if saved.is_ok() {
                 // Save again: programs may have written more since the first save.
                 saved = retry_saving_until_deadline(tree, late).await;
+            } else if has_volumes {
+                tokio::time::timeout(LAST_CALLS, tree.files.save_outside_of_silent_volumes()).await.ok();
             }
             let kept = keep_on_local_disk(tree, saved).await;
-            Locks::new(tree, &self.locks).end(saved.is_ok()).await;
+            drop(self.lock_tasks.take());
+            Locks::end_all(tree, &self.locks, saved.is_ok()).await;
             if matches!(kept, Err(MountError::Lost)) {
                 tree.door().count_lost_file();
             }
@@ -471,10 +479,9 @@ fn flatten_join<T>(joined: Result<io::Result<T>, JoinError>) -> io::Result<T> {
     joined.map_err(io::Error::other)?
 }
 
-async fn run_ticks(tree: Arc<SetOnce<Arc<Tree>>>, locks: Arc<LockTable>, notifier: Notifier) {
+async fn run_ticks(tree: Arc<SetOnce<Arc<Tree>>>, notifier: Notifier) {
     let tree = tree.wait().await;
     tree.files.shared.notices.set_notifier(notifier);
-    let _locks = AbortOnDropHandle::new(tokio::spawn(Locks::new(tree, &locks).run()));
     loop {
         tokio::time::sleep(TICK).await;
         tree.files.save_due_and_evict_idle();

@@ -263,7 +263,7 @@ impl Locks {
             file.reach = Reach::Cluster;
         }
         self.settle(target, file);
-        self.table.lost_lock_ended.notify_one();
+        self.session.lost_lock_ended.notify_one();
     }
 
     /// A process closes a descriptor. It loses its `fcntl` locks on the file, whichever descriptor it took them through.

@@ -58,7 +58,8 @@ impl Locks {
         let file = state.files.entry(target).or_default();
         file.asks.insert(number, ask);
         file.is_registered = true;
-        PendingAsk { locks: self.clone(), target, number, ask, losses: state.losses, is_refreshing: false }
+        let losses = state.session(self.group()).losses;
+        PendingAsk { locks: self.clone(), target, number, ask, losses, is_refreshing: false }
     }
 
     /// Asks the masters once. If they grant the lock, empties the caches, and gives `call` its lock before anybody else gets one.
@@ -83,16 +84,17 @@ impl Locks {
             return Ok(AskOutcome::Again);
         }
         // Guard cache_kept: what other holders wrote before they unlocked must be seen, in all files.
-        let has_news = grant.others_released > self.table.state.lock().refreshed_token;
+        let has_news = grant.others_released > self.table.state.lock().session(self.group()).refreshed_token;
         match has_news {
-            true => self.tree.distrust_all_caches().await,
+            true => self.tree.distrust_all_caches(self.group()).await,
             false => self.tree.distrust_caches_of(target.file).await,
         }
         let mut state = self.table.state.lock();
+        let session = state.session(self.group());
         if has_news {
-            state.refreshed_token = state.refreshed_token.max(grant.token);
+            session.refreshed_token = session.refreshed_token.max(grant.token);
         }
-        let is_same_session = state.losses == pending.losses && self.host().is_valid();
+        let is_same_session = session.losses == pending.losses && self.host().is_valid();
         let Some(file) = state.files.get_mut(&target).filter(|_| is_same_session) else {
             return Ok(AskOutcome::Again);
         };
@@ -160,11 +162,11 @@ impl Locks {
 
     /// Tries until the masters have the locks back, or the locks are lost. The files must be marked as returning.
     async fn give_back(&self, kept: Vec<(LockTarget, Coverage)>) {
-        let (mut rev, losses) = (0, self.table.state.lock().losses);
-        while self.table.state.lock().losses == losses {
+        let (mut rev, losses) = (0, self.losses());
+        while self.losses() == losses {
             // Guard returned_unsaved: programs lock one file and change others.
-            self.tree.calls.wait_for_abandoned_changes().await;
-            let saved = self.tree.files.save_all_for_next_holder().await;
+            self.tree.wait_for_abandoned_changes(self.group()).await;
+            let saved = self.tree.files.save_all_for_next_holder(self.group()).await;
             if self.host().is_lost() {
                 break;
             }
@@ -195,21 +197,19 @@ impl Locks {
         let following = self.host().follow_recalls(|recalls| {
             let mut state = self.table.state.lock();
             let present: BTreeSet<u64> = recalls.iter().map(|recall| recall.id).collect();
-            let mut touched = std::mem::take(&mut state.recalled);
-            for recall in recalls {
-                let (is_new, next_ask) = (!state.seen_recalls.contains(&recall.id), state.next_ask);
-                if is_new {
-                    state.files.entry(recall.target).or_default().recalls.push((recall, next_ask));
-                }
-                state.recalled.insert(recall.target);
+            let recalled: BTreeSet<LockTarget> = recalls.iter().map(|recall| recall.target).collect();
+            let (next_ask, session) = (state.next_ask, state.session(self.group()));
+            let seen = std::mem::replace(&mut session.seen_recalls, present.clone());
+            let mut touched = std::mem::replace(&mut session.recalled, recalled);
+            touched.extend(&session.recalled);
+            for recall in recalls.into_iter().filter(|recall| !seen.contains(&recall.id)) {
+                state.files.entry(recall.target).or_default().recalls.push((recall, next_ask));
             }
-            touched.extend(&state.recalled);
             for target in touched {
                 let Some(file) = state.files.get_mut(&target) else { continue };
                 file.recalls.retain(|(recall, _)| present.contains(&recall.id));
                 self.settle(target, file);
             }
-            state.seen_recalls = present;
         });
         following.await;
     }
@@ -220,6 +220,9 @@ impl Locks {
             tokio::time::sleep(TICK).await;
             let (mut idle, mut local) = (Vec::new(), Vec::new());
             self.table.state.lock().files.retain(|target, file| {
+                if !self.is_in_group(*target) {
+                    return true;
+                }
                 if file.reach == Reach::HostUntilUpgrade && !file.programs.is_empty() {
                     local.push(*target);
                 }
@@ -273,13 +276,13 @@ impl Locks {
     }
 
     /// Gives all locks back when the mount ends. If not all was saved, they pass on only when no write can land any more.
-    pub(crate) async fn end(&self, is_all_saved: bool) {
+    pub(super) async fn end(&self, is_all_saved: bool) {
         let targets: Vec<LockTarget> = {
             let state = self.table.state.lock();
             state
                 .files
                 .iter()
-                .filter(|(_, file)| is_all_saved && file.is_registered)
+                .filter(|(target, file)| is_all_saved && file.is_registered && self.is_in_group(**target))
                 .map(|(target, _)| *target)
                 .collect()
         };

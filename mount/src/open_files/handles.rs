@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fuser::Errno;
-use gfs_client::fs::{Door, DoorKind, EntryId, File, Gfs, HostLocks};
+use gfs_client::fs::{Door, DoorKind, EntryId, File, Gfs};
+use gfs_proto::volume::Group;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
 use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, is_not_found};
+use crate::groups::{Groups, PerGroup};
 use crate::memory_limit::MemoryShares;
 use crate::open_files::deferred_create::{UnannouncedFile, UnannouncedFiles};
 use crate::open_files::inode::{COPIES_BYTES_MAX, Inode, MountContext, SaveScope};
@@ -32,7 +34,7 @@ const ANNOUNCED_AFTER: Duration = Duration::from_millis(500);
 const CLOSED_MAX: usize = 10_000;
 /// Maximum number of closed files to remember, so that the kernel's cached pages can be used again.
 const PAGES_MAX: usize = 100_000;
-/// Maximum number of files that are saved in the background at a time.
+/// Maximum number of files that are saved in the background at a time, in each group of masters.
 const SAVES_MAX: usize = 128;
 /// Maximum number of open files that one tick begins to hold.
 const HOLDS_MAX: usize = 256;
@@ -202,7 +204,7 @@ pub(crate) struct OpenFiles {
     next_handle: AtomicU64,
     limits: Arc<WriteLimits>,
     memory: Arc<Semaphore>,
-    saves: Arc<Semaphore>,
+    saves: PerGroup<Semaphore>,
     queue: Arc<Semaphore>,
 }
 
@@ -210,7 +212,7 @@ impl OpenFiles {
     pub(crate) fn new(fs: Gfs, view: KernelView, options: &MountOptions) -> Self {
         let shares = MemoryShares::split_limit(options.memory_bytes);
         let shared = MountContext {
-            locks: HostLocks::of(&fs),
+            groups: Groups::new(fs.clone()),
             door: Door::open(&fs, DoorKind::Mount),
             fs,
             view,
@@ -231,7 +233,7 @@ impl OpenFiles {
             next_handle: AtomicU64::new(1),
             limits: Arc::new(WriteLimits::new(shares)),
             memory: Arc::new(Semaphore::new(shares.units)),
-            saves: Arc::new(Semaphore::new(SAVES_MAX)),
+            saves: PerGroup::default(),
             queue: Arc::new(Semaphore::new(QUEUE_MAX)),
         }
     }
@@ -357,7 +359,7 @@ impl OpenFiles {
     /// Saves a file in the background. After a failure, the changes are kept for the next attempt.
     pub(crate) fn save_in_background(&self, file: &Arc<Inode>) {
         let file = file.clone();
-        let saves = self.saves.clone();
+        let saves = self.saves.find_or_make(self.shared.groups.of(file.id), || Semaphore::new(SAVES_MAX));
         tokio::spawn(async move {
             let turn = saves.acquire().await;
             let mut saving = std::pin::pin!(file.save_or_retry_later());
@@ -370,36 +372,55 @@ impl OpenFiles {
     fn unsaved_files(&self) -> Vec<Arc<Inode>> {
         self.inodes.lock().values().filter(|file| file.is_unsaved()).cloned().collect()
     }
-    /// After success, nothing that was written before can still land in a file.
-    pub(crate) async fn save_all_for_next_holder(&self) -> KernelResult<()> {
-        self.try_save_all(|file| async move { file.save_for_next_holder().await }).await
+    /// After success, nothing that was written before can still land in a file of the group `own`, or of one that answers.
+    pub(crate) async fn save_all_for_next_holder(&self, own: Group) -> KernelResult<()> {
+        let mut files = self.changed_files();
+        // The changes in a group whose locks are lost never land.
+        files.retain(|file| {
+            self.shared.groups.of(file.id) == own || self.shared.check_locks_not_lost(file.id).is_ok()
+        });
+        self.save_unless_silent(own, files, |file| async move { file.save_for_next_holder().await }).await
     }
-    /// Tries once to save every file, and returns the first error.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: the saves go on.
-    async fn try_save_all<F>(&self, save: impl Fn(Arc<Inode>) -> F) -> KernelResult<()>
+    /// Like [`OpenFiles::save_all`], but passes over the volumes that are silent.
+    pub(crate) async fn save_outside_of_silent_volumes(&self) -> KernelResult<()> {
+        let own = self.shared.groups.of(self.shared.view.root);
+        self.save_unless_silent(own, self.changed_files(), |file| async move { file.save_now().await }).await
+    }
+    fn changed_files(&self) -> Vec<Arc<Inode>> {
+        self.all().into_iter().filter(|file| file.has_or_gets_changes()).collect()
+    }
+    async fn save_unless_silent<F>(
+        &self,
+        own: Group,
+        files: Vec<Arc<Inode>>,
+        save: impl Fn(Arc<Inode>) -> F + Copy,
+    ) -> KernelResult<()>
     where
         F: Future<Output = KernelResult<()>> + Send + 'static,
     {
-        let save = |file| tokio::spawn(save(file));
-        let saves: Vec<_> =
-            self.all().into_iter().filter(|file| file.has_or_gets_changes()).map(save).collect();
-        let mut all = Ok(());
-        for saved in saves {
-            all = all.and(saved.await.unwrap_or(Err(Errno::EIO)));
+        let groups = &self.shared.groups;
+        let mut by_group: BTreeMap<Group, Vec<Arc<Inode>>> = BTreeMap::new();
+        for file in files {
+            by_group.entry(groups.of(file.id)).or_default().push(file);
         }
-        all
+        // Guard lock_waits_for_volume: the changes in a silent group stay unsaved, and land when it is back.
+        let mut saves = Vec::new();
+        for (group, files) in by_group {
+            saves.push(groups.unless_other_is_silent(own, group, try_save_all(files, save)));
+        }
+        futures::future::join_all(saves).await.into_iter().flatten().collect()
     }
-    /// After the loss of the mount's locks: keeps all unsaved changes out of their files. Returns the files whose changes go beside
-    /// them with their next save.
-    pub(crate) async fn fence_unsaved(&self) -> Vec<Arc<Inode>> {
+    /// After the loss of the mount's locks in a group: keeps its unsaved changes out of their files. Returns the files whose changes go
+    /// beside them with their next save.
+    pub(crate) async fn fence_unsaved(&self, group: Group) -> Vec<Arc<Inode>> {
+        let mut files = self.all();
+        files.retain(|file| self.shared.groups.of(file.id) == group);
         let fence = |file: Arc<Inode>| async move { file.fence_unsaved().await.then_some(file) };
-        futures::future::join_all(self.all().into_iter().map(fence)).await.into_iter().flatten().collect()
+        futures::future::join_all(files.into_iter().map(fence)).await.into_iter().flatten().collect()
     }
-    /// Like [`OpenFiles::try_save_all`], and logs what is left. [`OpenFiles::copy_unstored`] lists the unsaved changes.
+    /// Tries once to save every file, and logs what is left. [`OpenFiles::copy_unstored`] lists the unsaved changes.
     pub(crate) async fn save_all(&self) -> KernelResult<()> {
-        let all = self.try_save_all(|file| async move { file.save_now().await }).await;
+        let all = try_save_all(self.changed_files(), |file| async move { file.save_now().await }).await;
         for file in self.copy_unstored().await {
             tracing::warn!(id = %file.id, bytes = file.bytes(), "changes of a file are not stored");
         }
@@ -468,4 +489,20 @@ impl OpenFiles {
         inodes.values().for_each(|file| file.ahead.free_if_idle());
         inodes.retain(|_, file| !file.is_idle(FRESH));
     }
+}
+
+/// Tries once to save each file, and returns the first error.
+///
+/// # Cancel safety
+/// Cancel safe: the saves go on.
+async fn try_save_all<F>(files: Vec<Arc<Inode>>, save: impl Fn(Arc<Inode>) -> F) -> KernelResult<()>
+where
+    F: Future<Output = KernelResult<()>> + Send + 'static,
+{
+    let saves: Vec<_> = files.into_iter().map(|file| tokio::spawn(save(file))).collect();
+    let mut all = Ok(());
+    for saved in saves {
+        all = all.and(saved.await.unwrap_or(Err(Errno::EIO)));
+    }
+    all
 }

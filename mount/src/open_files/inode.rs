@@ -30,6 +30,7 @@ use crate::caches::entry_paths::EntryNames;
 use crate::caches::kernel_invalidation::KernelCacheInvalidator;
 use crate::caches::timeouts::FRESH;
 use crate::errno::{KernelResult, into_errno, is_not_found};
+use crate::groups::Groups;
 use crate::killed::stop_if_killed;
 use crate::open_files::deferred_create::UnannouncedFiles;
 use crate::open_files::handles::Access;
@@ -63,7 +64,7 @@ pub(crate) enum SaveScope {
 pub(crate) struct MountContext {
     pub(crate) fs: Gfs,
     pub(crate) door: Door,
-    pub(crate) locks: HostLocks,
+    pub(crate) groups: Groups,
     pub(crate) view: KernelView,
     pub(crate) directories: DirectoryCache,
     pub(crate) unannounced: UnannouncedFiles,
@@ -77,6 +78,17 @@ pub(crate) struct MountContext {
     pub(crate) removed: Mutex<Option<Instant>>,
     /// When the mount last emptied its caches for a lock.
     pub(crate) distrusted: Mutex<Option<Instant>>,
+}
+
+impl MountContext {
+    /// The mount's locks in the group that has this entry. Fails if its volume was removed.
+    pub(crate) fn locks_for(&self, id: EntryId) -> Result<HostLocks> {
+        HostLocks::of_group(&self.fs, self.groups.of(id))
+    }
+    /// Fails while the mount has lost its locks in the group that has this entry.
+    pub(crate) fn check_locks_not_lost(&self, id: EntryId) -> Result<()> {
+        self.locks_for(id).map_or(Ok(()), |locks| locks.check_not_lost())
+    }
 }
 
 /// A file that is open, has unsaved changes, or was changed by this mount a moment ago.

@@ -1,9 +1,11 @@
 //! Empties the caches of the mount and of the kernel, so that the next holder of a lock sees what other hosts wrote (decision 0051).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_client::fs::EntryId;
+use gfs_proto::volume::Group;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -13,40 +15,73 @@ use crate::open_files::inode::Inode;
 /// A kernel that can't expire names gets none to keep for this long after a lock. The next locks then need not wait for them.
 const UNCACHED_FOR: Duration = Duration::from_secs(10);
 
+/// The names that the kernel may still use, by the group of their directory.
+#[derive(Debug, Default)]
+pub(super) struct DistrustedNames(BTreeMap<Group, NamesToExpire>);
+
+#[derive(Debug, Default)]
+struct NamesToExpire {
+    names: BTreeSet<(EntryId, Box<str>)>,
+    /// When they have expired by themselves.
+    until: Option<Instant>,
+}
+
 impl Tree {
-    /// Returns when no later call can be answered with anything that was known before.
+    /// Returns when no later call can be answered with anything that was known before. `own` is the group of the lock.
     ///
     /// # Cancel safety
     /// Cancel safe: the work goes on, and the next call waits for it.
-    pub(crate) async fn distrust_all_caches(self: &Arc<Self>) {
-        let tree = self.clone();
-        let distrusting = tokio::spawn(async move {
-            // The names that one call has taken from the list must be expired before the next call returns.
-            let _one_at_a_time = tree.distrusting.lock().await;
-            let now = Instant::now();
+    pub(crate) async fn distrust_all_caches(self: &Arc<Self>, own: Group) {
+        let now = Instant::now();
+        let (groups, unlisted_until) = {
+            let mut distrusted = self.distrusted_names.lock();
             // Guard answer_before_grant: this also covers the answers that are under way.
-            *tree.files.shared.distrusted.lock() = Some(now);
-            tree.directory_cache().distrust_answers_before(now);
-            let files = tree.files.all();
-            files.iter().for_each(|file| file.distrust_answers_before(now));
-            let names = tree.kernel_names.take_sent();
+            *self.files.shared.distrusted.lock() = Some(now);
+            self.directory_cache().distrust_answers_before(now);
+            distrusted.0.entry(own).or_default();
+            for file in self.files.all() {
+                file.distrust_answers_before(now);
+                distrusted.0.entry(self.groups().of(file.id)).or_default();
+            }
+            let sent = self.kernel_names.take_sent();
+            for name in sent.listed {
+                let of_group = distrusted.0.entry(self.groups().of(name.0)).or_default();
+                of_group.names.insert(name);
+                of_group.until = of_group.until.max(sent.listed_until);
+            }
+            (distrusted.0.keys().copied().collect::<Vec<Group>>(), sent.unlisted_until)
+        };
+        self.files.shared.notices.drop_attributes(self.view.inode(self.view.root));
+        // The kernel takes a notice only after the calls on its file or directory, which may wait for a volume.
+        let empty = |group| self.groups().unless_other_is_silent(own, group, self.empty_kernel_caches(group));
+        futures::future::join_all(groups.into_iter().map(empty)).await;
+        if let Some(until) = unlisted_until {
+            tokio::time::sleep_until(until).await;
+        }
+    }
+
+    async fn empty_kernel_caches(self: &Arc<Self>, group: Group) {
+        // The names that one call has taken from the list must be expired before the next call returns.
+        let one_at_a_time = self.distrusting.of(group).lock_owned().await;
+        let taken = self.distrusted_names.lock().0.get_mut(&group).map(std::mem::take);
+        let NamesToExpire { names, until } = taken.unwrap_or_default();
+        let tree = self.clone();
+        let emptying = tokio::spawn(async move {
             let notifying = tree.clone();
-            let listed = names.listed;
             let are_expired = spawn_blocking(move || {
+                let mut files = notifying.files.all();
+                files.retain(|file| notifying.groups().of(file.id) == group);
                 notifying.drop_pages_of(&files);
                 let (notices, view) = (&notifying.files.shared.notices, notifying.view);
-                notices.drop_attributes(view.inode(view.root));
-                listed.iter().all(|(directory, name)| notices.try_expire_name(view.inode(*directory), name))
+                names.iter().all(|(directory, name)| notices.try_expire_name(view.inode(*directory), name))
             });
-            let are_expired = are_expired.await.unwrap_or(false);
-            if !are_expired {
+            if !are_expired.await.unwrap_or(false) {
                 tree.kernel_names.send_uncached_for(UNCACHED_FOR);
+                tokio::time::sleep_until(until.unwrap_or_else(Instant::now)).await;
             }
-            if let Some(until) = names.unlisted_until.max(names.listed_until.filter(|_| !are_expired)) {
-                tokio::time::sleep_until(until).await;
-            }
+            drop(one_at_a_time);
         });
-        distrusting.await.ok();
+        emptying.await.ok();
     }
 
     /// The same for one open file.

@@ -1,10 +1,12 @@
-//! The size and free space of the mounted directory, for `df`.
+//! The size and free space of the mounted directory, or of a volume in it, for `df`.
 
 use std::time::Duration;
 
 use gfs_client::ServerStatus;
 use gfs_client::fs::{EntryId, Gfs, Result};
 use tokio::time::Instant;
+
+use super::tree::Tree;
 
 /// The sizes are fetched again only after this time, because programs ask for them often.
 const FRESH: Duration = Duration::from_secs(1);
@@ -27,9 +29,19 @@ pub(crate) struct BlockCounts {
 #[derive(Debug, Default)]
 pub(crate) struct SpaceCache(tokio::sync::Mutex<Option<(Instant, BlockCounts)>>);
 
+impl Tree {
+    /// The sizes where an entry is. They come from its own group of masters alone.
+    pub(crate) async fn block_counts_at(&self, id: EntryId) -> Result<BlockCounts> {
+        let group = self.groups().of(id);
+        let is_mounted_group = group == self.groups().of(self.view.root);
+        let directory = if is_mounted_group { self.view.root } else { group.top_directory() };
+        self.space.of(group).block_counts(&self.fs, directory).await
+    }
+}
+
 impl SpaceCache {
     /// The sizes for a directory. Fails only if the masters fail and no earlier sizes are cached.
-    pub(crate) async fn block_counts(&self, fs: &Gfs, directory: EntryId) -> Result<BlockCounts> {
+    async fn block_counts(&self, fs: &Gfs, directory: EntryId) -> Result<BlockCounts> {
         let mut last = self.0.lock().await;
         let Some((at, known)) = *last else {
             let blocks = fetch_block_counts(fs, directory).await?;
@@ -50,8 +62,7 @@ impl SpaceCache {
 }
 
 async fn fetch_block_counts(fs: &Gfs, directory: EntryId) -> Result<BlockCounts> {
-    let admin = fs.admin();
-    let (servers, usage) = tokio::join!(admin.disk_free(), fs.usage(directory));
+    let (servers, usage) = tokio::join!(fs.own_disk_free(directory), fs.own_usage(directory));
     // Masters of an older release don't know the usage.
     let usage = usage.ok();
     let replicas = usage.and_then(|usage| usage.replication).unwrap_or(REPLICAS);

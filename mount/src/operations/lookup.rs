@@ -23,7 +23,9 @@ impl Tree {
             return Ok(self.inode_to_kernel_entry(&new, FRESH));
         }
         let mut look = self.directory_cache().look_up(directory, name, Instant::now());
-        if let CachedLookup::List(asked) = look {
+        if let CachedLookup::List(asked) = look
+            && !self.holds_silent_volume(directory)
+        {
             match self.fetch_and_cache_listing(directory, asked).await {
                 // Names can be looked up in a directory that may be searched, but not listed.
                 Err(Errno::EACCES) => return self.fetch_named((directory, name)).await,
@@ -92,7 +94,11 @@ impl Tree {
     ) -> KernelResult<KernelEntry> {
         let began = Instant::now();
         let stat = async {
-            let shown = self.attributes(id, is_for_read).await?;
+            let shown = tokio::select! {
+                biased;
+                shown = self.attributes(id, is_for_read) => shown?,
+                stand_in = self.stand_in_for(id) => stand_in,
+            };
             // The call may be an `fstat`, which the kernel does not repeat. The mount only knows which files are open.
             if shown.entry.is_file() && !self.files.find(id).is_some_and(|file| file.is_open()) {
                 self.check_still_named(&shown.entry, began)?;
@@ -126,7 +132,12 @@ impl Tree {
     pub(super) async fn fetch_named(&self, at: (EntryId, &str)) -> KernelResult<KernelEntry> {
         for _ in 0..LOOKUP_ATTEMPTS {
             let asked = Instant::now();
-            let entry = self.fs.attributes(at).await.map_err(into_errno)?;
+            let entry = tokio::select! {
+                biased;
+                entry = self.fs.attributes(at) => entry.map_err(into_errno)?,
+                // Guard lookup_locks_parent: the kernel lets no program change the directory during this call.
+                stand_in = self.stand_in_at(at) => return Ok(stand_in),
+            };
             match self.complete_report(AttributeReport { entry, asked }).await {
                 Err(Errno::ENOENT) => {}
                 found => return found,

@@ -165,6 +165,7 @@ impl Tree {
     }
 
     pub(crate) async fn check_may_list(&self, caller: Caller, directory: EntryId) -> KernelResult<()> {
+        self.refuse_if_gone(caller, directory, self.confirm_stand_in(directory).await)?;
         self.refuse_if_replaced(caller, directory, Instant::now()).await?;
         if self.rights.is_full() {
             return Ok(());

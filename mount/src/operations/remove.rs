@@ -11,6 +11,7 @@ use crate::errno::{KernelResult, into_errno, is_not_found, to_errno};
 
 impl Tree {
     pub(crate) async fn remove_directory(&self, at: (EntryId, &OsStr)) -> KernelResult<()> {
+        self.refuse_if_silent_volume((at.0, utf8_name(at.1)?)).await?;
         self.announce_name_and_children((at.0, utf8_name(at.1)?)).await;
         let removed = self.remove(at, Remove::only_directory).await;
         self.directory_cache().forget_directory_attributes((at.0, utf8_name(at.1)?));

@@ -24,6 +24,8 @@ impl Tree {
         }
         let source = (from, utf8_name(old)?);
         let target = (to, utf8_name(new)?);
+        self.refuse_if_silent_volume(source).await?;
+        self.refuse_if_silent_volume(target).await?;
         self.files.announce_name(source).await;
         self.announce_name_and_children(target).await;
         let is_free = self.is_free(target);

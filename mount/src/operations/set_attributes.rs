@@ -36,6 +36,7 @@ impl Tree {
         id: EntryId,
         mut update: AttributeUpdate,
     ) -> KernelResult<KernelEntry> {
+        self.confirm_stand_in(id).await?;
         let open = self.files.find(id);
         if !self.rights.is_full() {
             self.prepare_restricted_update(id, &update).await?;
@@ -113,7 +114,7 @@ impl Tree {
         }
         let growth = end.saturating_sub(self.attributes(id, true).await?.attributes.size);
         if growth > 0 {
-            self.check_fits_free_space(growth).await?;
+            self.check_fits_free_space(id, growth).await?;
             let update = AttributeUpdate { length: Some(end), ..AttributeUpdate::default() };
             self.set_attributes(id, update).await?;
         }
@@ -121,8 +122,8 @@ impl Tree {
     }
 
     /// Refuses more bytes than `df` shows as free. Programs call `fallocate` to fail early.
-    async fn check_fits_free_space(&self, bytes: u64) -> KernelResult<()> {
-        let blocks = self.space.block_counts(&self.fs, self.view.root).await.map_err(into_errno)?;
+    async fn check_fits_free_space(&self, id: EntryId, bytes: u64) -> KernelResult<()> {
+        let blocks = self.block_counts_at(id).await.map_err(into_errno)?;
         let is_too_much = blocks.all > 0 && bytes.div_ceil(BLOCK_BYTES.into()) > blocks.free;
         if is_too_much { Err(Errno::ENOSPC) } else { Ok(()) }
     }

@@ -18,6 +18,7 @@ const PIN_ATTEMPTS: u32 = 32;
 impl Tree {
     /// Looks up a name for the kernel.
     pub(crate) async fn look_up(&self, caller: Caller, at: (EntryId, &str)) -> KernelResult<KernelEntry> {
+        self.confirm_stand_in(at.0).await?;
         let lookup = self.kernel_names.begin_lookup(caller, at);
         let mut found =
             self.look_up_or_refuse(&lookup).await.inspect_err(|_| self.kernel_names.remove(at))?;

@@ -1,9 +1,11 @@
 //! The state that all operations of a mount share. Also converts entries to what the kernel gets.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::FileAttr;
 use gfs_client::fs::{Attributes, Door, EntryId, Gfs};
+use gfs_proto::volume::Group;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -14,12 +16,15 @@ use crate::caches::kernel_names::KernelNames;
 use crate::caches::pinned_files::Pins;
 use crate::caches::recent_map::RecentMap;
 use crate::errno::KernelResult;
+use crate::groups::{Groups, PerGroup};
 use crate::killed::KillableCalls;
 use crate::open_files::handles::OpenFiles;
 use crate::open_files::inode::Inode;
 use crate::open_files::visible_attributes::AttributeReport;
 use crate::operations::directory_claims::Claims;
+use crate::operations::distrust::DistrustedNames;
 use crate::operations::free_space::SpaceCache;
+use crate::operations::volume_tops::VolumeTops;
 use crate::options::MountOptions;
 use crate::unsaved_on_disk::format::KeptFileInfo;
 use crate::unsaved_on_disk::restore::name_for_unsaved_copy;
@@ -37,8 +42,9 @@ pub(crate) struct Tree {
     path: String,
     pub(crate) view: KernelView,
     pub(crate) files: OpenFiles,
-    pub(crate) calls: KillableCalls,
-    pub(crate) space: SpaceCache,
+    calls: PerGroup<KillableCalls>,
+    pub(super) space: PerGroup<SpaceCache>,
+    pub(super) tops: VolumeTops,
     pub(crate) rights: Rights,
     pub(super) claims: Claims,
     pub(super) kernel_names: KernelNames,
@@ -48,8 +54,10 @@ pub(crate) struct Tree {
     /// The targets of symbolic links, which never change. A link can be replaced between its lookup and `readlink`.
     /// Locked briefly, never across `.await`.
     pub(super) targets: Mutex<RecentMap<EntryId, String>>,
-    /// Held while the caches are emptied.
-    pub(super) distrusting: tokio::sync::Mutex<()>,
+    /// Locked briefly, never across `.await`.
+    pub(super) distrusted_names: Mutex<DistrustedNames>,
+    /// Held while the kernel's caches of a group are emptied.
+    pub(super) distrusting: PerGroup<tokio::sync::Mutex<()>>,
     /// Whether `close` returns before the data is saved.
     pub(crate) closes_fast: bool,
 }
@@ -92,15 +100,17 @@ impl Tree {
             fs,
             path: path.trim_end_matches('/').to_owned(),
             view,
-            calls: KillableCalls::default(),
-            space: SpaceCache::default(),
+            calls: PerGroup::default(),
+            space: PerGroup::default(),
+            tops: VolumeTops::default(),
             rights,
             claims: Claims::default(),
             kernel_names: KernelNames::default(),
             pins: Pins::default(),
             directories: Mutex::new(RecentMap::new(DIRECTORIES_MAX)),
             targets: Mutex::new(RecentMap::new(TARGETS_MAX)),
-            distrusting: tokio::sync::Mutex::default(),
+            distrusted_names: Mutex::default(),
+            distrusting: PerGroup::default(),
             closes_fast: options.closes_fast,
         }
     }
@@ -109,6 +119,25 @@ impl Tree {
     }
     pub(super) fn directory_cache(&self) -> &DirectoryCache {
         &self.files.shared.directories
+    }
+
+    pub(crate) fn groups(&self) -> &Groups {
+        &self.files.shared.groups
+    }
+
+    /// Guard abandoned_in_volume: no change concerns two groups, so one that waits for a volume must not stop the others.
+    pub(crate) fn calls_on(&self, id: EntryId) -> Arc<KillableCalls> {
+        self.calls.of(self.groups().of(id))
+    }
+    /// For the calls of `ls -l`, which must get past the top directory of a volume.
+    pub(crate) fn calls_that_describe(&self, id: EntryId) -> Arc<KillableCalls> {
+        if self.tops.contains(id) { self.calls.of(Group::ROOT) } else { self.calls_on(id) }
+    }
+    /// Waits for the changes of killed programs in the group `own`, and in the other groups that answer.
+    pub(crate) async fn wait_for_abandoned_changes(&self, own: Group) {
+        for (group, calls) in self.calls.all() {
+            self.groups().unless_other_is_silent(own, group, calls.wait_for_abandoned_changes()).await;
+        }
     }
 
     /// Notes that the kernel gets these attributes.
@@ -136,7 +165,7 @@ impl Tree {
         // The later mount may show another directory.
         let path = if path.starts_with('/') { format!("{}{path}", self.path) } else { path };
         // The locks pass on before the next mount starts, so that one must store the changes beside the file.
-        let had_locks = self.files.shared.locks.has_or_had_locks();
+        let had_locks = self.files.shared.locks_for(id).is_ok_and(|locks| locks.has_or_had_locks());
         let is_new = self.files.find(id).is_some_and(|file| file.is_unannounced());
         let kept_name = |name: String| if had_locks && is_new { name_for_unsaved_copy(&name) } else { name };
         let place = self.name_of(id).map(|(directory, name)| (directory.raw(), kept_name(name)));
@@ -170,6 +199,9 @@ impl Tree {
         self.to_kernel_entry(seen, Validity { attributes: fresh, name: named })
     }
     pub(super) fn to_kernel_entry(&self, entry: Attributes, validity: Validity) -> KernelEntry {
+        let is_inner_top = entry.is_volume_top() && entry.id != self.view.root;
+        let (entry, validity) =
+            if is_inner_top { self.shown_top(entry, validity) } else { (entry, validity) };
         if entry.is_directory() {
             self.remember_directory(&entry);
         } else if entry.is_symlink() {
@@ -194,7 +226,8 @@ impl Tree {
         let settings = DirectorySettings {
             group,
             trash: directory.trash,
-            parent: directory.parent,
+            // A volume inherits nothing from the directories above it.
+            parent: directory.parent.filter(|_| !directory.is_volume_top()),
             seen: Instant::now(),
         };
         self.directories.lock().insert(directory.id, settings);

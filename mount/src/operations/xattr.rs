@@ -22,6 +22,7 @@ const TRUSTED: &str = "trusted.";
 impl Tree {
     pub(crate) async fn extended_value(&self, id: EntryId, key: &OsStr) -> KernelResult<Vec<u8>> {
         let key = storable_xattr_name(key)?;
+        self.confirm_stand_in(id).await?;
         self.files.announce_file(id).await;
         let value = self.fs.extended_value(id, key).await.map_err(into_errno)?;
         value.map(|value| value.to_vec()).ok_or(Errno::NO_XATTR)
@@ -30,7 +31,13 @@ impl Tree {
     /// file system.
     pub(crate) async fn extended_names(&self, id: EntryId, is_root: bool) -> KernelResult<Vec<u8>> {
         self.files.announce_file(id).await;
-        let all = match self.fs.extended(id).await {
+        let all = tokio::select! {
+            biased;
+            all = self.fs.extended(id) => all,
+            // `ls -l` asks for the names, and leaves out the mark for ACLs after this error.
+            _ = self.stand_in_for(id) => return Err(Errno::ENOTSUP),
+        };
+        let all = match all {
             // On Linux, listing attribute names needs no permission, so `ls -l` doesn't expect an error.
             Err(error) if is_denied(&error) => return Ok(Vec::new()),
             all => all.map_err(into_errno)?,
@@ -54,6 +61,7 @@ impl Tree {
             (false, true) => set.only_existing(),
             (true, true) => return Err(Errno::EINVAL),
         };
+        self.confirm_stand_in(id).await?;
         self.files.announce_file(id).await;
         let asked = Instant::now();
         let set = set.await;
@@ -69,6 +77,7 @@ impl Tree {
     }
     pub(crate) async fn remove_extended(&self, id: EntryId, key: &OsStr) -> KernelResult<()> {
         let key = storable_xattr_name(key)?;
+        self.confirm_stand_in(id).await?;
         self.files.announce_file(id).await;
         let asked = Instant::now();
         let removed = self.fs.remove_extended(id, key).await;

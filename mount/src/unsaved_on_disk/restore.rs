@@ -2,6 +2,7 @@
 //!
 //! If a file has changed since, its new content stays as it is, and the changes go to a file beside it.
 
+use std::collections::VecDeque;
 use std::fs::File as LocalFile;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,11 +10,13 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use gfs_client::fs::{Attributes, Changes, EntryId, File, Gfs, New, Result};
+use gfs_proto::volume::Group;
 use rustix::fs::FlockOperation;
 use tokio::task::spawn_blocking;
 
 use crate::attributes::token_rights::Rights;
 use crate::errno::{is_conflict, is_not_found};
+use crate::groups::Groups;
 use crate::unsaved_on_disk::format::{self, KeptChanges, KeptFileInfo};
 
 /// Maximum number of bytes of the original name in the name of an `.unsaved` file.
@@ -32,24 +35,34 @@ enum RestoreOutcome {
 }
 
 /// Stores the changes that earlier mounts of this cluster have kept on this machine for the same user.
-pub(crate) async fn store_and_remove_kept_changes(fs: &Gfs, rights: &Rights) {
+pub(crate) async fn store_and_remove_kept_changes(fs: &Gfs, rights: &Rights, groups: &Groups) {
     let Some(of_cluster) = format::directory_for_cluster(fs.cluster_id()) else { return };
     let of_user = format::directory_for_user(&of_cluster, rights.restricted_name());
     if of_user != of_cluster {
         // Older releases keep all changes here. Root may have mounted for many users.
         let is_root = rustix::process::geteuid().is_root();
-        store_directory(fs, of_cluster, |about| !is_root || rights.is_user(about.owner.unwrap_or(0))).await;
+        store_directory(fs, groups, of_cluster, |about| !is_root || rights.is_user(about.owner.unwrap_or(0)))
+            .await;
     }
-    store_directory(fs, of_user, |_| true).await;
+    store_directory(fs, groups, of_user, |_| true).await;
 }
 
-async fn store_directory(fs: &Gfs, directory: PathBuf, is_ours: impl Fn(&KeptFileInfo) -> bool) {
+async fn store_directory(
+    fs: &Gfs,
+    groups: &Groups,
+    directory: PathBuf,
+    is_ours: impl Fn(&KeptFileInfo) -> bool,
+) {
     let listed = spawn_blocking(move || format::list_files(&directory)).await.map_err(io::Error::other);
     let files = match listed.and_then(|listed| listed) {
         Ok(files) => files,
         Err(error) => return tracing::error!(%error, "can't look for changes that an earlier mount has kept"),
     };
-    for path in files {
+    let mut first_turns = files.len();
+    let mut files = VecDeque::from(files);
+    while let Some(path) = files.pop_front() {
+        let is_first_turn = first_turns > 0;
+        first_turns = first_turns.saturating_sub(1);
         let at = path.clone();
         let Ok(Ok(Some((lock, content)))) = spawn_blocking(move || lock_and_read(&at)).await else {
             tracing::debug!(path = %path.display(), "kept changes can't be read, or another mount stores them");
@@ -62,6 +75,12 @@ async fn store_directory(fs: &Gfs, directory: PathBuf, is_ours: impl Fn(&KeptFil
         let file = &kept.about.path;
         if !is_ours(&kept.about) {
             tracing::warn!(kept = %path.display(), "kept changes of another user's file wait for a mount of that user or an administrator");
+            continue;
+        }
+        // The files of a silent volume come last.
+        let group = groups.of(EntryId::from_raw(kept.about.file));
+        if is_first_turn && !groups.is_worth_waiting_for(Group::ROOT, group).await {
+            files.push_back(path);
             continue;
         }
         match store_kept(fs, &kept).await {

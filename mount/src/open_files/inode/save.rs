@@ -129,7 +129,7 @@ impl Inode {
     pub(crate) async fn save_for_next_holder(&self) -> KernelResult<()> {
         let mut content = self.content.lock().await;
         let Err(error) = self.store(&mut content, SaveScope::All).await else { return Ok(()) };
-        self.shared.locks.check_not_lost().map_err(into_errno)?;
+        self.shared.check_locks_not_lost(self.id).map_err(into_errno)?;
         if !is_refused_change(&error) && !Self::is_permanent_failure(&error, &content) {
             self.schedule_retry(&error);
             return Err(to_errno(&error));
@@ -277,14 +277,15 @@ impl Inode {
     }
     /// Fails while the mount has lost its locks, and as long as the file has changes from that time. The caller holds `content`.
     pub(super) fn check_not_fenced(&self) -> Result<()> {
-        self.shared.locks.check_not_lost()?;
+        self.shared.check_locks_not_lost(self.id)?;
         self.usage.lock().fenced.clone().map_or(Ok(()), Err)
     }
     /// After the loss of the mount's locks: drops the unsaved changes, or marks them to be stored beside the file. Returns whether
     /// they are marked.
     pub(crate) async fn fence_unsaved(&self) -> bool {
         let mut content = self.content.lock().await;
-        let Some(error) = self.shared.locks.check_not_lost().err().filter(|_| self.is_unsaved()) else {
+        let Some(error) = self.shared.check_locks_not_lost(self.id).err().filter(|_| self.is_unsaved())
+        else {
             return false;
         };
         content.end_stream_keeping_unstored();
