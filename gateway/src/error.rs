@@ -61,6 +61,8 @@ pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
                 "keys are paths here: the objects `a` and `a/b` can't exist at the same time",
             )
         }
+        Cause::CrossesVolumes { .. } => key_is_in_volume("another volume than its bucket"),
+        Cause::HoldsVolume { .. } => custom_error("BucketHoldsVolume", StatusCode::CONFLICT, text),
         Cause::Denied { .. } | Cause::NotLoggedIn { .. } => s3_error!(AccessDenied, "{text}"),
         Cause::TooLarge { .. } => s3_error!(EntityTooLarge, "{text}"),
         // Choose status codes that S3 clients don't retry: space does not become free by itself.
@@ -92,6 +94,14 @@ pub(crate) fn custom_error(
 
 pub(crate) fn no_such_key() -> S3Error {
     s3_error!(NoSuchKey, "The specified key does not exist.")
+}
+
+pub(crate) fn key_is_in_volume(volume: &str) -> S3Error {
+    let text = format!(
+        "the key lies in {volume}, where this bucket can only be read: use a gateway for which the volume is a bucket \
+         or holds the buckets (`gfs gateway --root`)"
+    );
+    custom_error("KeyIsInVolume", StatusCode::FORBIDDEN, text)
 }
 
 pub(crate) fn quota_exceeded(text: String) -> S3Error {

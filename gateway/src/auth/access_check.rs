@@ -16,6 +16,7 @@ use crate::access_keys::{self, Key};
 use crate::auth::request_context::{RequestContext, access_denied};
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::BucketRoot;
+use crate::mapping::volumes;
 use crate::unsupported_headers;
 
 /// How long a key is cached. A removed key is still accepted for this time.
@@ -122,6 +123,9 @@ impl S3Access for KeyCache {
         };
         if !is_allowed {
             return Err(access_denied());
+        }
+        if !is_read && let S3Path::Object { bucket, key } = request.s3_path() {
+            volumes::check_changeable(&context.gateway.store.fs, &self.root.address_of(bucket, key))?;
         }
         unsupported_headers::refuse_unsupported(
             &name,

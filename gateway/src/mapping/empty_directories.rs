@@ -15,10 +15,11 @@ const DIRECTORIES_MAX: usize = 10_000;
 pub(crate) async fn may_have_objects(fs: &Gfs, directory: &Attributes) -> Result<bool> {
     // A directory that the gateway made is removed with its last object, so assume that it has one. Asking the
     // masters would cost a request for each of up to a thousand directories in a list.
-    if DirectoryKind::stored_with(directory).is_some() {
+    // Nobody knows what a volume that does not answer contains.
+    if DirectoryKind::stored_with(directory).is_some() || directory.is_stub {
         return Ok(true);
     }
-    let below = match fs.usage(directory.id).await {
+    let below = match fs.own_usage(directory.id).await {
         // The directory was removed meanwhile.
         Err(error) if failed_with!(error, NotFound) => return Ok(false),
         Err(error) if failed_with!(error, Denied) => return Ok(true),
@@ -36,7 +37,8 @@ pub(crate) async fn may_have_objects(fs: &Gfs, directory: &Attributes) -> Result
     }
 }
 
-/// All directories below `top`, parents first. `None` if they contain an object, or if there are too many of them.
+/// All directories below `top`, parents first. `None` if they contain an object or a volume, or if there are too
+/// many of them.
 pub(crate) async fn directories_if_no_objects(fs: &Gfs, top: EntryId) -> Result<Option<Vec<Attributes>>> {
     let mut found: Vec<Attributes> = Vec::new();
     let mut at = top;
@@ -54,7 +56,7 @@ pub(crate) async fn directories_if_no_objects(fs: &Gfs, top: EntryId) -> Result<
             }
             let is_object =
                 !entry.is_directory() || DirectoryKind::stored_with(&entry) == Some(DirectoryKind::Object);
-            if is_object || found.len() == DIRECTORIES_MAX {
+            if is_object || entry.is_volume_top() || found.len() == DIRECTORIES_MAX {
                 return Ok(None);
             }
             found.push(entry);

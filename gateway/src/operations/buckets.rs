@@ -10,8 +10,8 @@ use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{failed_with, to_s3_error};
-use crate::mapping::empty_directories;
 use crate::mapping::object_paths::is_bucket_name;
+use crate::mapping::{empty_directories, volumes};
 use crate::operations::list_objects::fixed_owner;
 use crate::storage::file_permissions::{Right, may};
 
@@ -78,6 +78,11 @@ impl Gateway {
         let fs = &self.store.fs;
         let path = self.store.root.bucket_path(name);
         let bucket = self.store.check_bucket(&path).await?;
+        // Guard volume_bucket_emptied: the last step would fail, after its directories and uploads are gone.
+        if bucket.is_volume_top() {
+            return Err(volumes::bucket_holds_volume(&path));
+        }
+        volumes::check_holds_no_volume(fs, &path)?;
         let not_empty = || s3_error!(BucketNotEmpty, "The bucket you tried to delete is not empty");
         if self.store.user().is_some() {
             // Try to remove the bucket as the user. The masters check permissions before emptiness, so `NotEmpty`

@@ -1,4 +1,4 @@
-//! `CopyObject`. Source and copy share their data until one of them is written.
+//! `CopyObject`. Source and copy share their data until one of them is written. Between volumes the data is streamed.
 
 use gfs_client::fs::{Attributes, Changes, New};
 use s3s::dto::{
@@ -8,15 +8,22 @@ use s3s::dto::{
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext};
-use crate::error::{no_such_key, object_replaced, precondition_failed, to_replaced_or_s3_error, to_s3_error};
+use crate::error::{
+    failed_with, no_such_key, object_replaced, precondition_failed, to_replaced_or_s3_error, to_s3_error,
+};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{
-    CONTENT, ContentRecord, HEADERS, REDIRECT, RequestId, StoredHeaders, TAGS, Tags, etag_of, random_id,
-    truncate_to_seconds,
+    CONTENT, ContentRecord, HEADERS, PARTS, REDIRECT, RequestId, StoredHeaders, TAGS, Tags, etag_of,
+    random_id, truncate_to_seconds,
 };
 use crate::operations::get_object::{Object, ReadConditions, refuse_other_versions};
+use crate::operations::put_object::PUT_BYTES_MAX;
 use crate::operations::tagging::parse_tags;
 use crate::storage::object_store::{ContentSource, HeadersAndTags, ObjectWrite, mode_without_set_id};
+use crate::storage::staging::Staging;
+use crate::transfer::checksums::BodyHasher;
+use crate::transfer::download::Download;
+use crate::transfer::upload::{UploadBody, write_body_to_file};
 
 /// What a request wants of its source, and what it changes in the copy.
 struct CopyRequest {
@@ -126,7 +133,7 @@ impl Gateway {
         } else {
             let write =
                 ObjectWrite { address: &target, condition: &condition, request_id: &context.request_id };
-            self.copy_by_snapshot(&source, object, write, &request).await?
+            self.copy_file(&source, object, write, &request).await?
         };
         Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })
     }
@@ -167,7 +174,7 @@ impl Gateway {
         Ok(address)
     }
 
-    async fn copy_by_snapshot(
+    async fn copy_file(
         &self,
         source: &ObjectAddress,
         mut object: Object,
@@ -183,17 +190,25 @@ impl Gateway {
         let (directory, _) = self.store.create_staged(&staging, &name, private).await?;
         let hidden = format!("{directory}/data");
         let copied = async {
-            fs.copy(source.path(), &hidden).await.map_err(to_replaced_or_s3_error)?;
-            let (file, copy) =
-                fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await.map_err(to_s3_error)?;
-            if copy.modified != object.attributes.modified {
-                // The source was replaced since the lookup. The newer object is as good, unless there are conditions.
-                if request.has_conditions() {
-                    return Err(object_replaced());
+            let mut kept = Changes::new();
+            match fs.copy(source.path(), &hidden).await {
+                Err(error) if failed_with!(error, CrossesVolumes) => {
+                    kept = Box::pin(self.stream_content(&object, &staging, &hidden)).await?;
                 }
-                object = Object::of_file(file, copy).await?;
+                Err(error) => return Err(to_replaced_or_s3_error(error)),
+                Ok(_) => {
+                    let opened = fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await;
+                    let (file, copy) = opened.map_err(to_s3_error)?;
+                    if copy.modified != object.attributes.modified {
+                        // The source was replaced since the lookup. The newer object is as good, unless there are conditions.
+                        if request.has_conditions() {
+                            return Err(object_replaced());
+                        }
+                        object = Object::of_file(file, copy).await?;
+                    }
+                }
             }
-            let changes = request.changes_for(&object, write.request_id).replication(None);
+            let changes = kept.and(request.changes_for(&object, write.request_id)).replication(None);
             let changes = changes.mode(mode_without_set_id(&object.attributes));
             let stored =
                 self.store.publish_object(write, ContentSource::Hidden(&hidden, object.length), changes);
@@ -202,5 +217,27 @@ impl Gateway {
         let copied = copied.await;
         self.store.remove_hidden_best_effort(&directory).await;
         copied
+    }
+
+    /// Copies the content to a new file in another volume. Returns the records of the source that describe the copy, too.
+    async fn stream_content(&self, source: &Object, staging: &Staging, hidden: &str) -> S3Result<Changes> {
+        let (store, length) = (&self.store, source.length);
+        if length > PUT_BYTES_MAX {
+            return Err(s3_error!(
+                InvalidRequest,
+                "The specified copy source is larger than the maximum allowable size for a copy between volumes, \
+                 {PUT_BYTES_MAX}: use a multipart upload"
+            ));
+        }
+        store.check_quotas(staging, None, length).await?;
+        let copy = store.fs.create(hidden).await.map_err(to_s3_error)?;
+        let file = source.file.clone().ok_or_else(no_such_key)?;
+        let stream = Download::begin(file, 0..length, store.memory.clone(), None).await?;
+        let body = UploadBody { stream, length, hasher: BodyHasher::new(None) };
+        write_body_to_file(&copy, 0, body, &store.memory).await?;
+        store.check_quotas(staging, Some(copy.id()), length).await?;
+        let parts =
+            store.fs.extended_value(source.attributes.id, PARTS).await.map_err(to_replaced_or_s3_error)?;
+        Ok(parts.map_or_else(Changes::new, |parts| Changes::new().extended(PARTS, parts)))
     }
 }

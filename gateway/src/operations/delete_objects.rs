@@ -13,7 +13,7 @@ use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
-use crate::mapping::symlinks;
+use crate::mapping::{symlinks, volumes};
 use crate::operations::get_object::refuse_other_versions;
 use crate::s3s_fixes::responses::to_xml_safe;
 use crate::storage::object_store::{HeadersAndTags, etag_matches, too_many_conflicts};
@@ -61,6 +61,7 @@ impl Gateway {
                 let condition = object.e_tag.map(ETagCondition::ETag);
                 let removed = async {
                     context.check_may_write(&address.path())?;
+                    volumes::check_changeable(&self.store.fs, &address)?;
                     refuse_other_versions(object.version_id.as_deref())?;
                     if object.size.is_some() || object.last_modified_time.is_some() {
                         return Err(s3_error!(
@@ -125,7 +126,7 @@ impl Gateway {
             match remove.await {
                 Ok(()) => return Ok(true),
                 Err(error) if failed_with!(error, Changed) => {}
-                Err(error) if failed_with!(error, NotFound | NotADirectory | IsADirectory) => {
+                Err(error) if failed_with!(error, NotFound | NotADirectory | IsADirectory | HoldsVolume) => {
                     return Ok(false);
                 }
                 Err(error) => return Err(to_s3_error(error)),
@@ -171,7 +172,7 @@ impl Gateway {
                 Ok(()) => return Ok(true),
                 Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(false),
                 Err(error) if failed_with!(error, Changed) => continue,
-                Err(error) if failed_with!(error, NotEmpty) => {}
+                Err(error) if failed_with!(error, NotEmpty | HoldsVolume) => {}
                 Err(error) => return Err(to_s3_error(error)),
             }
             // The directory stays, because it contains other objects.

@@ -16,7 +16,7 @@ use crate::transfer::checksums::{Algorithm, BodyHasher, set_checksum};
 use crate::transfer::upload::UploadBody;
 
 /// Maximum length of an object in a single upload, as in S3.
-const PUT_BYTES_MAX: u64 = 5 << 30;
+pub(super) const PUT_BYTES_MAX: u64 = 5 << 30;
 
 /// Prepares the body of a request, with its length and checksums.
 pub(crate) fn parse_upload_body(

@@ -27,12 +27,14 @@ impl ObjectStore {
     ) -> Result<(), Error> {
         let mut sweep = Sweep { fs: &self.fs, metrics, after, now: None };
         let mut buckets = self.fs.list(self.root.path()).stream();
+        let mut swept = Ok(());
         while let Some(bucket) = buckets.try_next().await? {
-            if bucket.is_directory() && is_bucket_name(&bucket.name) {
-                ignore_missing(sweep.sweep_bucket(&bucket).await)?;
+            // A volume that does not answer must not keep the uploads of the buckets after it.
+            if bucket.is_directory() && is_bucket_name(&bucket.name) && !bucket.is_stub {
+                swept = swept.and(ignore_missing(sweep.sweep_bucket(&bucket).await));
             }
         }
-        Ok(())
+        swept
     }
 }
 
@@ -71,13 +73,15 @@ impl Sweep<'_> {
     async fn sweep_bucket(&mut self, bucket: &Attributes) -> Result<(), Error> {
         let Some(shared) = self.uploads_directory_in(bucket.id).await? else { return Ok(()) };
         let mut entries = self.fs.list(shared).stream();
+        let mut swept = Ok(());
         while let Some(entry) = entries.try_next().await? {
-            ignore_missing(match place_of_pointer(&entry.name) {
+            // Behind a link, a place may be in another volume.
+            swept = swept.and(ignore_missing(match place_of_pointer(&entry.name) {
                 Some(place) => self.sweep_other_place(bucket, shared, &entry, place).await,
                 None => self.sweep_entry(bucket, shared, &entry).await,
-            })?;
+            }));
         }
-        Ok(())
+        swept
     }
 
     async fn sweep_other_place(

@@ -14,7 +14,8 @@ pub(crate) enum Right {
 /// Whether the mode of an entry gives a user a right; true without a user. The masters enforce permissions anyway:
 /// this check only serves to refuse early, and to leave entries out of lists.
 pub(crate) fn may(user: Option<&User>, entry: &Attributes, right: Right) -> bool {
-    let Some(user) = user else { return true };
+    // Guard stub_hides_volume: the mode of a volume that does not answer is unknown, and lists must not lack it.
+    let Some(user) = user.filter(|_| !entry.is_stub) else { return true };
     let group = entry.group.unwrap_or(0);
     let bits = match entry.owner.unwrap_or(0) == user.uid {
         // The masters let owners read their files in any case.

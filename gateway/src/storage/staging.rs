@@ -71,7 +71,7 @@ impl ObjectStore {
     pub(crate) async fn staging_for(&self, address: &ObjectAddress) -> S3Result<Staging> {
         let fs = self.own_fs();
         let ask = |path: String| async move {
-            match fs.usage(&path).await {
+            match fs.own_usage(&path).await {
                 Ok(usage) => Ok(Some((path, usage))),
                 Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath) => Ok(None),
                 Err(error) => Err(to_s3_error(error)),
@@ -110,7 +110,7 @@ impl ObjectStore {
         length: u64,
     ) -> S3Result<()> {
         for directory in &staging.limited {
-            let usage = match self.own_fs().usage(directory).await {
+            let usage = match self.own_fs().own_usage(directory).await {
                 Err(error) if failed_with!(error, NotFound) => continue,
                 usage => usage.map_err(to_s3_error)?,
             };
@@ -119,7 +119,8 @@ impl ObjectStore {
                 usage.bytes_max.map_or(0, |limit| usage.bytes.saturating_add(length).saturating_sub(limit));
             let mut excess = usage.bytes_left.map_or(0, |left| length.saturating_sub(left)).max(over_own);
             if let Some(staged) = staged.filter(|_| excess > 0) {
-                excess = excess.saturating_sub(self.own_fs().usage(staged).await.map_err(to_s3_error)?.bytes);
+                excess =
+                    excess.saturating_sub(self.own_fs().own_usage(staged).await.map_err(to_s3_error)?.bytes);
             }
             if excess == 0 {
                 continue;
@@ -186,7 +187,7 @@ impl ObjectStore {
             if directory.id == place {
                 return Ok(place);
             }
-            let usage = self.own_fs().usage(directory.id).await.map_err(convert)?;
+            let usage = self.own_fs().own_usage(directory.id).await.map_err(convert)?;
             let parent = directory.parent.filter(|_| !has_own_quota(&usage)).ok_or_else(changed)?;
             directory = self.own_fs().attributes(parent).await.map_err(convert)?;
         }

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
-use gfs_client::fs::{File, Writer};
+use gfs_client::fs::{Error, File, Writer};
 use s3s::dto::StreamingBlob;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3Result, StdError, s3_error};
 
-use crate::error::to_s3_error;
+use crate::error::{to_replaced_or_s3_error, to_s3_error};
 use crate::transfer::checksums::{BodyDigest, BodyHasher};
 use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, SLOW, UNIT_BYTES};
 
@@ -93,7 +93,7 @@ pub(crate) fn writer_for_reserved_memory(
 /// Reads the next bytes of a body. `received` is the number of bytes received before.
 /// Fails if the body is longer or shorter than announced.
 async fn read_body_piece(body: &mut UploadBody, received: u64) -> S3Result<Option<Bytes>> {
-    let data = body.stream.next().await.transpose().map_err(|error| to_body_error(&*error))?;
+    let data = body.stream.next().await.transpose().map_err(to_source_error)?;
     let received = received + data.as_ref().map_or(0, |data| data.len() as u64);
     if received > body.length || data.is_none() && received < body.length {
         return Err(s3_error!(
@@ -105,6 +105,14 @@ async fn read_body_piece(body: &mut UploadBody, received: u64) -> S3Result<Optio
         body.hasher.update(data);
     }
     Ok(data)
+}
+
+/// The body of a copy comes from the cluster. If that fails, the client has made no mistake and must try again.
+fn to_source_error(error: StdError) -> S3Error {
+    match error.downcast::<Error>() {
+        Ok(error) => to_replaced_or_s3_error(*error),
+        Err(error) => to_body_error(&*error),
+    }
 }
 
 pub(crate) fn to_body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
