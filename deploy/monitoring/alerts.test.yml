@@ -16,6 +16,8 @@ tests:
     input_series:
       - {series: 'gfs_master_leads{instance="a:1"}', values: '1 0x2000'}
       - {series: 'gfs_master_leads{instance="b:1"}', values: '0x2000'}
+      # The leader of a volume does not count.
+      - {series: 'gfs_volume_master_leads{volume="/photos",instance="v:1"}', values: '1x2000'}
     alert_rule_test:
       - {alertname: GfsNoLeader, eval_time: 0s}
       - alertname: GfsNoLeader
@@ -23,6 +25,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "no master leads: names can't be changed, and soon nothing can be read"}
+  - interval: 15s
+    input_series:
+      - {series: 'gfs_volume_answers{volume="/photos",instance="a:1"}', values: '1 0x2000'}
+      # An election in a volume, and a former leader of the root group, cause no alert.
+      - {series: 'gfs_volume_answers{volume="/logs",instance="a:1"}', values: '1 1 1 1 1 1 1 1 0 1x2000'}
+      - {series: 'gfs_volume_answers{volume="/logs",instance="b:1"}', values: '0x8 stale'}
+    alert_rule_test:
+      - {alertname: GfsVolumeSilent, eval_time: 0s}
+      - alertname: GfsVolumeSilent
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, volume: /photos}
+            exp_annotations: {summary: "the volume /photos does not answer the root group: run gfs cluster status"}
   - interval: 15s
     input_series:
       - {series: 'gfs_finding{light="master_behind",instance="a:1"}', values: '0 2x2000'}

@@ -8,10 +8,17 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "the gfs server {{ $labels.instance }} does not answer"}
       - alert: GfsNoLeader
+        # Only the masters of the root group have this metric.
         expr: (sum(gfs_master_leads) or vector(0)) == 0
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "no master leads: names can't be changed, and soon nothing can be read"}
+      - alert: GfsVolumeSilent
+        # A former leader of the root group shows its last values for a minute.
+        expr: max by (volume) (gfs_volume_answers) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "the volume {{ $labels.volume }} does not answer the root group: run gfs cluster status"}
       - alert: GfsMasterBehind
         expr: max(gfs_finding{light="master_behind"}) > 0
         for: 10m
@@ -75,7 +82,7 @@ groups:
       - alert: GfsFinding
         # The kinds of findings that have no alert of their own.
         expr: >-
-          max by (light) (gfs_finding{light=~"wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
+          max by (light) (gfs_finding{light=~"volume_unlisted|wrong_clock|task_failing|old_backup|chunkserver_unreachable|drain_stuck|certificate|audit_lines_lost|quota|mount_lost_writes|unmeasured"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "the cluster has the finding {{ $labels.light }}: run gfs cluster status"}

@@ -1,5 +1,5 @@
-# An example for Prometheus. List every master, shadow, chunkserver and gateway: these are those of
-# docs/run/example-cluster.md.
+# An example for Prometheus. List every master and shadow, also of volumes, and every chunkserver and gateway: these are
+# those of docs/run/example-cluster.md.
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: gfs

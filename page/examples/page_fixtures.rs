@@ -15,6 +15,7 @@ use gfs_proto::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
+use gfs_proto::pb::VolumeOverview;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const MINUTE_MS: u64 = 60_000;
@@ -186,12 +187,69 @@ impl Fixture {
         fixture
     }
 
+    /// Volumes in each state.
+    fn with_volumes() -> Self {
+        let mut fixture = Self::well(6);
+        let volume = |(number, path): (u32, &str)| {
+            let mut masters = fixture.0.masters.clone();
+            masters.truncate(if number == 1 { 4 } else { 3 });
+            for (host, master) in (1..).zip(&mut masters) {
+                master.name = format!("m-{}", 1000 + 87 * scatter((10 * number + host).into()));
+                master.address = format!("10.1.{number}.{host}:7000");
+            }
+            message!(VolumeOverview {
+                number: number,
+                path: path.into(),
+                state: "serving".into(),
+                leader: format!("10.1.{number}.1:7000"),
+                silent_ms: Some(400),
+                files: 91_733 * u64::from(number),
+                chunks: 140_021 * u64::from(number),
+                backup_at_ms: Some(NOW_MS - 312 * MINUTE_MS),
+                masters: masters,
+            })
+        };
+        let [well, mut weak, mut silent] = [(1, "/home"), (2, "/logs"), (3, "/data/photos")].map(volume);
+        (weak.color, weak.masters[2].color, weak.masters[2].lag) =
+            (Color::Yellow.into(), Color::Yellow.into(), None);
+        (silent.color, silent.leader, silent.silent_ms) =
+            (Color::Red.into(), String::new(), Some(4 * MINUTE_MS));
+        silent.masters.iter_mut().for_each(|master| (master.color, master.lag) = (Color::Grey.into(), None));
+        let new = message!(VolumeOverview {
+            number: 4,
+            path: "/scratch".into(),
+            state: "new".into(),
+            color: Color::Grey.into()
+        });
+        let overview = &mut fixture.0;
+        overview.volumes = vec![silent, well, weak, new];
+        (overview.chunks_unreadable, overview.spare_masters, overview.spare_chunkservers) =
+            (None, None, None);
+        let texts = [
+            "The volume /data/photos has not answered for 4 min, so its files may be unavailable.",
+            "Start its masters. This shows the volumes:",
+            "gfs volume list",
+        ];
+        fixture.find(Light::VolumeSilent, Color::Red, "/data/photos", texts);
+        fixture
+    }
+
+    /// What the master of a volume shows.
+    fn of_one_volume() -> Self {
+        let mut fixture = Self::well(3);
+        fixture.0.volumes =
+            vec![message!(VolumeOverview { path: "/data/photos".into(), leader: fixture.0.leader.clone() })];
+        fixture
+    }
+
     /// Every text that comes from elsewhere is markup, reverses its line, and is too long.
     fn hostile() -> Self {
         let name = format!("<script>alert(1)</script>\u{202e}\"'{}", "W".repeat(225));
         let mut fixture = Self::red(3);
         fixture.find(Light::Quota, Color::Yellow, "s1", [&name; 3].map(String::as_str));
         fixture.0.findings.rotate_right(1);
+        fixture.0.volumes = Self::with_volumes().0.volumes;
+        fixture.0.volumes[0].path.clone_from(&name);
         let ClusterOverview { masters, chunkservers, doors, tasks, .. } = &mut fixture.0;
         let ([master, ..], [server, ..], [door, ..], [task, ..]) =
             (&mut masters[..], &mut chunkservers[..], &mut doors[..], &mut tasks[..])
@@ -323,6 +381,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ("300-well", Fixture::well(300)),
         ("300-red", Fixture::red(300)),
         ("lively", Fixture::lively()),
+        ("volumes", Fixture::with_volumes()),
+        ("one-volume", Fixture::of_one_volume()),
         ("hostile", Fixture::hostile()),
     ];
     for (name, fixture) in fixtures {

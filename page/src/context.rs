@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{At, Attributes, Error, ErrorKind, Gfs};
+use gfs_client::fs::{At, Attributes, Error, ErrorKind, Gfs, Usage, Volume};
 use gfs_proto::path::FilePath;
+use tokio::time::timeout;
 
 use crate::address::directory_of;
 use crate::shell::{Failure, Shell};
@@ -11,6 +12,9 @@ use crate::viewer::Viewer;
 
 /// The directory with the keys for S3. The page shows nothing of it.
 pub(crate) const RESERVED: &str = "/.gfs";
+
+/// How long a screen waits for the totals of a directory, which need an answer from each volume below it.
+const TOTALS_PATIENCE: Duration = Duration::from_secs(2);
 
 pub(crate) struct Context<'a> {
     /// Only for lookups and downloads. Changes go through `shell`.
@@ -45,11 +49,27 @@ impl Context<'_> {
         }
     }
 
+    /// The totals of a directory, if they can be had. A silent volume below it does not hold up the screen.
+    pub(crate) async fn totals(&self, directory: impl Into<At>) -> Option<Usage> {
+        let directory: At = directory.into();
+        let mut usage = std::pin::pin!(async { self.fs.usage(directory).await.ok() });
+        match timeout(TOTALS_PATIENCE, &mut usage).await {
+            Ok(usage) => usage,
+            Err(_) if self.fs.known_volumes().is_empty() => usage.await,
+            Err(_) => None,
+        }
+    }
+
+    /// The volume that has this entry.
+    pub(crate) fn volume_of(&self, entry: &Attributes) -> Option<Volume> {
+        self.fs.known_volumes().into_iter().find(|volume| volume.number == entry.volume())
+    }
+
     /// How long an entry would stay in the trash; `None` if that is unknown.
     pub(crate) async fn trash_time(&self, path: &str, entry: &Attributes) -> Option<Duration> {
         match entry.trash {
             Some(own) => Some(own),
-            None => self.fs.usage(directory_of(path)).await.ok()?.trash,
+            None => self.fs.own_usage(directory_of(path)).await.ok()?.trash,
         }
     }
 }

@@ -25,7 +25,7 @@ async function shootFixtures(browser) {
   for (const name of fs.readdirSync(DIRECTORY)) {
     await tab.goto(`${address}/${name}/`);
     await browser.inspect(tab, name);
-    if (!["300-red", "lively", "hostile"].includes(name)) continue;
+    if (!["300-red", "lively", "volumes", "hostile"].includes(name)) continue;
     await tab.goto(`${address}/${name}/servers`);
     await browser.inspect(tab, `${name}-servers`);
   }

@@ -102,7 +102,8 @@ pub(super) async fn upload(context: &Context<'_>, fields: &Fields) -> Result<Pla
 }
 
 pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
-    let (path, _) = shown_entry(context, fields).await?;
+    let (path, entry) = shown_entry(context, fields).await?;
+    check_holds_no_volume(context, path, &entry, "renamed").await?;
     // An input can't show control characters: it would drop them, or let them reverse the name.
     let present = Some(last_name(path)).filter(|name| escape_controls(name) == *name);
     let typed = fields.find("to").or(present).unwrap_or_default();
@@ -119,7 +120,10 @@ pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Pla
     }
     let lack = match typed.is_empty() || target == path {
         true => Some("Type a new name.".to_owned()),
-        false => checked_path(&target).err().map(|failure| failure.text),
+        false => match checked_path(&target) {
+            Ok(target) => crossed_border(context, &entry, target).await,
+            Err(failure) => Some(failure.text),
+        },
     };
     let hint = "A path moves it to another directory. Nothing is replaced.";
     let body = html! { p { strong { (name(path)) } } (input("New name", "to", typed, hint)) };
@@ -128,8 +132,43 @@ pub(super) async fn rename(context: &Context<'_>, fields: &Fields) -> Result<Pla
         .keeping(fields, &["path", "id"]))
 }
 
+/// Says so if a move to `target` would enter or leave a volume.
+async fn crossed_border(context: &Context<'_>, entry: &Attributes, target: &str) -> Option<String> {
+    if context.fs.known_volumes().is_empty() {
+        return None;
+    }
+    let directory = context.fs.attributes(directory_of(target)).await.ok()?;
+    let volume = context.volume_of(entry).or_else(|| context.volume_of(&directory))?;
+    (entry.volume() != directory.volume()).then(|| {
+        format!(
+            "Nothing can be renamed across the border of the volume {}. Download it and upload it there, or use mv on a mount.",
+            volume.path
+        )
+    })
+}
+
+/// Refuses at once what the masters would refuse after the user has confirmed it.
+async fn check_holds_no_volume(
+    context: &Context<'_>,
+    path: &str,
+    entry: &Attributes,
+    done: &str,
+) -> Result<(), Failure> {
+    let volumes = if entry.is_directory() { context.fs.volumes().await? } else { Vec::new() };
+    let is_within =
+        |inner: &str| inner.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    match volumes.iter().find(|volume| is_within(&volume.path)) {
+        Some(volume) => Err(Failure::new(format!(
+            "{path} can't be {done} while {} is a volume. `gfs volume remove` removes an empty volume.",
+            volume.path
+        ))),
+        None => Ok(()),
+    }
+}
+
 pub(super) async fn delete(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (path, entry) = shown_entry(context, fields).await?;
+    check_holds_no_volume(context, path, &entry, "deleted").await?;
     let may_count = entry.is_directory() && context.viewer.may_list(&entry);
     let below = if may_count { context.fs.usage(entry.id).await.ok() } else { None };
     // The first request notes what the user is asked about. Later ones must find the same.
@@ -175,6 +214,7 @@ async fn fingerprint(
 
 pub(super) async fn delete_bucket(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let (path, entry) = shown_entry(context, fields).await?;
+    check_holds_no_volume(context, path, &entry, "deleted").await?;
     // Without `-r`, the masters refuse a bucket that is not empty, also if an object arrives at the last moment.
     let what = html! { p { strong { (name(last_name(path))) } " must be empty. To delete it with all it holds, use the screen Files." } };
     let command = CommandLine::new("rm").expecting(Some(Expected::Id(entry.id)));

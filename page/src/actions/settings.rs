@@ -34,7 +34,7 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
     let id = fields.parsed("id").map_or(entry.id, EntryId::from_raw);
     let mut present = vec![entry.replication.map(|count| count.to_string()), entry.trash.map(exact_time)];
     if entry.is_directory() {
-        let usage = context.fs.usage(path).await?;
+        let usage = context.fs.own_usage(path).await?;
         present.extend([usage.bytes_max.map(exact_bytes), usage.entries_max.map(|count| count.to_string())]);
     }
     let mut command = CommandLine::new("set").operand(path).expecting(Some(Expected::Id(id)));

@@ -37,7 +37,7 @@ fn row(finding: &Finding, now_ms: u64, viewer: &Viewer) -> Markup {
     let names = match viewer.is_admin() {
         true if finding.is(Light::Quota) => Some(("quotas", "Show the directories")),
         // The search leaves out the trash.
-        true if finding.subject == "trash" => None,
+        true if finding.subject == "trash" || finding.subject.starts_with("trash in /") => None,
         true if ABOUT_CHUNKS.iter().any(|light| finding.is(*light)) => Some(("affected", "Show the files")),
         _ => None,
     };

@@ -1,4 +1,4 @@
-//! The screens about the cluster itself. They have no names of files or users, so masters show them too.
+//! The screens about the cluster itself. They have no names of users, and no paths but those of volumes, so masters show them too.
 //!
 //! May use: `address`, `look`, `viewer`.
 
@@ -8,6 +8,7 @@ mod overview;
 mod racks;
 mod servers;
 mod tiles;
+mod volumes;
 
 use std::time::Duration;
 
@@ -48,5 +49,6 @@ pub(crate) async fn show(cluster: &dyn Viewed, viewer: &Viewer, screen: Screen, 
             (parts::note(Color::Grey, &error.to_string()))
         },
     };
-    Frame { viewer, screen, overview: overview.as_ref().ok() }.around(content)
+    Frame { viewer, screen, overview: overview.as_ref().ok() }
+        .around(html! { @if let Ok(overview) = &overview { (volumes::own_note(overview)) } (content) })
 }

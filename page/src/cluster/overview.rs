@@ -4,7 +4,7 @@ use gfs_proto::overview::{ClusterOverview, Color, FindingChange, TrafficCurve};
 use gfs_proto::text::count_of;
 use maud::{Markup, html};
 
-use super::{background, findings, racks, tiles};
+use super::{background, findings, racks, tiles, volumes};
 use crate::look::chart::{Chart, Line};
 use crate::look::icons::Icon;
 use crate::look::values::{bytes_a_second, count_a_second};
@@ -66,6 +66,7 @@ pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, history: &Histor
                     div.pair { @for chart in &CHARTS { (chart.draw(curve)) } }
                 }
             }
+            (volumes::show(overview))
             (racks::show(overview))
             (background::show(overview, history.changes.as_deref()))
         }
@@ -80,6 +81,8 @@ pub(super) fn describe(overview: &ClusterOverview) -> String {
     let shadows = overview.masters.iter().filter(|master| master.role == "shadow").count();
     let mut parts = vec![count_of((overview.masters.len() - shadows) as u64, "master")];
     parts.extend((shadows > 0).then(|| count_of(shadows as u64, "shadow")));
+    let volumes = volumes::listed(overview).len();
+    parts.extend((volumes > 0).then(|| count_of(volumes as u64, "volume")));
     let servers = count_of(overview.chunkservers.len() as u64, "chunkserver");
     parts.push(match racks::by_rack(overview).len() {
         0 | 1 => servers,

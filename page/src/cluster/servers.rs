@@ -4,7 +4,7 @@ use gfs_proto::overview::{ChunkserverOverview, ClusterOverview, Color, MasterOve
 use gfs_proto::text::{count_of, show_bytes, show_count};
 use maud::{Markup, html};
 
-use super::{findings, overview::describe};
+use super::{findings, overview::describe, volumes};
 use crate::address::{Fields, Link};
 use crate::look::icons::Icon;
 use crate::look::parts::{self, ROWS_MAX, fact};
@@ -67,19 +67,29 @@ pub(super) fn show(overview: &ClusterOverview, viewer: &Viewer, query: &Fields) 
         (parts::heading("Servers", describe(overview), ""))
         @if overview.leader.is_empty() { (findings::list(overview, viewer)) } @else {
             div.split {
-                div.stack { (masters(&overview.masters)) (chunkservers(overview, query, &here)) }
+                div.stack {
+                    (masters(overview))
+                    (chunkservers(overview, query, &here))
+                }
                 @if let Some(server) = chosen { (panel(server, overview, viewer, &page)) }
             }
         }
     }
 }
 
-fn masters(masters: &[MasterOverview]) -> Markup {
+fn masters(overview: &ClusterOverview) -> Markup {
+    let volumes = volumes::listed(overview);
+    let of_volumes =
+        volumes.iter().flat_map(|volume| volume.masters.iter().map(move |master| (Some(volume), master)));
+    let masters = overview.masters.iter().map(|master| (None, master)).chain(of_volumes);
     html! {
         div.card { table aria-label="Masters" {
-            thead { tr { th { "Master" } th { "State" } th.grow.wide { "Address" } th.extra { "Release" } th.number.wide { "Free" } } }
-            tbody { @for master in masters { tr {
+            thead { tr { th { "Master" } @if !volumes.is_empty() { th.wide { "Volume" } } th { "State" } th.grow.wide { "Address" } th.extra { "Release" } th.number.wide { "Free" } } }
+            tbody { @for (volume, master) in masters { tr {
                 td { strong { (name(&master.name)) } " " span.tag.accent[master.role == "leader"] { (name(&master.role)) } }
+                @if !volumes.is_empty() {
+                    td.wide.muted { span.short { @if let Some(volume) = volume { (name(&volume.path)) } @else { "root group" } } }
+                }
                 td { (parts::state(master.color(), &master_state(master))) }
                 td.grow.cut.wide.muted { (name(&master.address)) }
                 td.extra.muted { span.short { (name(&master.release)) } }

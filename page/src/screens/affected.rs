@@ -79,7 +79,7 @@ pub(super) async fn files(context: &Context<'_>, query: &Fields) -> Result<Marku
 
 pub(super) async fn quotas(context: &Context<'_>) -> Result<Markup, Failure> {
     let paths = context.fs.admin().full_quotas().await?;
-    let usages = join_all(paths.iter().take(ROWS_MAX).map(|path| context.fs.usage(path))).await;
+    let usages = join_all(paths.iter().take(ROWS_MAX).map(|path| context.fs.own_usage(path))).await;
     Ok(html! {
         (parts::heading("Full quotas", "These directories have refused a change lately, and still would.", ""))
         div.card {

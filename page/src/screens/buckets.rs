@@ -4,7 +4,7 @@ use gfs_client::fs::{Attributes, Usage};
 use gfs_proto::text::{show_bytes, show_count};
 use maud::{Markup, html};
 
-use super::files::Listing;
+use super::files::{Listing, volume_mark};
 use crate::address::{Fields, Link, join_path};
 use crate::context::Context;
 use crate::look::icons::Icon;
@@ -53,6 +53,7 @@ fn row(context: &Context<'_>, bucket: &Attributes, usage: Option<&Usage>) -> Mar
         tr {
             td.grow.cut {
                 a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Bucket) (name(&bucket.name)) }
+                (volume_mark(bucket))
                 @if let Some((class, right)) = public_right(bucket).filter(|_| !context.viewer.is_in_open_cluster()) { span.tag.beside.(class) { (right) } }
             }
             td.number.wide { (known(usage.map(|usage| show_count(usage.files)))) }

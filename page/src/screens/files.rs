@@ -40,8 +40,8 @@ impl Listing {
         let has_more = entries.len() > ROWS_MAX;
         entries.truncate(ROWS_MAX);
         let with_totals = entries.into_iter().map(|entry| async move {
-            let is_asked = entry.is_directory() && context.viewer.may_list(&entry);
-            let usage = if is_asked { context.fs.usage(entry.id).await.ok() } else { None };
+            let is_asked = entry.is_directory() && !entry.is_stub && context.viewer.may_list(&entry);
+            let usage = if is_asked { context.totals(entry.id).await } else { None };
             (entry, usage)
         });
         Ok(Self { rows: join_all(with_totals).await, has_more })
@@ -74,7 +74,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
     let page = first.clone().with("after", query.text("after"));
     let (listing, usage, panel) = tokio::join!(
         Listing::fetch(context, path, query, |_| true),
-        context.fs.usage(path),
+        context.totals(path),
         entry_panel::show(context, path, chosen, &page)
     );
     let listing = listing?;
@@ -83,8 +83,12 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         (parts::button(Icon::Plus, "New directory", &Link::ask("mkdir").with("in", path)))
         button.primary type="button" data-pick { (Icon::Upload) "Upload" }
     };
+    let in_volume = context
+        .volume_of(&directory)
+        .map(|volume| format!("in the volume {}", escape_controls(&volume.path)));
+    let summary: Vec<String> = usage.as_ref().map(totals).into_iter().chain(in_volume).collect();
     Ok(html! {
-        (parts::heading(breadcrumb(path), usage.as_ref().map(totals).unwrap_or_default(), buttons))
+        (parts::heading(breadcrumb(path), summary.join(" \u{b7} "), buttons))
         div.split {
             div #listing .card data-drop=(path) {
                 @if listing.rows.is_empty() && !query.has("find") && !query.has("after") {
@@ -103,6 +107,14 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
             (panel)
         }
     })
+}
+
+/// The tag beside the name of a volume's top directory.
+pub(super) fn volume_mark(entry: &Attributes) -> Markup {
+    html! {
+        @if entry.is_stub { span.tag.beside.yellow { "volume does not answer" } }
+        @else if entry.is_volume_top() { span.tag.beside.accent title="It has masters of its own" { "volume" } }
+    }
 }
 
 fn totals(usage: &Usage) -> String {
@@ -140,6 +152,7 @@ fn row(
             td.grow.cut {
                 @if entry.is_directory() { a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Folder) (name(&entry.name)) } }
                 @else { a.row href=(details) data-stay { (icon_of(entry)) (name(&entry.name)) } }
+                (volume_mark(entry))
             }
             td.number { (size.map_or_else(|| "\u{2013}".to_owned(), show_bytes)) }
             td.number.wide.muted { (moment(ms_of(entry.modified), context.now_ms)) }

@@ -48,9 +48,23 @@ impl Viewed for ThroughSdk {
     }
 }
 
-async fn in_time(lookups: BoxFuture<'_, Result<Markup, Failure>>) -> Result<Markup, Failure> {
-    let late = |_| Err(Failure::new("The cluster does not answer. The overview may say why."));
-    timeout(LOOKUP_PATIENCE, lookups).await.unwrap_or_else(late)
+async fn in_time(
+    context: &Context<'_>,
+    lookups: BoxFuture<'_, Result<Markup, Failure>>,
+) -> Result<Markup, Failure> {
+    if let Ok(answer) = timeout(LOOKUP_PATIENCE, lookups).await {
+        return answer;
+    }
+    let overview = timeout(FRAME_PATIENCE, context.fs.admin().overview()).await.ok().and_then(Result::ok);
+    let volumes = overview.iter().flat_map(|overview| &overview.volumes);
+    let silent: Vec<&str> =
+        volumes.filter(|volume| volume.leader.is_empty()).map(|volume| &*volume.path).collect();
+    let next = "are unavailable meanwhile, but not deleted. The overview says what to do.";
+    Err(Failure::new(match &silent[..] {
+        [] => "The cluster does not answer. The overview may say why.".to_owned(),
+        [one] => format!("The volume {one} does not answer. Its files {next}"),
+        several => format!("The volumes {} don't answer. Their files {next}", several.join(", ")),
+    }))
 }
 
 fn refusal(status: StatusCode, text: &str) -> Response<String> {
@@ -119,7 +133,7 @@ impl Page {
     async fn show(&self, screen: Screen, path: &str, query: &Fields) -> Response<String> {
         let (context, admin) = (self.context(), self.config.fs.admin());
         let (content, overview, ()) = tokio::join!(
-            in_time(screens::show(&context, screen, path, query).boxed()),
+            in_time(&context, screens::show(&context, screen, path, query).boxed()),
             timeout(FRAME_PATIENCE, admin.overview()),
             self.refresh_identity()
         );
@@ -134,8 +148,8 @@ impl Page {
     async fn ask(&self, path: &str, fields: &Fields) -> Response<String> {
         let context = self.context();
         let dialog = match path {
-            "preview" => in_time(actions::preview(&context, fields).boxed()).await,
-            _ => in_time(actions::ask(&context, fields, &self.guard.new_form_key()).boxed()).await,
+            "preview" => in_time(&context, actions::preview(&context, fields).boxed()).await,
+            _ => in_time(&context, actions::ask(&context, fields, &self.guard.new_form_key()).boxed()).await,
         };
         responses::html(StatusCode::OK, dialog.unwrap_or_else(|failure| actions::refusal(&failure)))
     }

@@ -98,7 +98,9 @@ async fn servers_answer_monitoring_systems() {
     assert!(shown.contains("gfs_request_errors_total{request=\"Master/Create\",code="), "{shown}");
     shown.push_str(&metrics_of_a_gateway(&cluster).await);
     let used = std::fs::read_to_string(alerts()).unwrap();
-    let missing: Vec<&str> = names(&used).difference(&names(&shown)).copied().collect();
+    let mut missing: Vec<&str> = names(&used).difference(&names(&shown)).copied().collect();
+    // This cluster has no volumes. `volumes/seeing.rs` fires their alert.
+    missing.retain(|name| !name.starts_with("gfs_volume_"));
     assert_eq!(missing, Vec::<&str>::new(), "metrics in {} that no server has", alerts().display());
 
     cluster.kill("chunkserver-3").unwrap();

@@ -4,7 +4,10 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_client::fs::{BackgroundTask, ClusterOverview, Color, DoorOverview, Finding, TrafficPoint};
+use gfs_client::fs::{
+    BackgroundTask, ClusterOverview, Color, DoorOverview, Finding, MasterOverview, TrafficPoint,
+};
+use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 use serde_json::{Value, json};
 
@@ -83,9 +86,37 @@ pub(crate) fn describe_tasks(overview: &ClusterOverview, wants_all: bool) -> Vec
 }
 
 pub(crate) fn finding_as_json(finding: &Finding) -> Value {
-    let Finding { light, subject, text, advice, command, since_ms, .. } = finding;
-    json!({"light": light, "subject": subject, "color": finding.color().name(), "text": text, "advice": advice,
-           "command": command, "since_ms": since_ms})
+    let Finding { light, subject, text, advice, command, since_ms, volume, .. } = finding;
+    let mut value = json!({"light": light, "subject": subject, "color": finding.color().name(), "text": text,
+                           "advice": advice, "command": command, "since_ms": since_ms});
+    if !volume.is_empty() {
+        value["volume"] = json!(volume);
+    }
+    value
+}
+
+pub(crate) fn volume_as_json(volume: &VolumeOverview) -> Value {
+    let master = |master: &MasterOverview| {
+        json!({"name": master.name, "address": master.address, "role": master.role, "color": master.color().name(),
+               "lag": master.lag, "silent_ms": master.silent_ms, "free_bytes": master.free_bytes, "release": master.release})
+    };
+    // A volume that has not answered this leader has no masters and no figures.
+    let known = |figure: u64| (!volume.masters.is_empty()).then_some(figure);
+    json!({
+        "number": volume.number,
+        "path": volume.path,
+        "state": volume.state,
+        "color": volume.color().name(),
+        "leader": (!volume.leader.is_empty()).then_some(&volume.leader),
+        "silent_ms": volume.silent_ms,
+        "version": known(volume.version.into()),
+        "files": known(volume.files),
+        "directories": known(volume.directories),
+        "chunks": known(volume.chunks),
+        "spare_masters": volume.spare_masters,
+        "backup_at_ms": volume.backup_at_ms,
+        "masters": volume.masters.iter().map(master).collect::<Vec<_>>(),
+    })
 }
 
 fn traffic_as_json(point: TrafficPoint) -> Value {
@@ -103,7 +134,7 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         json!({"kind": door.kind, "name": door.name, "release": door.release, "silent_ms": door.silent_ms,
                "calls": door.calls, "errors": door.errors})
     };
-    json!({
+    let mut value = json!({
         "measured_at_ms": overview.measured_at_ms,
         "color": overview.color().name(),
         "headline": overview.headline(),
@@ -117,7 +148,11 @@ pub(crate) fn overview_as_json(overview: &ClusterOverview) -> Value {
         "lock_waits": overview.lock_waits,
         "backup_at_ms": overview.backup_at_ms,
         "compared_at_ms": overview.compared_at_ms,
-    })
+    });
+    if !overview.volumes.is_empty() {
+        value["volumes"] = overview.volumes.iter().map(volume_as_json).collect();
+    }
+    value
 }
 
 /// `gfs cluster status --since`

@@ -19,6 +19,8 @@ struct Row {
     subject: String,
     text: String,
     since_ms: u64,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    volume: String,
 }
 
 /// The file is only a help: its errors are printed, and stop no report.
@@ -43,7 +45,7 @@ impl KnownFindings {
         };
         let to_finding = |row: Row| {
             let mut finding = Finding::default();
-            (finding.light, finding.subject) = (row.light, row.subject);
+            (finding.light, finding.subject, finding.volume) = (row.light, row.subject, row.volume);
             (finding.text, finding.since_ms, finding.color) = (row.text, row.since_ms, NO_COLOR);
             finding
         };
@@ -69,7 +71,13 @@ fn write(path: &Path, findings: &[Finding]) -> Result<()> {
             removed => Ok(removed?),
         };
     }
-    let to_row = |Finding { light, subject, text, since_ms, .. }| Row { light, subject, text, since_ms };
+    let to_row = |Finding { light, subject, text, since_ms, volume, .. }| Row {
+        light,
+        subject,
+        text,
+        since_ms,
+        volume,
+    };
     let rows: Vec<Row> = findings.iter().cloned().map(to_row).collect();
     path.parent().map(std::fs::create_dir_all).transpose()?;
     let temporary = TemporaryFile(temporary_path_beside(path));

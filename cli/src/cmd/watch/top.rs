@@ -9,6 +9,7 @@ use anyhow::Result;
 use gfs_client::fs::{
     ChunkserverOverview, ClusterOverview, Color, DoorOverview, MasterOverview, TrafficPoint,
 };
+use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_count, show_rough_duration};
 
 use super::overview_source::OverviewSource;
@@ -87,7 +88,11 @@ fn describe(overview: &ClusterOverview, curve: &VecDeque<Option<TrafficPoint>>) 
     lines.push(rate("written", |point| point.written_bytes, show_bytes));
     lines.push(rate("calls", |point| point.calls, show_count));
     lines.push(rate("errors", |point| point.errors, show_count));
-    let addresses = overview.masters.iter().map(|master| &master.address);
+    let addresses = overview
+        .masters
+        .iter()
+        .chain(overview.volumes.iter().flat_map(|volume| &volume.masters))
+        .map(|master| &master.address);
     let width = addresses
         .chain(overview.chunkservers.iter().map(|server| &server.address))
         .map(String::len)
@@ -96,6 +101,10 @@ fn describe(overview: &ClusterOverview, curve: &VecDeque<Option<TrafficPoint>>) 
     lines.push(Line::plain(""));
     lines.extend(overview.masters.iter().map(|master| describe_master(master, width)));
     lines.extend(overview.doors.iter().map(describe_door));
+    if !overview.volumes.is_empty() {
+        lines.push(Line::plain(""));
+        lines.extend(overview.volumes.iter().flat_map(|volume| describe_volume(volume, width)));
+    }
     lines.push(Line::plain(""));
     lines.push(Line::plain(format!(
         "{:<7} {:<width$} {:<8} {:>5} {:>11} {:>11} {:>8}",
@@ -128,6 +137,25 @@ fn describe_master(master: &MasterOverview, width: usize) -> Line {
     let text =
         format!("{:<7} {:<width$} {:<8} {state}", master.name, escape_controls(&master.address), master.role);
     Line::of_server(master.color(), text)
+}
+
+/// A line for the volume, and one for each of its masters that has a fault.
+fn describe_volume(volume: &VolumeOverview, width: usize) -> Vec<Line> {
+    let state = match volume.silent_ms {
+        _ if !volume.leader.is_empty() => {
+            let (files, masters) =
+                (count_of(volume.files, "file"), count_of(volume.masters.len() as u64, "master"));
+            format!("{}, {files}, {masters}, leader {}", volume.color().word(), volume.leader)
+        }
+        Some(ms) => {
+            format!("{}, last heard {} ago", volume.state, show_rough_duration(Duration::from_millis(ms)))
+        }
+        None => format!("{}, not heard from", volume.state),
+    };
+    let heading =
+        Line::of_server(volume.color(), escape_controls(&format!("volume  {}: {state}", volume.path)));
+    let unwell = volume.masters.iter().filter(|master| master.color() >= Color::Yellow);
+    std::iter::once(heading).chain(unwell.map(|master| describe_master(master, width))).collect()
 }
 
 fn describe_door(door: &DoorOverview) -> Line {

@@ -111,7 +111,7 @@ pub(super) async fn see_at_gateway(cluster: &Cluster, address: &str, alerts: &[&
 }
 
 /// Waits for a finding of this kind that meets a condition, and returns it. A busy machine may cause others of the kind.
-pub(super) async fn until_finding(cluster: &Cluster, light: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn until_finding(cluster: &Cluster, light: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let find = async || {
         let findings = current_findings(cluster)?;
         let found = findings.iter().find(|finding| finding["light"] == light && holds(finding));
