@@ -9,6 +9,7 @@
 mod append;
 mod baselines;
 mod closed_cluster;
+mod core_shares;
 mod empty_fuse;
 mod large_objects;
 mod locks;
@@ -28,6 +29,7 @@ mod step;
 mod stream;
 mod table;
 mod timing;
+mod volumes;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -99,6 +101,8 @@ struct Arguments {
 enum OtherCommand {
     /// Repeats the calls of call logs on a new, empty cluster, which it starts itself.
     Replay(replay::Arguments),
+    /// Compares four groups of masters with one, on clusters that it starts itself. Takes about three minutes.
+    Volumes(volumes::Arguments),
 }
 
 impl Arguments {
@@ -211,8 +215,10 @@ fn processes(cluster: &Cluster) -> Vec<u32> {
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(OtherCommand::Replay(arguments)) = &arguments.command {
-        return replay::run(arguments).await;
+    match &arguments.command {
+        Some(OtherCommand::Replay(arguments)) => return replay::run(arguments).await,
+        Some(OtherCommand::Volumes(arguments)) => return volumes::run(arguments).await,
+        None => {}
     }
     if let Some(delay_ms) = arguments.delay_ms {
         network_delay::delay_loopback(Duration::from_millis(delay_ms))?;

@@ -1,7 +1,7 @@
 //! The last check of every run: without faults, the cluster must restore all replicas and lose nothing.
 //!
 //! Every chunk of a file has as many replicas as it should, with equal bytes. Servers hold no other replicas.
-//! Every master and shadow has the same state at the same log index.
+//! Every master and shadow of a group has the same state at the same log index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use gfs_client::Comparison;
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
-use gfs_tests::{Cluster, check_no_alarm, compare_states, eventually};
+use gfs_proto::volume::Group;
+use gfs_tests::{Cluster, ROOT_GROUP, check_no_alarm, compare_states, eventually};
 
 use crate::all_files::{client, files};
 use crate::nemesis::{Corruption, Fate};
@@ -37,10 +38,12 @@ pub(crate) async fn check(
     let started = Instant::now();
     if empties(trash, &verdict.counts) {
         let emptied = eventually("the trash is empty", GARBAGE_PATIENCE, async || {
-            let chunks = cluster.status().await?.chunks;
-            let wanted = goals(cluster).await?;
-            let deleted = deleted(chunks, wanted.chunks)?;
-            ensure!(deleted == 0, "{deleted} of {chunks} chunks belong to no file");
+            for group in cluster.groups() {
+                let chunks = cluster.status_of(&group).await?.chunks;
+                let wanted = goals(cluster, &group).await?;
+                let deleted = deleted(chunks, wanted.chunks)?;
+                ensure!(deleted == 0, "{group}: {deleted} of {chunks} chunks belong to no file");
+            }
             Ok(())
         });
         if let Err(error) = emptied.await {
@@ -53,16 +56,24 @@ pub(crate) async fn check(
     }
     release_orphans(cluster, verdict).await?;
     let holding = eventually("the servers hold exactly the wanted replicas", GARBAGE_PATIENCE, async || {
-        let status = cluster.status().await?;
-        let wanted = goals(cluster).await?;
-        // Replicas on a server that has left the cluster for good don't count.
-        let here = status.servers.iter().filter(|server| server.alive);
-        let held: u64 = here.map(|server| server.chunks).sum();
-        ensure!(wanted.complete, "files were deleted while their chunks were counted");
-        wanted.compare(status.chunks, held)
+        for group in cluster.groups() {
+            let status = cluster.status_of(&group).await?;
+            let wanted = goals(cluster, &group).await?;
+            // Replicas on a server that has left the cluster for good don't count.
+            let here = status.servers.iter().filter(|server| server.alive);
+            let held: u64 = here.map(|server| server.chunks).sum();
+            ensure!(wanted.complete, "files were deleted while their chunks were counted");
+            wanted.compare(status.chunks, held).with_context(|| format!("the group {group}"))?;
+        }
+        Ok(())
     });
     if let Err(error) = holding.await {
         verdict.finding(format!("chunks leaked or lost: {error:#}"));
+    }
+    if !cluster.volumes().is_empty()
+        && let Err(error) = check_fsck(cluster).await
+    {
+        verdict.finding(format!("fsck fails: {error:#}"));
     }
     if let Err(error) = check_no_alarm(cluster).await {
         verdict.finding(format!("the masters' own check fails: {error:#}"));
@@ -75,6 +86,16 @@ pub(crate) async fn check(
     verdict
         .note(format!("the final checks of replicas and masters took {} ms", started.elapsed().as_millis()));
     Ok(())
+}
+
+/// Runs the operator's check, which has to find all groups by itself.
+async fn check_fsck(cluster: &Cluster) -> Result<()> {
+    eventually("fsck finds nothing", PATIENCE, async || {
+        let output = cluster.run_gfs(&["fsck"])?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    })
+    .await
 }
 
 /// Whether deleted files expire before the checks time out. If clocks were wrong, files may expire minutes
@@ -114,12 +135,14 @@ impl Goals {
     }
 }
 
-async fn goals(cluster: &Cluster) -> Result<Goals> {
+/// What the files of the group with this path need.
+async fn goals(cluster: &Cluster, group: &str) -> Result<Goals> {
     let client = client(cluster).await?;
+    let owner = if group == ROOT_GROUP { Group::ROOT } else { cluster.listed_volume(group).await?.group };
     let mut goals = Goals { complete: true, goal_max: 1, ..Goals::default() };
     // A chunk shared by snapshots counts once.
     let mut seen = BTreeSet::new();
-    for file in files(&client).await? {
+    for file in files(&client).await?.into_iter().filter(|file| owner.owns(file.id().raw())) {
         for chunk in client.admin().chunks(&file).await? {
             if seen.insert(chunk.handle) {
                 goals.chunks += 1;

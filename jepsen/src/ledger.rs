@@ -159,6 +159,7 @@ mod tests {
             seed: 1,
             clients: 8,
             operations: None,
+            volumes: 0,
         };
         for (file, found) in files.iter().zip([false, true]) {
             let ledger = Ledger::new(file.clone());

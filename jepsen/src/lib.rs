@@ -61,4 +61,4 @@ pub use restore::{RestoreReport, restore};
 pub use runner::{Plan, check_file, run};
 pub use units::parse_time;
 pub use verdict::{Validity, Verdict};
-pub use workload::{Load, Scene, WORKLOADS, Workload};
+pub use workload::{Load, STANDING_VOLUMES_MAX, Scene, WORKLOADS, Workload, all_workloads};

@@ -6,12 +6,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 use clap::{Parser, Subcommand, ValueEnum};
 use gfs_jepsen::{
-    ACTIONS, Format, Ledger, Loss, Measured, Mixes, Placement, Plan, Promise, RepairPlan, Site, StopPlan,
-    Strikes, Subject, Sweep, Verdict, WORKLOADS, WaitLimits, cells, check_file, export, grow, measure, mixes,
-    parse_time, power, repair, report, restore, rot, run, stop, sweep, tally,
+    ACTIONS, Format, Ledger, Loss, Measured, Mixes, Placement, Plan, Promise, RepairPlan,
+    STANDING_VOLUMES_MAX, Site, StopPlan, Strikes, Subject, Sweep, Verdict, WaitLimits, all_workloads, cells,
+    check_file, export, grow, measure, mixes, parse_time, power, repair, report, restore, rot, run, stop,
+    sweep, tally,
 };
 use tokio::runtime::Runtime;
 
@@ -54,6 +55,9 @@ enum Command {
         /// Number of clients.
         #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..))]
         clients: u64,
+        /// Number of volumes beside the root group. The workload runs in each group.
+        #[arg(long, default_value_t = 0, value_parser = volume_counts())]
+        volumes: usize,
         /// Keep the directory even if the run is good.
         #[arg(long)]
         keep: bool,
@@ -69,6 +73,9 @@ enum Command {
         /// Run only these mixes of faults. The faults of a mix are joined by +.
         #[arg(long, value_delimiter = ',')]
         nemesis: Vec<String>,
+        /// Number of volumes beside the root group. The workload runs in each group.
+        #[arg(long, default_value_t = 0, value_parser = volume_counts())]
+        volumes: usize,
         /// Seed of the first run; each later run adds one [default: random].
         #[arg(long)]
         seed: Option<u64>,
@@ -236,7 +243,11 @@ enum Promised {
 
 /// The names of all workloads.
 fn workload_names() -> PossibleValuesParser {
-    PossibleValuesParser::new(WORKLOADS.iter().map(|workload| workload.name))
+    PossibleValuesParser::new(all_workloads().map(|workload| workload.name))
+}
+
+fn volume_counts() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(0..=STANDING_VOLUMES_MAX as u64)
 }
 
 /// A random seed.
@@ -283,16 +294,16 @@ fn main() -> Result<ExitCode> {
 
 async fn obey(command: Command, site: &Site, ledger: Option<&Ledger>) -> Result<bool> {
     match command {
-        Command::Run { workload, nemesis, time, operations, seed, clients, keep } => {
+        Command::Run { workload, nemesis, time, operations, seed, clients, volumes, keep } => {
             let nemesis = nemesis.into_iter().filter(|name| name != "none").collect();
             let seed = seed.unwrap_or_else(draw);
             let time = time.unwrap_or(if operations.is_some() { COUNTED_TIME } else { TIME });
             let time_ms = u64::try_from(time.as_millis())?;
-            let plan = Plan { workload, nemesis, time_ms, seed, clients, operations };
+            let plan = Plan { workload, nemesis, time_ms, seed, clients, operations, volumes };
             Ok(run_one(&plan, site, keep, ledger).await?.is_good())
         }
-        Command::Matrix { time, workload, nemesis, seed } => {
-            let runs = Runs { time, seed: seed.unwrap_or_else(draw), site, ledger };
+        Command::Matrix { time, workload, nemesis, volumes, seed } => {
+            let runs = Runs { time, seed: seed.unwrap_or_else(draw), volumes, site, ledger };
             run_matrix(&workload, &nemesis, &runs).await
         }
         Command::Check { file, workload } => {
@@ -442,12 +453,13 @@ fn explain(verdict: &Verdict) -> Result<()> {
 struct Runs<'a> {
     time: Duration,
     seed: u64,
+    volumes: usize,
     site: &'a Site,
     ledger: Option<&'a Ledger>,
 }
 
 async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -> Result<bool> {
-    let Runs { time, seed, site, ledger } = *runs;
+    let Runs { time, seed, volumes, site, ledger } = *runs;
     let Mixes { runs: mixes, left_out } = mixes(nemesis, |needs| site.has(needs))?;
     for mix in &left_out {
         print_line(&format!("left out, impossible on this machine: {}", mix.join("+")))?;
@@ -455,7 +467,7 @@ async fn run_matrix(workloads: &[String], nemesis: &[String], runs: &Runs<'_>) -
     let mut strikes = Strikes::of(&left_out);
     let mut passed = 0;
     let mut failed = 0;
-    for plan in cells(workloads, &mixes, u64::try_from(time.as_millis())?, seed) {
+    for plan in cells(workloads, &mixes, u64::try_from(time.as_millis())?, seed, volumes) {
         strikes.expect(&plan.nemesis);
         // Some workloads need root, or have nothing that these faults could affect.
         if let Err(why) = plan.fault_names(site) {

@@ -8,7 +8,7 @@ use crate::hosts::Needs;
 use crate::nemesis::{FAULTS, STRUCK};
 use crate::runner::Plan;
 use crate::verdict::Verdict;
-use crate::workload::WORKLOADS;
+use crate::workload::{Workload, all_workloads};
 
 /// The mixes of faults of a matrix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,10 +23,19 @@ pub struct Mixes {
 const CLIENTS: u64 = 8;
 
 /// The runs of a matrix with these workloads, or with all if none is named. Each run has its own seed, so that
-/// faults differ between workloads.
-pub fn cells(names: &[String], mixes: &[Vec<String>], time_ms: u64, seed: u64) -> impl Iterator<Item = Plan> {
-    let is_wanted = |name: &str| names.is_empty() || names.iter().any(|wanted| wanted == name);
-    let workloads = WORKLOADS.iter().filter(move |workload| is_wanted(workload.name));
+/// faults differ between workloads. Only clusters with volumes get the workload `volumes` unasked.
+pub fn cells(
+    names: &[String],
+    mixes: &[Vec<String>],
+    time_ms: u64,
+    seed: u64,
+    volumes: usize,
+) -> impl Iterator<Item = Plan> {
+    let is_wanted = move |workload: &&Workload| match names {
+        [] => volumes > 0 || !workload.makes_volumes,
+        _ => names.iter().any(|wanted| wanted == workload.name),
+    };
+    let workloads = all_workloads().filter(is_wanted);
     let pairs = workloads.flat_map(move |workload| mixes.iter().map(move |mix| (workload, mix)));
     (0..).zip(pairs).map(move |(number, (workload, mix))| Plan {
         workload: workload.name.into(),
@@ -35,6 +44,7 @@ pub fn cells(names: &[String], mixes: &[Vec<String>], time_ms: u64, seed: u64) -
         seed: seed.wrapping_add(number),
         clients: CLIENTS,
         operations: None,
+        volumes,
     })
 }
 
@@ -114,6 +124,7 @@ pub fn mixes(asked: &[String], has: impl Fn(Needs) -> bool) -> Result<Mixes> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::workload::WORKLOADS;
 
     fn asked(mixes: &[&str]) -> Vec<String> {
         mixes.iter().map(|mix| (*mix).to_owned()).collect()
@@ -121,14 +132,18 @@ mod tests {
 
     #[test]
     fn each_run_of_a_matrix_has_its_own_seed() {
-        let plans: Vec<Plan> = cells(&[], &[vec![], asked(&["kill"])], 7000, u64::MAX).collect();
+        let plans: Vec<Plan> = cells(&[], &[vec![], asked(&["kill"])], 7000, u64::MAX, 0).collect();
         assert_eq!(plans.len(), 2 * WORKLOADS.len());
         let seeds: BTreeSet<u64> = plans.iter().map(|plan| plan.seed).collect();
         assert_eq!(seeds.len(), plans.len());
         assert_eq!((plans[0].seed, plans[1].seed, &*plans[1].nemesis[0]), (u64::MAX, 0, "kill"));
         let some: Vec<_> =
-            cells(&asked(&["bank", "files"]), &[vec![]], 1, 1).map(|plan| plan.workload).collect();
+            cells(&asked(&["bank", "files"]), &[vec![]], 1, 1, 0).map(|plan| plan.workload).collect();
         assert_eq!(some, ["files", "bank"]);
+        assert_eq!(
+            cells(&[], &[vec![]], 1, 1, 2).filter(|plan| plan.volumes == 2).count(),
+            WORKLOADS.len() + 1
+        );
     }
 
     #[test]

@@ -51,6 +51,10 @@ pub enum Refusal {
     Changed,
     /// The request is invalid in every state.
     Invalid,
+    /// Source and target are in different groups.
+    CrossesVolumes,
+    /// The directory is a volume, or lies above one.
+    HoldsVolume,
 }
 
 impl Refusal {
@@ -64,6 +68,8 @@ impl Refusal {
             Error::IsADirectory { .. } => Self::IsADirectory,
             Error::NotEmpty { .. } => Self::NotEmpty,
             Error::BadRename { .. } => Self::IntoItself,
+            Error::CrossesVolumes { .. } => Self::CrossesVolumes,
+            Error::HoldsVolume { .. } => Self::HoldsVolume,
             Error::BadPath { .. } | Error::BadArgument { .. } | Error::TooLarge { .. } => Self::Invalid,
             _ => return None,
         })

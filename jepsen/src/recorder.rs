@@ -123,6 +123,12 @@ pub(crate) fn part_of(line: &str) -> Option<&str> {
     line.strip_prefix("{\"part\":\"")?.split('"').next()
 }
 
+/// The history of one part, with the lines that belong to all.
+pub(crate) fn lines_of_part(history: &str, part: &str) -> String {
+    let lines = history.lines().filter(|line| part_of(line).is_none_or(|name| name == part));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 impl Process<'_> {
     /// How many operations this process has performed.
     pub(crate) fn performed(&self) -> u64 {

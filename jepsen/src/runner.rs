@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures::FutureExt;
+use gfs_proto::volume::Volume;
 use gfs_tests::{Cluster, End, Role, Shape};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use crate::all_files::wait_for_each_group;
 use crate::check::lease;
 use crate::converge;
 use crate::doors::{self, Doors};
@@ -26,7 +28,7 @@ use crate::recorder::Recorder;
 use crate::report::report;
 use crate::timeline::{self, Timeline};
 use crate::verdict::Verdict;
-use crate::workload::{Scene, WORKLOADS, Workload};
+use crate::workload::{Home, Rounds, STANDING_VOLUMES_MAX, Scene, Spread, Workload, all_workloads};
 
 /// How long the cluster may take to restore everything after the last fault.
 const HEALING_PATIENCE: Duration = Duration::from_secs(60);
@@ -61,11 +63,21 @@ pub struct Plan {
     /// Number of operations after which each client ends; `None` if only the time limits the clients.
     #[serde(default)]
     pub operations: Option<u64>,
+    /// Number of volumes that last for the whole run.
+    #[serde(default)]
+    pub volumes: usize,
 }
 
 impl Plan {
     fn workload(&self) -> Result<&'static Workload> {
         find_workload(&self.workload)
+    }
+
+    /// The workload in the groups of the cluster.
+    fn spread(&self) -> Result<Spread> {
+        let workload = self.workload()?;
+        ensure!(self.volumes <= STANDING_VOLUMES_MAX, "a run has at most {STANDING_VOLUMES_MAX} volumes");
+        Ok(Spread::new(workload, self.volumes.max(workload.makes_volumes.into()), self.seed))
     }
 
     /// The requested faults: those that are possible here, and those that are not.
@@ -128,8 +140,9 @@ impl Plan {
         let nemesis = if self.nemesis.is_empty() { "none".to_owned() } else { self.nemesis.join(",") };
         let operations =
             self.operations.map(|operations| format!(" --operations {operations}")).unwrap_or_default();
+        let volumes = if self.volumes > 0 { format!(" --volumes {}", self.volumes) } else { String::new() };
         format!(
-            "cargo run --release --bin gfs-jepsen -- run --workload {} --nemesis {nemesis} --time {}ms --clients {}{operations} --seed {}",
+            "cargo run --release --bin gfs-jepsen -- run --workload {} --nemesis {nemesis} --time {}ms --clients {}{operations}{volumes} --seed {}",
             self.workload, self.time_ms, self.clients, self.seed
         )
     }
@@ -146,9 +159,8 @@ fn left_out(faults: &[&Fault]) -> Vec<String> {
 }
 
 fn find_workload(name: &str) -> Result<&'static Workload> {
-    let known = || WORKLOADS.iter().map(|workload| workload.name).collect::<Vec<_>>().join(", ");
-    WORKLOADS
-        .iter()
+    let known = || all_workloads().map(|workload| workload.name).collect::<Vec<_>>().join(", ");
+    all_workloads()
         .find(|workload| workload.name == name)
         .with_context(|| format!("unknown workload {name:?}; known workloads: {}", known()))
 }
@@ -178,7 +190,11 @@ pub fn check_file(file: &Path, workload: Option<&str>) -> Result<Verdict> {
     // The last line may be incomplete, even within a character.
     let bytes = std::fs::read(file).with_context(|| file.display().to_string())?;
     let text = String::from_utf8_lossy(&bytes);
-    let mut verdict = (workload.check)(&text)?;
+    let spread = match &planned {
+        Some(planned) => planned.spread()?,
+        None => Spread::new(workload, Spread::count_volumes_in(&text), 0),
+    };
+    let mut verdict = spread.check(&text)?;
     let Timeline { operations, healed_ns, .. } = timeline::read(&text)?;
     if !operations.iter().any(|operation| operation.called_at_ns > healed_ns) {
         verdict.doubt("the history ends before everything was read back after the faults");
@@ -211,8 +227,9 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     let directory = cluster.keep();
     std::fs::write(directory.join("plan.json"), serde_json::to_string_pretty(plan)?)?;
     let history = directory.join("history.jsonl");
-    let shadows = cluster.names(Role::Shadow).iter().filter_map(|name| cluster.address_of(name)).collect();
+    let spread = plan.spread()?;
     let scene = Scene::new(cluster.masters(), Recorder::create(&history)?, plan.seed);
+    let scene = add_volumes(&mut cluster, shape, &spread, scene).await?;
     // With the default lifetime, deleted files stay in the trash for days.
     let trash_expires = shape.trash < Shape::default().trash;
     // Declared after the cluster, so that the mounts end first.
@@ -229,12 +246,11 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
         doors,
         holders: holders.clone(),
         environment: cluster.environment()?,
-        shadows,
         operations: plan.operations,
         trash_expires,
         ..scene
     });
-    (workload.prepare)(scene.clone()).await?;
+    spread.prepare(&scene).await?;
     let dice = StdRng::seed_from_u64(plan.seed);
     let mut nemesis = Nemesis {
         cluster: &mut cluster,
@@ -264,7 +280,7 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     }
     scene.recorder.finish()?;
     let text = std::fs::read_to_string(&history)?;
-    let mut verdict = (workload.check)(&text)?;
+    let mut verdict = spread.check(&text)?;
     check_leases(&cluster, verdict.wrote(), &mut end)?;
     verdict.absorb("end", end);
     if let Err(error) = outcome {
@@ -280,6 +296,30 @@ pub async fn run(plan: &Plan, site: &Site) -> Result<(PathBuf, Verdict)> {
     std::fs::write(directory.join("verdict.json"), serde_json::to_string_pretty(&verdict)?)?;
     report(&directory)?;
     Ok((directory, verdict))
+}
+
+/// Creates the volumes that last for the whole run, and tells the scene about all groups.
+async fn add_volumes(
+    cluster: &mut Cluster,
+    shape: Shape,
+    spread: &Spread,
+    mut scene: Scene,
+) -> Result<Scene> {
+    scene.shadows = cluster.names(Role::Shadow).iter().filter_map(|name| cluster.address_of(name)).collect();
+    for path in spread.volume_paths() {
+        let names = cluster.prepare_volume(&path, shape.masters)?;
+        // One shadow is enough, because each is a process on this machine.
+        if shape.shadows > 0 {
+            cluster.prepare_volume_master(&path, Role::Shadow)?;
+        }
+        cluster.start_volume(&path).await?;
+        let mut masters = cluster.addresses_of(&path);
+        let shadows = masters.split_off(shape.masters);
+        scene.homes.push(Home { volume: Volume { masters, ..cluster.listed_volume(&path).await? }, shadows });
+        // The faults of this master's links and clock also strike the volumes that come and go.
+        scene.rounds = names.last().map(|name| Arc::new(Rounds::new(cluster.lone_masters_beside(name))));
+    }
+    Ok(scene)
 }
 
 /// Reports panics, logged errors and servers that ended by themselves.
@@ -330,10 +370,10 @@ async fn drive(
     scene: &Arc<Scene>,
     nemesis: &mut Nemesis<'_>,
 ) -> Result<()> {
-    let workload = plan.workload()?;
+    let spread = plan.spread()?;
     let mut clients = JoinSet::new();
     for number in 0..plan.clients {
-        clients.spawn_on((workload.client)(scene.clone(), number), &site.clients());
+        clients.spawn_on(spread.client(scene, number), &site.clients());
     }
     let struck = nemesis.fault_counts.struck.clone();
     // If a fault is active when the clients end, healing repairs the damage.
@@ -355,7 +395,7 @@ async fn drive(
         wait_until_whole(nemesis.cluster).await?;
     }
     scene.recorder.nemesis(&format!("all replicas restored after {} ms", started.elapsed().as_millis()))?;
-    (workload.finish)(scene.clone()).await
+    spread.finish(scene).await
 }
 
 /// Waits for the planned time. If a fault is expected and none has had an effect yet, waits a little longer.
@@ -388,15 +428,13 @@ async fn all_end(clients: &mut JoinSet<Result<()>>) -> Result<()> {
 
 /// Waits until every server is up and every chunk has all its replicas.
 pub(crate) async fn wait_until_whole(cluster: &mut Cluster) -> Result<()> {
-    cluster.wait_until_up().await?;
-    let status = cluster
-        .wait_for_status("every chunk has its replicas", HEALING_PATIENCE, |status| {
-            status.counted && status.chunks_below_goal == 0
-        })
-        .await?;
-    if status.chunks_without_replica > 0 {
-        bail!("{} chunks have no replica", status.chunks_without_replica);
-    }
+    cluster.wait_for_all_groups().await?;
+    let groups = wait_for_each_group(cluster, "every chunk has its replicas", HEALING_PATIENCE, |status| {
+        status.counted && status.chunks_below_goal == 0
+    })
+    .await?;
+    let lost: u64 = groups.iter().map(|status| status.chunks_without_replica).sum();
+    ensure!(lost == 0, "{lost} chunks have no replica");
     Ok(())
 }
 
@@ -485,6 +523,7 @@ mod tests {
             seed: 1,
             clients: 8,
             operations: None,
+            volumes: 0,
         };
         for (time_ms, validity) in [(50, Validity::Good), (7000, Validity::Unknown)] {
             let text = serde_json::to_string(&plan(time_ms)).unwrap();
@@ -505,6 +544,7 @@ mod tests {
             seed: 1,
             clients: 1,
             operations: None,
+            volumes: 0,
         };
         let mixed = plan("namespace", &["kill", "bit-rot"]).fault_names(&site).unwrap();
         assert_eq!(mixed, (vec!["kill"], vec!["bit-rot"]));

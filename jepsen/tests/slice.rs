@@ -41,6 +41,7 @@ fn expect_good(site: &Site, workload: &str, faults: &[&str], seed: u64) {
         seed,
         clients: 4,
         operations: None,
+        volumes: 0,
     };
     if let Err(why) = plan.fault_names(site) {
         eprintln!("skipped: {why}");

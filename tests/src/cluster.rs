@@ -3,6 +3,7 @@
 mod closed;
 mod disk;
 mod exits;
+mod lone_master;
 mod membership;
 mod upgrade;
 mod volumes;
@@ -19,6 +20,7 @@ use gfs_client::{Client, ClusterStatusReply, Options};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+pub use self::lone_master::{LoneMaster, LoneMasters};
 use self::volumes::AddedVolume;
 pub use self::volumes::ROOT_GROUP;
 use crate::binary::gfs_binary;
@@ -391,7 +393,7 @@ impl Cluster {
     /// No leader answers soon.
     pub async fn status(&self) -> Result<ClusterStatusReply> {
         if self.volumes_added > 0 {
-            return self.status_of(ROOT_GROUP).await;
+            return self.ask_for_status(ROOT_GROUP).await;
         }
         let options = Options { patience: Duration::from_secs(5), ..Options::default() };
         Ok(self.client_with(&self.masters(), options).await?.cluster_status().await?)

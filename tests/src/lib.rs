@@ -18,7 +18,7 @@ mod two_mounts;
 mod wait;
 
 pub use binary::{gfs_binary, gfs_has_faults, program};
-pub use cluster::{Cluster, ROOT_GROUP, Role, Shape};
+pub use cluster::{Cluster, LoneMaster, LoneMasters, ROOT_GROUP, Role, Shape};
 pub use disks::Disks;
 pub use hosts::{Hosts, Loopback};
 pub use leftovers::{name_of_this_process, remove_leftovers};

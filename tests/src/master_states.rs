@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use gfs_proto::pb::peer_client::PeerClient;
 use gfs_proto::{net, pb};
 
-use crate::cluster::{Cluster, ROOT_GROUP};
+use crate::cluster::Cluster;
 use crate::wait::eventually;
 
 /// How long to wait until all masters are at the same log index.
@@ -46,8 +46,7 @@ pub async fn compare_states(cluster: &Cluster) -> Result<()> {
 
 async fn compare_states_of(cluster: &Cluster, group: &str) -> Result<()> {
     let environment = cluster.environment()?;
-    let cluster_id =
-        if group == ROOT_GROUP { cluster.status().await? } else { cluster.status_of(group).await? }.cluster;
+    let cluster_id = cluster.status_of(group).await?.cluster;
     let names = cluster.masters_of(group);
     let mut peers = Vec::new();
     for name in &names {

@@ -243,7 +243,7 @@ impl Player {
                 let find = pb::FindRequest { at: self.at(it.at), freshness: None, modified_min_ns: None, modified_max_ns: None, ..it };
                 return Ok(found_in_search(call!(self, Master::files, find, find)?));
             }
-            Action::Usage(it) => call!(self, Master::files, usage, pb::UsageRequest { at: self.at(it.at), freshness: None }).map(|_| None)?,
+            Action::Usage(it) => call!(self, Master::files, usage, pb::UsageRequest { at: self.at(it.at), freshness: None, knows_volumes: false }).map(|_| None)?,
             Action::ListExtended(it) => {
                 let list = pb::ListExtendedRequest { at: self.at(it.at), freshness: None, ..it };
                 call!(self, Master::files, list_extended, list).map(|_| None)?

@@ -18,6 +18,7 @@ pub(crate) mod shadow;
 pub(crate) mod snapshot;
 pub(crate) mod tagged_files;
 pub(crate) mod trash;
+pub(crate) mod volumes;
 
 use anyhow::Result;
 use serde::de::DeserializeOwned;
@@ -62,9 +63,7 @@ fn pair<C, R>(events: Vec<Event<C, R>>) -> Result<History<C, R>> {
 /// expire and when leases end.
 fn clocks_until<C, R>(events: &[Event<C, R>]) -> Option<u64> {
     events.iter().find_map(|event| match event {
-        Event::Nemesis { at_ns, what } if what.contains("of master") && what.contains("clock") => {
-            Some(*at_ns)
-        }
+        Event::Nemesis { at_ns, what } if what.contains("master") && what.contains("clock") => Some(*at_ns),
         Event::Nemesis { .. } | Event::Call { .. } | Event::Return { .. } => None,
     })
 }

@@ -151,7 +151,7 @@ impl From<Refusal> for Refused {
 }
 
 /// Whether a path lies below another one.
-fn is_below(path: &str, above: &str) -> bool {
+pub(super) fn is_below(path: &str, above: &str) -> bool {
     match path.strip_prefix(above) {
         Some(rest) => !rest.is_empty() && (above == "/" || rest.starts_with('/')),
         None => false,
@@ -297,6 +297,11 @@ impl Tree {
             let paths = taken.into_iter().map(|(name, entry)| (name[path.len()..].to_owned(), entry));
             Arc::make_mut(&mut self.1.0).insert(id, paths.collect());
         }
+    }
+
+    /// Forgets all deleted entries.
+    pub(super) fn empty_trash(&mut self) {
+        self.1 = Trash::default();
     }
 
     /// Whether the entry with this id in the trash is a directory.

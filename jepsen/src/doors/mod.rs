@@ -71,7 +71,7 @@ impl Doors {
         clients: u64,
         processes: &mut Processes,
     ) -> Result<Self> {
-        cluster.connect().await?.create_dir(ROOT).await?;
+        cluster.connect().await?.create_dir(ROOT).parents().await?;
         let beside_clients = |name| Placed { name, host: CLIENTS };
         let first = processes.mount(cluster, site, beside_clients("mount-1"), ROOT).await?;
         let second = processes.mount(cluster, site, beside_clients("mount-2"), ROOT).await?;

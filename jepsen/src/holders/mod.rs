@@ -71,7 +71,7 @@ pub(crate) struct Holders {
 impl Holders {
     /// Makes [`ROOT`], and mounts it if this machine can.
     pub(crate) async fn start(cluster: &Cluster, site: &Site, processes: &mut Processes) -> Result<Self> {
-        cluster.connect().await?.create_dir(ROOT).await?;
+        cluster.connect().await?.create_dir(ROOT).parents().await?;
         let mut hosts = vec![Host { name: CLIENTS, way: Way::Sdk, mount: None }];
         for (way, name) in MOUNTS.into_iter().filter(|_| doors::obstacle().is_none()) {
             let point = processes.mount(cluster, site, doors::Placed { name, host: name }, ROOT).await?;

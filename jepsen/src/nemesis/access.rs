@@ -1,9 +1,10 @@
 //! An operator opens and closes the cluster under load. A run with this fault starts closed.
 
 use anyhow::Result;
-use gfs_proto::leader::{Master, MasterChannel};
+use gfs_proto::leader::Master;
 use gfs_proto::pb::change_access_request::Change;
 use gfs_proto::pb::{ChangeAccessRequest, CloseAccess};
+use gfs_tests::ROOT_GROUP;
 use rand::Rng;
 
 use super::{Nemesis, WHOLE_PATIENCE};
@@ -13,7 +14,7 @@ const BETWEEN_MS: std::ops::Range<u64> = 100..800;
 
 impl Nemesis<'_> {
     pub(super) async fn change_access(&mut self) -> Result<()> {
-        let masters = MasterChannel::new(&self.cluster.environment()?, &self.cluster.masters())?;
+        let masters = self.cluster.channel_to(ROOT_GROUP).await?;
         let changes = [
             Change::Open(true),
             Change::Close(CloseAccess::default()),

@@ -30,7 +30,7 @@ impl Nemesis<'_> {
     fn servers_with_clocks(&self) -> Vec<String> {
         [Role::Master, Role::Shadow, Role::Chunkserver]
             .into_iter()
-            .flat_map(|role| self.cluster.names(role))
+            .flat_map(|role| self.cluster.names_in_all_groups(role))
             .collect()
     }
 

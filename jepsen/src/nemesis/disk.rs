@@ -89,7 +89,9 @@ impl Nemesis<'_> {
     /// Ends slow syncs.
     pub(super) fn quicken_disks(&self) -> Result<()> {
         let Some(inside) = &self.inside else { return Ok(()) };
-        let names = [Role::Master, Role::Chunkserver].into_iter().flat_map(|role| self.cluster.names(role));
+        let names = [Role::Master, Role::Chunkserver]
+            .into_iter()
+            .flat_map(|role| self.cluster.names_in_all_groups(role));
         names.collect::<Vec<_>>().iter().try_for_each(|name| inside.arm(name, ""))
     }
 }

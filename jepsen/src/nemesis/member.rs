@@ -2,12 +2,12 @@
 //! Removing a master and handing over leadership are not tested.
 
 use anyhow::{Result, ensure};
-use gfs_tests::Role;
+use gfs_tests::{ROOT_GROUP, Role};
 use rand::seq::IndexedRandom;
 
 use super::Nemesis;
 
-/// Maximum number of masters and shadows of a cluster: each is a process on this machine. Some clusters start
+/// Maximum number of masters and shadows for each group: each is a process on this machine. Some clusters start
 /// with two shadows.
 const MASTERS_MAX: usize = 5;
 const SHADOWS_MAX: usize = 3;
@@ -16,17 +16,26 @@ impl Nemesis<'_> {
     /// A server joins; returns when it is up.
     pub(super) async fn join(&mut self, role: Role) -> Result<()> {
         let most = if role == Role::Master { MASTERS_MAX } else { SHADOWS_MAX };
-        if role != Role::Chunkserver && self.cluster.names(role).len() >= most {
-            return self.recorder.nemesis(&format!("no {role:?} joins: the cluster has {most} already"));
+        if role != Role::Chunkserver
+            && self.cluster.names_in_all_groups(role).len() >= most * self.cluster.groups().len()
+        {
+            return self
+                .recorder
+                .nemesis(&format!("no {role:?} joins: the cluster has {most} for each group"));
         }
-        let name = self.cluster.join(role)?;
+        let group = if role == Role::Chunkserver { ROOT_GROUP.to_owned() } else { self.any_group() };
+        let name = match group.as_str() {
+            ROOT_GROUP => self.cluster.prepare_server(role)?,
+            volume => self.cluster.prepare_volume_master(volume, role)?,
+        };
+        self.cluster.restart(&name)?;
         self.recorder.nemesis(&format!("{name} joins"))?;
         // A joining chunkserver is the first half of the fault `replace`, which counts when another
         // chunkserver leaves.
         if role != Role::Chunkserver {
             self.struck();
         }
-        self.cluster.wait_until_up().await?;
+        self.cluster.wait_for_all_groups().await?;
         self.count("joins", 1);
         self.recorder.nemesis(&format!("{name} is up"))
     }

@@ -23,12 +23,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use gfs_tests::{Cluster, Role};
+use gfs_tests::{Cluster, ROOT_GROUP, Role};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::runtime::Handle;
 
+use crate::all_files::wait_for_each_group;
 use crate::holders::Holders;
 use crate::hosts::{Needs, Network};
 use crate::injected_faults::Inside;
@@ -133,6 +134,7 @@ pub const FAULTS: &[Fault] = &[
     network_fault("cut-data", |nemesis| nemesis.cut_data().boxed_local()),
     network_fault("cut-heartbeats", |nemesis| nemesis.cut_heartbeats().boxed_local()),
     network_fault("cut-servers", |nemesis| nemesis.cut_from_servers().boxed_local()),
+    network_fault("cut-groups", |nemesis| nemesis.cut_between_groups().boxed_local()),
     network_fault("flap", |nemesis| nemesis.flap().boxed_local()),
     network_fault("delay", |nemesis| nemesis.delay().boxed_local()),
     network_fault("loss", |nemesis| nemesis.lose().boxed_local()),
@@ -221,19 +223,34 @@ impl Nemesis<'_> {
 
     /// Waits until every server is up and every chunk has its replicas.
     async fn wait_until_whole(&mut self) -> Result<()> {
-        self.cluster.wait_until_up().await?;
+        self.cluster.wait_for_all_groups().await?;
         let whole = |status: &gfs_client::ClusterStatusReply| {
             status.counted && status.chunks_below_goal == 0 && status.chunks_without_replica == 0
         };
-        self.cluster.wait_for_status("every chunk has its replicas", WHOLE_PATIENCE, whole).await.map(drop)
+        wait_for_each_group(self.cluster, "every chunk has its replicas", WHOLE_PATIENCE, whole)
+            .await
+            .map(drop)
     }
 
     fn network(&self) -> Result<Arc<Network>> {
         self.network.clone().context("the fault needs servers on hosts of their own")
     }
 
+    /// The path of a random group. Without volumes no choice is drawn.
+    fn any_group(&mut self) -> String {
+        let groups = self.cluster.groups();
+        let drawn = if groups.len() > 1 { groups.choose(&mut self.dice) } else { None };
+        drawn.map_or(ROOT_GROUP, String::as_str).to_owned()
+    }
+
+    /// The leader of a random group.
+    async fn any_leader(&mut self) -> Result<String> {
+        let group = self.any_group();
+        self.cluster.leader_of(&group).await
+    }
+
     fn any(&mut self, role: Role) -> Result<String> {
-        let name = self.cluster.names(role).choose(&mut self.dice).cloned();
+        let name = self.cluster.names_in_all_groups(role).choose(&mut self.dice).cloned();
         name.with_context(|| format!("the cluster has no {role:?}"))
     }
 

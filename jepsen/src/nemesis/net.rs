@@ -72,11 +72,11 @@ impl Nemesis<'_> {
     }
 
     fn masters(&self) -> Vec<String> {
-        self.cluster.names(Role::Master)
+        self.cluster.names_in_all_groups(Role::Master)
     }
 
     fn servers(&self) -> Vec<String> {
-        [self.masters(), self.cluster.names(Role::Shadow), self.chunkservers()].concat()
+        [self.masters(), self.cluster.names_in_all_groups(Role::Shadow), self.chunkservers()].concat()
     }
 
     /// The clients' host, and those of mounts that have their own.
@@ -119,7 +119,7 @@ impl Nemesis<'_> {
     }
 
     pub(super) async fn cut_leader(&mut self) -> Result<()> {
-        let name = self.cluster.leader().await?;
+        let name = self.any_leader().await?;
         self.cut_named(&name).await
     }
 
@@ -133,7 +133,7 @@ impl Nemesis<'_> {
     pub(super) async fn cut_one_way(&mut self, hears: bool) -> Result<()> {
         // The leader is chosen in half of the cases.
         let name = if self.dice.random() {
-            self.cluster.leader().await?
+            self.any_leader().await?
         } else {
             self.servers().choose(&mut self.dice).cloned().context("the cluster has no server")?
         };
@@ -193,7 +193,7 @@ impl Nemesis<'_> {
 
     /// Cuts some chunkservers off from the leader or from all masters.
     pub(super) async fn cut_heartbeats(&mut self) -> Result<()> {
-        let masters = if self.dice.random() { self.masters() } else { vec![self.cluster.leader().await?] };
+        let masters = if self.dice.random() { self.masters() } else { vec![self.any_leader().await?] };
         let some = some(&self.chunkservers(), &mut self.dice);
         let what = format!("cut of {} from {}", some.join(", "), masters.join(", "));
         self.disturb(&what, between(&some, &masters), CUT).await
@@ -206,6 +206,19 @@ impl Nemesis<'_> {
         let name = self.any(Role::Chunkserver)?;
         let links = between(std::slice::from_ref(&name), &self.servers());
         self.disturb(&format!("cut of {name} from all other servers"), links, CUT).await
+    }
+
+    /// Cuts the masters of one group off from those of the others, or also from the chunkservers. Clients still reach
+    /// all. A cluster without volumes has only the second way.
+    pub(super) async fn cut_between_groups(&mut self) -> Result<()> {
+        let group = self.any_group();
+        let inside = self.cluster.masters_of(&group);
+        let keeps_chunkservers = !self.cluster.volumes().is_empty() && self.dice.random();
+        let kept = if keeps_chunkservers { self.chunkservers() } else { Vec::new() };
+        let mut outside = self.servers();
+        outside.retain(|name| !inside.contains(name) && !kept.contains(name));
+        let what = format!("cut of the group {group} from {}", outside.join(", "));
+        self.disturb(&what, between(&inside, &outside), CUT).await
     }
 
     /// Cuts a server off and reconnects it, again and again.

@@ -44,7 +44,8 @@ impl Nemesis<'_> {
     /// Overloads the links of all servers.
     pub(super) async fn overload_links(&mut self) -> Result<()> {
         let network = self.network()?;
-        let servers = [Role::Master, Role::Shadow, Role::Chunkserver].map(|role| self.cluster.names(role));
+        let servers = [Role::Master, Role::Shadow, Role::Chunkserver]
+            .map(|role| self.cluster.names_in_all_groups(role));
         let what = format!("links of all servers carry {LINK_BYTES_PER_SECOND} bytes a second");
         for name in servers.concat() {
             network.limit(&name, LINK_BYTES_PER_SECOND)?;

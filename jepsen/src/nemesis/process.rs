@@ -27,7 +27,7 @@ impl Nemesis<'_> {
     }
 
     pub(super) async fn kill_leader(&mut self) -> Result<()> {
-        let name = self.cluster.leader().await?;
+        let name = self.any_leader().await?;
         self.kill_named(&name).await
     }
 
@@ -46,7 +46,7 @@ impl Nemesis<'_> {
     }
 
     pub(super) async fn pause_leader(&mut self) -> Result<()> {
-        let name = self.cluster.leader().await?;
+        let name = self.any_leader().await?;
         self.pause_named(&name).await
     }
 
@@ -62,14 +62,15 @@ impl Nemesis<'_> {
     /// Restarts all servers one after the other, like a hasty upgrade. Each must be up before the next one
     /// restarts.
     pub(super) async fn restart_in_turn(&mut self) -> Result<()> {
-        let mut names = [self.cluster.names(Role::Master), self.cluster.names(Role::Chunkserver)].concat();
+        let mut names =
+            [self.cluster.names_in_all_groups(Role::Master), self.cluster.names(Role::Chunkserver)].concat();
         names.shuffle(&mut self.dice);
         for name in names {
             self.recorder.nemesis(&format!("rolling: kill -9 {name} and start"))?;
             self.cluster.kill(&name)?;
             self.struck();
             self.cluster.restart(&name)?;
-            self.cluster.wait_until_up().await?;
+            self.cluster.wait_for_all_groups().await?;
         }
         Ok(())
     }
@@ -124,7 +125,7 @@ impl Nemesis<'_> {
 /// Resumes and starts every server.
 pub(super) fn heal(cluster: &mut Cluster) -> Result<()> {
     for role in [Role::Master, Role::Chunkserver] {
-        for name in cluster.names(role) {
+        for name in cluster.names_in_all_groups(role) {
             if cluster.process_id(&name).is_some() {
                 cluster.resume(&name)?;
             }

@@ -40,7 +40,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 pub(super) async fn prepare(scene: Arc<Scene>, path: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create(path).await?;
+    scene.connect(LAST_PATIENCE).await?.create(scene.path(path)).await?;
     Ok(())
 }
 
@@ -50,6 +50,7 @@ pub(super) async fn client(
     path: &str,
     environment: Environment,
 ) -> Result<()> {
+    let path = &scene.path(path);
     let mut dice = scene.dice(number);
     let file = scene.connect_over(&environment, PATIENCE).await?.open(path).await?;
     let mut process = scene.recorder.process();
@@ -81,6 +82,7 @@ fn payload(dice: &mut StdRng) -> Vec<u8> {
 }
 
 pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
+    let path = &scene.path(path);
     let client = scene.connect(LAST_PATIENCE).await?;
     let chunk_bytes = client.chunk_bytes().raw();
     let (admin, file) = (client.admin(), client.open(path).await?);

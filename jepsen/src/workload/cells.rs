@@ -54,7 +54,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 pub(super) async fn prepare(scene: Arc<Scene>, path: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create(path).await?;
+    scene.connect(LAST_PATIENCE).await?.create(scene.path(path)).await?;
     Ok(())
 }
 
@@ -64,6 +64,7 @@ pub(super) async fn client(
     path: &str,
     environment: Environment,
 ) -> Result<()> {
+    let path = &scene.path(path);
     let mut dice = scene.dice(number);
     let connected = scene.connect_over(&environment, PATIENCE).await?;
     let per_chunk = u64::from(connected.chunk_bytes().raw()) / CELL_BYTES as u64;
@@ -137,6 +138,7 @@ fn tag_of(piece: &[u8], cell: u64) -> u64 {
 }
 
 pub(super) async fn finish(scene: Arc<Scene>, path: &str) -> Result<()> {
+    let path = &scene.path(path);
     let client = scene.connect(LAST_PATIENCE).await?;
     let chunk_bytes = client.chunk_bytes().raw();
     let cells_per_chunk = u64::from(chunk_bytes) / CELL_BYTES as u64;

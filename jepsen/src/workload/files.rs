@@ -49,9 +49,9 @@ pub(super) const WORKLOAD: Workload = Workload {
     ..Workload::PLAIN
 };
 
-/// A symbolic link to the root of the workload. Every other client goes through it.
+/// A symbolic link to the root of the workload. Every other client goes through it. It is in the root group.
 fn link_to(root: &str) -> String {
-    format!("{root}-link")
+    format!("/{}-link", root.trim_start_matches('/').replace('/', "-"))
 }
 
 /// Makes the directories of a round, unless they exist.
@@ -61,6 +61,7 @@ async fn create_directories(fs: &Gfs, root: &str, first: u64) -> fs::Result<()> 
 }
 
 pub(super) async fn prepare(scene: Arc<Scene>, root: &str) -> Result<()> {
+    let root = &scene.path(root);
     let fs = scene.connect(LAST_PATIENCE).await?;
     create_directories(&fs, root, 0).await?;
     fs.symlink(root, link_to(root)).await?;
@@ -74,7 +75,7 @@ pub(super) async fn client(
     environment: Environment,
 ) -> Result<()> {
     let fs = scene.connect_over(&environment, PATIENCE).await?;
-    let root = if number.is_multiple_of(2) { root.to_owned() } else { link_to(root) };
+    let root = if number.is_multiple_of(2) { scene.path(root) } else { link_to(&scene.path(root)) };
     let mut chooser = Chooser {
         dice: scene.dice(number),
         tag: number * TAGS_PER_CLIENT,
@@ -257,6 +258,7 @@ fn seen(Attributes { name, id, change, links, length, .. }: Attributes) -> Seen 
 
 /// Lists every directory, and reads every file.
 pub(super) async fn finish(scene: Arc<Scene>, root: &str) -> Result<()> {
+    let root = &scene.path(root);
     let fs = scene.connect(LAST_PATIENCE).await?;
     let mut process = scene.recorder.process();
     for directory in patiently(async || fs.list(root).await).await? {

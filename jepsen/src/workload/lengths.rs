@@ -55,15 +55,16 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
-    client.create_dir(ROOT).parents().await?;
+    let (root, shared) = (&scene.path(ROOT), scene.path(SHARED));
+    client.create_dir(root).parents().await?;
     // Wait until the masters keep the lengths of files. They begin when all masters are known to support it.
-    patiently(async || match client.usage(ROOT).await?.complete {
+    patiently(async || match client.usage(root).await?.complete {
         true => Ok(()),
         false => Err(unavailable("the masters don't keep lengths yet")),
     })
     .await?;
-    let call = Call::Put { path: SHARED.to_owned(), length: 0 };
-    let (outcome, _) = split(put(&client, SHARED, 0).await);
+    let call = Call::Put { path: shared.clone(), length: 0 };
+    let (outcome, _) = split(put(&client, &shared, 0).await);
     scene.recorder.process().perform(call, async { outcome }).await?;
     Ok(())
 }
@@ -81,6 +82,8 @@ struct Own {
 /// The files of a client.
 #[derive(Default)]
 struct Files {
+    /// The path of the file to which all clients append.
+    shared: String,
     own: Vec<Own>,
     /// Files on which an operation had an unknown outcome. The client no longer uses them, and deletes them
     /// later.
@@ -92,11 +95,11 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
     let writer = scene.connect(PATIENCE).await?;
     let reader = scene.connect(PATIENCE).await?;
-    let home = format!("{ROOT}/{number}");
+    let home = format!("{}/{number}", scene.path(ROOT));
     writer.create_dir(&home).parents().await?;
-    let shared = writer.open(SHARED).await?;
+    let shared = writer.open(scene.path(SHARED)).await?;
     let mut process = scene.recorder.process();
-    let mut files = Files::default();
+    let mut files = Files { shared: scene.path(SHARED), ..Files::default() };
     while scene.goes_on_after(process.performed()) {
         let (at, call) = files.choose(&home, &mut dice);
         let file = at.and_then(|at| files.own.get(at)).map_or(&shared, |own| &own.file);
@@ -114,7 +117,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         let (path, must_be_known) = match call {
             Call::Write { path, closes, .. } => (path, closes),
             Call::Put { path, .. } | Call::Truncate { path, .. } | Call::Sync { path } => (path, true),
-            Call::Append { path, .. } if path != SHARED => (path, false),
+            Call::Append { path, .. } if *path != files.shared => (path, false),
             Call::Append { .. }
             | Call::Copy { .. }
             | Call::Remove { .. }
@@ -176,7 +179,7 @@ impl Files {
                 Call::Copy { source: path, target: new }
             }
             (4, _) => {
-                return (None, Call::Append { path: SHARED.to_owned(), length: dice.random_range(SMALL) });
+                return (None, Call::Append { path: self.shared.clone(), length: dice.random_range(SMALL) });
             }
             (5 | 6, true) => Call::Truncate { path, length: dice.random_range(0..=own.length) },
             (5 | 6, false) => Call::Truncate { path, length: dice.random_range(0..=own.length * 3 / 2) },
@@ -294,24 +297,25 @@ impl From<&Attributes> for Reported {
 /// Asks masters and replicas for all lengths after all leases have ended.
 async fn finish(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
+    let root = &scene.path(ROOT);
     // Half of the runs wait until the leases expire. In the others a snapshot ends the leases at once.
     if scene.seed.is_multiple_of(2) {
-        client.copy(ROOT, SNAPSHOT).await?;
+        client.copy(root, scene.path(SNAPSHOT)).await?;
     } else {
         sleep(LEASES_END).await;
     }
     sleep(NOTED).await;
     let until = Instant::now() + REST_PATIENCE;
-    let files = async || client.find(ROOT).kind(Kind::File).await;
+    let files = async || client.find(root).kind(Kind::File).await;
     let mut process = scene.recorder.process();
     for found in patiently(files).await? {
-        let path = format!("{ROOT}{}", found.path);
+        let path = format!("{root}{}", found.path);
         let look = async { Outcome::of_read(rest(&client, &path, until).await) };
         process.perform(Call::Rest { path: path.clone() }, look).await?;
     }
-    let homes = async || client.list(ROOT).await;
+    let homes = async || client.list(root).await;
     let homes = patiently(homes).await?.into_iter().filter(|entry| entry.is_directory());
-    for path in homes.map(|entry| format!("{ROOT}/{}", entry.name)).chain([ROOT.to_owned()]) {
+    for path in homes.map(|entry| format!("{root}/{}", entry.name)).chain([root.clone()]) {
         let look = async {
             let usage = patiently(async || client.usage(&path).await).await;
             Outcome::of_read(usage.map(|usage| Reply::Sums { files: usage.files, bytes: usage.bytes }))

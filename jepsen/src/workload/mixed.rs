@@ -7,10 +7,10 @@ use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt, TryFutureExt};
 
 use super::{Minimum, Scene, WORKLOADS, Workload};
-use crate::recorder::part_of;
+use crate::recorder::lines_of_part;
 use crate::verdict::Verdict;
 
-const NAME: &str = "mixed";
+pub(super) const NAME: &str = "mixed";
 /// `doors` and `locks` need mounts. The last two would take time from the others, and add little.
 const LEFT_OUT: [&str; 5] = [NAME, "doors", "locks", "older-names", "retry-files"];
 
@@ -42,7 +42,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 /// The workloads that each client runs.
-fn parts() -> impl Iterator<Item = &'static Workload> {
+pub(super) fn parts() -> impl Iterator<Item = &'static Workload> {
     WORKLOADS.iter().filter(|workload| !LEFT_OUT.contains(&workload.name))
 }
 
@@ -57,9 +57,7 @@ fn client(scene: &Arc<Scene>, number: u64) -> BoxFuture<'static, Result<()>> {
 fn check(text: &str) -> Result<Verdict> {
     let mut all = Verdict::new();
     for part in parts() {
-        let lines: Vec<&str> =
-            text.lines().filter(|line| part_of(line).is_none_or(|name| name == part.name)).collect();
-        all.absorb(part.name, (part.check)(&lines.join("\n"))?);
+        all.absorb(part.name, (part.check)(&lines_of_part(text, part.name))?);
     }
     Ok(all)
 }

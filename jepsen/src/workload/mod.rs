@@ -8,6 +8,7 @@ mod bank;
 mod cells;
 mod doors;
 mod files;
+mod groups;
 mod lengths;
 mod locks;
 mod mixed;
@@ -17,6 +18,7 @@ mod retry;
 mod shadow;
 mod snapshot;
 mod trash;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,6 +31,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use gfs_client::Chunk;
 use gfs_client::fs::{self, Admin, File, Gfs};
+use gfs_proto::volume::Volume;
 use gfs_proto::{Environment, Error};
 use gfs_tests::Shape;
 use parking_lot::Mutex;
@@ -36,12 +39,16 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::doors::{self as mounts, Doors};
-use crate::holders::Holders;
+use crate::holders::{self, Holders};
 use crate::hosts::Needs;
 use crate::outcome::Outcome;
 use crate::recorder::Recorder;
 use crate::timeline::Minimum;
 use crate::verdict::Verdict;
+
+pub use groups::STANDING_VOLUMES_MAX;
+pub(crate) use groups::{Home, Spread};
+pub(crate) use volumes::Rounds;
 
 /// Timeout of a call: short enough that some outcomes stay unknown.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -82,6 +89,8 @@ pub struct Workload {
     pub(crate) uses_doors: bool,
     /// Whether the clients take locks, through mounts too where that is possible.
     pub(crate) takes_locks: bool,
+    /// Whether the clients create and remove volumes. The cluster then has a volume from the start, too.
+    pub(crate) makes_volumes: bool,
 }
 
 impl Workload {
@@ -92,6 +101,11 @@ impl Workload {
             Needs::Holders => self.takes_locks && mounts::obstacle().is_none(),
             Needs::Nothing | Needs::Network | Needs::Disks | Needs::Inside => true,
         }
+    }
+
+    /// The directory that the workload mounts.
+    fn mounted_directory(&self) -> Option<&'static str> {
+        self.uses_doors.then_some(mounts::ROOT).or(self.takes_locks.then_some(holders::ROOT))
     }
 
     /// Defaults of most workloads.
@@ -106,10 +120,11 @@ impl Workload {
         writes_chunks: true,
         uses_doors: false,
         takes_locks: false,
+        makes_volumes: false,
     };
 }
 
-/// Every workload.
+/// Every workload that needs no volume. The seeds of the simulation depend on their number.
 pub const WORKLOADS: &[Workload] = &[
     append::WORKLOAD,
     cells::WORKLOAD,
@@ -130,6 +145,11 @@ pub const WORKLOADS: &[Workload] = &[
     mixed::WORKLOAD,
 ];
 
+/// Every workload.
+pub fn all_workloads() -> impl Iterator<Item = &'static Workload> {
+    WORKLOADS.iter().chain([&volumes::WORKLOAD])
+}
+
 /// Settings for the clients of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
@@ -145,9 +165,16 @@ pub struct Load {
 pub struct Scene {
     /// Network, clock and randomness of the clients.
     pub(crate) environment: Environment,
+    /// The masters of the root group.
     pub(crate) masters: Vec<String>,
-    /// Shadow masters.
+    /// The shadows of the group that has the workload's files.
     pub(crate) shadows: Vec<String>,
+    /// The volume that has the workload's files; `None` for the root group.
+    pub(crate) volume: Option<Volume>,
+    /// The volumes that last for the whole run.
+    pub(crate) homes: Vec<Home>,
+    /// For the workload `volumes`, if the cluster has volumes.
+    pub(crate) rounds: Option<Arc<Rounds>>,
     /// Mounts and a gateway, if the workload uses them.
     pub(crate) doors: Option<Arc<Doors>>,
     /// The hosts of the clients, if the workload takes locks.
@@ -169,11 +196,19 @@ pub struct Scene {
 impl Scene {
     /// The scene for one part of the workload `mixed`. Lines in the history contain the name of their part.
     fn part(&self, name: &'static str) -> Arc<Self> {
+        self.part_in(name, None)
+    }
+
+    /// The scene for a part whose files are in this volume, or else in the root group.
+    fn part_in(&self, name: &'static str, home: Option<&Home>) -> Arc<Self> {
         let make = || {
             Arc::new(Self {
                 environment: self.environment.clone(),
                 masters: self.masters.clone(),
-                shadows: self.shadows.clone(),
+                shadows: home.map_or(&self.shadows, |home| &home.shadows).clone(),
+                volume: home.map(|home| home.volume.clone()),
+                homes: self.homes.clone(),
+                rounds: self.rounds.clone(),
                 doors: self.doors.clone(),
                 holders: self.holders.clone(),
                 recorder: self.recorder.part(name),
@@ -200,6 +235,9 @@ impl Scene {
             environment,
             masters,
             shadows,
+            volume: None,
+            homes: Vec::new(),
+            rounds: None,
             doors: None,
             holders: None,
             recorder,
@@ -227,6 +265,22 @@ impl Scene {
         Ok(Arc::new(Self { environment, trash_expires, ..Self::new(masters, recorder, load.seed) }))
     }
 
+    /// Like [`Self::over`], with the workload's files in this volume.
+    ///
+    /// # Errors
+    /// The file can't be created.
+    pub fn in_volume(
+        environment: Environment,
+        masters: Vec<String>,
+        history: &Path,
+        load: Load,
+        volume: Volume,
+    ) -> Result<Arc<Self>> {
+        let recorder = Recorder::create_with(history, environment.clock.clone(), load.think)?;
+        let (trash_expires, volume) = (load.trash_expires, Some(volume));
+        Ok(Arc::new(Self { environment, trash_expires, volume, ..Self::new(masters, recorder, load.seed) }))
+    }
+
     /// Stops the clients. Operations called from now on don't count as load.
     ///
     /// # Errors
@@ -243,6 +297,16 @@ impl Scene {
     pub fn judge(&self, workload: &Workload, history: &Path) -> Result<Verdict> {
         self.recorder.finish()?;
         (workload.check)(&std::fs::read_to_string(history)?)
+    }
+
+    /// Where a file or directory of the workload is: in the workload's volume, if it has one.
+    fn path(&self, path: &str) -> String {
+        self.volume.as_ref().map_or_else(|| path.to_owned(), |volume| format!("{}{path}", volume.path))
+    }
+
+    /// The masters of the group that has the workload's files.
+    fn own_masters(&self) -> &[String] {
+        self.volume.as_ref().map_or(&self.masters, |volume| &volume.masters)
     }
 
     pub(crate) fn goes_on(&self) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::FutureExt;
 use gfs_proto::leader::{Master, MasterChannel};
+use gfs_proto::volume::Volume;
 use gfs_proto::{Environment, Error, pb};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -39,7 +40,7 @@ pub(super) struct RawClient {
     client: u64,
     sequence: u64,
     /// The directory that contains all paths of the history.
-    root: &'static str,
+    root: String,
     requests: Requests,
 }
 
@@ -56,14 +57,19 @@ impl RawClient {
         root: &'static str,
         requests: Requests,
     ) -> Result<Self> {
-        let channels = (0..scene.masters.len())
+        let channels = (0..scene.own_masters().len())
             .map(|first| {
-                let mut order = scene.masters.clone();
+                let mut order = scene.own_masters().to_vec();
                 order.rotate_left(first);
-                MasterChannel::new(environment, &order)
+                match scene.volume.clone() {
+                    Some(volume) => MasterChannel::new(environment, &scene.masters)?
+                        .to_volume(&Volume { masters: order, ..volume }),
+                    None => MasterChannel::new(environment, &order),
+                }
             })
             .collect::<Result<Vec<_>, Error>>()?;
         let nonce = u128::from_be_bytes(dice.random());
+        let root = scene.path(root);
         let mut raw_client = Self { channels, nonce, client: 0, sequence: 0, root, requests };
         raw_client.open_session(LAST_PATIENCE).await?;
         Ok(raw_client)
@@ -97,7 +103,7 @@ impl RawClient {
         patience: Duration,
     ) -> Result<Reply, Error> {
         let channel = &self.channels[first % self.channels.len()];
-        let (root, requests) = (self.root, self.requests);
+        let (root, requests) = (self.root.as_str(), self.requests);
         let send = |master: Master| match requests {
             Requests::Current => ask(master, call.clone(), request, root).boxed(),
             Requests::Older => ask_master_service(master, call.clone(), request, root).boxed(),
@@ -131,7 +137,7 @@ impl RawClient {
 
 /// Creates the directory of a workload.
 pub(super) async fn make_root(scene: &Scene, root: &str) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create_dir(root).parents().await?;
+    scene.connect(LAST_PATIENCE).await?.create_dir(scene.path(root)).parents().await?;
     Ok(())
 }
 

@@ -45,10 +45,17 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let looking: Vec<Master> = scene
         .shadows
         .iter()
-        .chain(&scene.masters)
-        .map(|address| Ok(Master::new(net::channel(scene.environment.net.clone(), address, LOOK_TIMEOUT)?)))
+        .chain(scene.own_masters())
+        .map(|address| {
+            let channel = net::channel(scene.environment.net.clone(), address, LOOK_TIMEOUT)?;
+            Ok(match &scene.volume {
+                Some(volume) => Master::of_cluster(channel, volume.cluster),
+                None => Master::new(channel),
+            })
+        })
         .collect::<Result<_>>()?;
     let mut process = scene.recorder.process();
+    let root = scene.path(ROOT);
     let mut entered = None;
     // The newest log index that this session has seen.
     let mut seen = 0;
@@ -66,7 +73,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
         let request = raw_client.next_request();
         let first = dice.random_range(0..scene.masters.len());
         let outcome = if call.stale().is_some() {
-            process.perform(call.clone(), look(looking.get(asked).cloned(), &call, request)).await?
+            process.perform(call.clone(), look(looking.get(asked).cloned(), &call, request, &root)).await?
         } else {
             process.perform(call.clone(), raw_client.decide(first, &call, request)).await?
         };
@@ -78,10 +85,10 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
 }
 
 /// Asks one server, and no other if it doesn't answer.
-async fn look(master: Option<Master>, call: &Call, request: pb::RequestId) -> Outcome<Reply> {
+async fn look(master: Option<Master>, call: &Call, request: pb::RequestId, root: &str) -> Outcome<Reply> {
     let answer = match master {
         Some(master) => {
-            tokio::time::timeout(LOOK_TIMEOUT, raw_client::ask(master, call.clone(), request, ROOT))
+            tokio::time::timeout(LOOK_TIMEOUT, raw_client::ask(master, call.clone(), request, root))
                 .await
                 .unwrap_or_else(|_| Err(Error::unavailable("no answer")))
         }

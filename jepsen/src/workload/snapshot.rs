@@ -42,15 +42,15 @@ pub(super) const WORKLOAD: Workload = Workload {
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
-    client.create_dir(ROOT).parents().await?;
-    client.create(PATH).await?;
+    client.create_dir(scene.path(ROOT)).parents().await?;
+    client.create(scene.path(PATH)).await?;
     Ok(())
 }
 
 async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut dice = scene.dice(number);
     let client = scene.connect(PATIENCE).await?;
-    let file = client.open(PATH).await?;
+    let file = client.open(scene.path(PATH)).await?;
     let mut process = scene.recorder.process();
     let copies = if number.is_multiple_of(COPIERS) { COPIES_MAX } else { 0 };
     let first = number * COPIES_PER_CLIENT;
@@ -61,7 +61,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     while scene.goes_on_after(process.performed()) {
         if let Some(copy) = copies.next_if(|_| due <= Instant::now()) {
             let make = async {
-                let made = client.copy(PATH, format!("{ROOT}/{copy}")).await;
+                let made = client.copy(scene.path(PATH), scene.path(&format!("{ROOT}/{copy}"))).await;
                 Outcome::of_mutation(made.map(|()| Reply::Made))
             };
             process.perform(Call::Snapshot { copy }, make).await?;
@@ -81,18 +81,19 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
 
 async fn finish(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
-    let file = client.open(PATH).await?;
+    let file = client.open(scene.path(PATH)).await?;
     let mut process = scene.recorder.process();
     // A chunk looks healthy even if its primary accepts no more mutations, perhaps after a snapshot. So
     // append once more.
     let (last, bytes) = record(LAST_PRODUCER, 1, b"after the faults")?;
     let append = async { Outcome::of_mutation(file.append_padded(bytes).await.map(Reply::At)) };
     let appended = process.perform(Call::Append(last), append).await?;
-    let entries = patiently(async || client.list(ROOT).await).await?;
+    let entries = patiently(async || client.list(scene.path(ROOT)).await).await?;
     for entry in entries {
         let copy = entry.name.parse().ok();
         let read = async {
-            let content = patiently(async || content(&client, &format!("{ROOT}/{}", entry.name)).await).await;
+            let path = scene.path(&format!("{ROOT}/{}", entry.name));
+            let content = patiently(async || content(&client, &path).await).await;
             Outcome::of_mutation(content)
         };
         process.perform(Call::Content { copy }, read).await?;

@@ -35,7 +35,7 @@ pub(super) const WORKLOAD: Workload = Workload {
 };
 
 async fn prepare(scene: Arc<Scene>) -> Result<()> {
-    scene.connect(LAST_PATIENCE).await?.create_dir(ROOT).parents().await?;
+    scene.connect(LAST_PATIENCE).await?.create_dir(scene.path(ROOT)).parents().await?;
     Ok(())
 }
 
@@ -48,7 +48,7 @@ async fn client(scene: Arc<Scene>, number: u64) -> Result<()> {
     let mut live: BTreeMap<u64, ()> = BTreeMap::new();
     // Deleted files, the latest last.
     let mut gone: VecDeque<u64> = VecDeque::new();
-    let path = |file: u64| format!("{ROOT}/{number}-{file}");
+    let path = |file: u64| scene.path(&format!("{ROOT}/{number}-{file}"));
     while scene.goes_on_after(process.performed()) {
         next += 1;
         let one = live.keys().copied().choose(&mut dice);
@@ -118,11 +118,11 @@ async fn finish(scene: Arc<Scene>) -> Result<()> {
     let client = scene.connect(LAST_PATIENCE).await?;
     let mut process = scene.recorder.process();
     let look = async {
-        let entries = patiently(async || client.list(ROOT).await).await;
+        let entries = patiently(async || client.list(scene.path(ROOT)).await).await;
         let names = entries.map(|all| {
             all.into_iter()
                 .filter(|entry| !is_unfinished(&entry.name))
-                .map(|entry| format!("{ROOT}/{}", entry.name))
+                .map(|entry| scene.path(&format!("{ROOT}/{}", entry.name)))
                 .collect()
         });
         Outcome::of_mutation(names.map(Reply::Names))

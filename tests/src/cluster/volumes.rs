@@ -111,6 +111,18 @@ impl Cluster {
         .await?
     }
 
+    /// Waits until the root group and all volumes are up.
+    ///
+    /// # Errors
+    /// A server exited, or a group is not up in time.
+    pub async fn wait_for_all_groups(&mut self) -> Result<()> {
+        self.wait_until_up().await?;
+        for path in self.volumes() {
+            self.wait_for_volume(&path).await?;
+        }
+        Ok(())
+    }
+
     /// The paths of the volumes whose masters this cluster runs.
     pub fn volumes(&self) -> Vec<String> {
         self.volumes.keys().cloned().collect()
@@ -128,6 +140,11 @@ impl Cluster {
         }
         let Some(volume) = self.volumes.get(path) else { return Vec::new() };
         self.servers.keys().filter(|name| name.starts_with(&volume.prefix)).cloned().collect()
+    }
+
+    /// Names of the servers with a role, with the masters or shadows of all volumes.
+    pub fn names_in_all_groups(&self, role: Role) -> Vec<String> {
+        self.servers.keys().filter(|name| name.contains(role.prefix())).cloned().collect()
     }
 
     /// Addresses of the masters of a group, then those of its shadows.
@@ -221,8 +238,9 @@ impl Cluster {
     pub async fn channel_to(&self, path: &str) -> Result<MasterChannel> {
         let root = MasterChannel::new(&self.environment()?, &self.masters())?;
         if path == ROOT_GROUP {
+            // The caller means this group alone, so no list of volumes is too old.
             if self.volumes_added > 0 {
-                root.set_known_volumes(self.volume_list().await?.serial);
+                root.set_known_volumes(u64::MAX);
             }
             return Ok(root);
         }
@@ -238,6 +256,13 @@ impl Cluster {
     /// # Errors
     /// No leader answers soon.
     pub async fn status_of(&self, path: &str) -> Result<ClusterStatusReply> {
+        if path == ROOT_GROUP {
+            return self.status().await;
+        }
+        self.ask_for_status(path).await
+    }
+
+    pub(super) async fn ask_for_status(&self, path: &str) -> Result<ClusterStatusReply> {
         let status = |mut master: Master| async move {
             Ok(master.cluster_status(pb::ClusterStatusRequest {}).await?.into_inner())
         };
