@@ -6,6 +6,8 @@
 //!                                          one lock per chunk └─ store/    LOCAL: does it on disk
 //! masters/: heartbeats; their answers ─► the fence
 //! ```
+//!
+//! With volumes, each group of masters has its own chunks, heartbeats and fence: `state/groups.rs`.
 
 mod config;
 mod data;
@@ -27,7 +29,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join, join_all};
 use gfs_proto::access::{Gate, with_access_check};
 use gfs_proto::leader::MasterChannel;
 use gfs_proto::monitor::with_monitoring_pages;
@@ -49,6 +51,7 @@ use crate::masters::heartbeat::ServerInfo;
 use crate::masters::registration::RegistrationStatus;
 use crate::requests::data_handler::ReplicaHandler;
 use crate::requests::grpc_service::ControlService;
+use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 use crate::store::files::RealFiles;
 use crate::store::{Options, Store};
@@ -132,15 +135,17 @@ async fn serve(
     let gate = Gate::open(&config.data, &environment)?;
     masters::credentials::close_until_enrolled(&gate, &config.invitation).await?;
     let server = Chunkserver::new(store, &environment, gate);
+    let groups = Groups::new(server.clone());
     let settings =
         DataPlaneSettings { buffer_bytes: usize::try_from(config.buffer_bytes).unwrap_or(usize::MAX) };
-    let replicas = Arc::new(ReplicaHandler(server.clone()));
+    let replicas = Arc::new(ReplicaHandler(groups.clone()));
     let data = DataPlane::new(&environment, replicas, server.links.clone(), settings);
     let asked = stop.child_token();
     let stop = CancellationToken::new();
     let registration = Arc::new(RegistrationStatus::new(asked.clone(), config.masters.len(), server.now()));
     let watcher = Watcher::new(&config.watcher).map(Arc::new);
     let info = ServerInfo {
+        groups: groups.clone(),
         address: config.advertise.unwrap_or_else(|| address.to_string()),
         rack: config.rack,
         release: config.release,
@@ -153,11 +158,12 @@ async fn serve(
     tracing::info!(address = info.address, "chunkserver started");
 
     let mut tasks = JoinSet::new();
-    let leaving = server.clone();
+    let leaving = groups.clone();
     let ending = stop.clone();
     tasks.spawn(async move {
         asked.cancelled().await;
-        leaving.announce_shutdown().await;
+        let announcements: Vec<_> = leaving.served().map(|server| server.announce_shutdown()).collect();
+        join_all(announcements).await;
         ending.cancel();
     });
     let keeper = CredentialKeeper {
@@ -169,32 +175,29 @@ async fn serve(
     };
     let keeping = stop.clone().run_until_cancelled_owned(Box::pin(keeper.keep_credentials()));
     tasks.spawn(async move { keeping.await.unwrap_or_default() });
-    tasks.spawn(masters::heartbeat::run_master_connections(
-        server.clone(),
-        info,
-        config.masters,
-        stop.clone(),
-    ));
-    tasks.spawn(run_cleanup(server.clone(), data.clone(), stop.clone()));
-    tasks.spawn(run_commit_tracking(server.clone(), stop.clone()));
+    let volumes = masters::volumes::run_volumes(info.clone(), stop.clone());
+    let root_group = masters::heartbeat::run_root_connections(info, config.masters, stop.clone());
+    tasks.spawn(async move { _ = join(root_group, volumes).await });
+    tasks.spawn(run_cleanup(groups.clone(), data.clone(), stop.clone()));
+    tasks.spawn(run_commit_tracking(groups.clone(), stop.clone()));
     tasks.spawn(state::hanging_disks::watch_disks(server.clone(), stop.clone()));
     tasks.spawn(run_format_upgrade(server.clone(), stop.clone()));
     if let Some(watcher) = &watcher {
         tasks.spawn(masters::exit_watcher::keep_watcher_running(watcher.clone(), stop.clone()));
     }
-    tasks.spawn(run_compaction(server.clone(), stop.clone()));
-    tasks.spawn(run_scrubber(server.clone(), stop.clone()));
-    tasks.spawn(run_disk_balancer(server.clone(), stop.clone()));
+    tasks.spawn(run_compaction(groups.clone(), stop.clone()));
+    tasks.spawn(run_scrubber(groups.clone(), stop.clone()));
+    tasks.spawn(run_disk_balancer(groups.clone(), stop.clone()));
     tasks.spawn(state::session_expiry::run_request_id_expiry(server.clone(), stop.clone()));
     tasks.spawn(masters::stamp_renewal::run_stamp_renewal(server.clone(), stop.clone()));
-    accept_connections(listener, &server, &data, &stop).await;
+    accept_connections(listener, &groups, &data, &stop).await;
     let ended = async { while tasks.join_next().await.is_some() {} };
     if tokio::time::timeout(END_TIMEOUT, ended).await.is_err() {
         tracing::warn!("a disk does not answer: stopping without waiting for it");
     }
 
     watcher.iter().for_each(|watcher| watcher.dismiss());
-    drop(server.mark_commits_and_list_unknown());
+    groups.all().for_each(|server| drop(server.mark_commits_and_list_unknown()));
     let store = server.store.clone();
     let closed = environment.workers.run(move || store.close()).await?;
     closed.map_err(|error| server.to_wire_error(&error))?;
@@ -204,16 +207,17 @@ async fn serve(
 /// Accepts connections until `stop`, then waits up to [`STOP_TIMEOUT`] for requests in flight.
 async fn accept_connections(
     mut listener: Box<dyn Listener>,
-    server: &Arc<Chunkserver>,
+    groups: &Arc<Groups>,
     data: &Arc<DataPlane<ReplicaHandler>>,
     stop: &CancellationToken,
 ) {
+    let server = &groups.root;
     let (grpc, incoming) = mpsc::channel::<io::Result<Connection>>(ACCEPTED_MAX);
-    let service = ChunkserverServer::new(ControlService(server.clone()))
+    let service = ChunkserverServer::new(ControlService(groups.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let services = Routes::new(service).add_service(ProcessService::for_server(server.clone()));
-    let services = with_monitoring_pages(services, server.environment.clock.clone(), server.clone());
+    let services = Routes::new(service).add_service(ProcessService::for_server(groups.clone()));
+    let services = with_monitoring_pages(services, server.environment.clock.clone(), groups.clone());
     let services = with_access_check(services, server.clone());
     let ended = stop.clone();
     let control = tonic::transport::Server::builder().accept_http1(true).serve_with_incoming_shutdown(
@@ -293,34 +297,33 @@ async fn dispatch_connection(
 }
 
 /// Periodically drops old pushed data, and lease uses and failures that need no report. Never waits for a disk.
-async fn run_cleanup(
-    server: Arc<Chunkserver>,
-    data: Arc<DataPlane<ReplicaHandler>>,
-    stop: CancellationToken,
-) {
+async fn run_cleanup(groups: Arc<Groups>, data: Arc<DataPlane<ReplicaHandler>>, stop: CancellationToken) {
     let mut rounds = 0;
     while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
         data.buffer().drop_expired();
-        server.prune_lists_and_lost_chunks();
+        groups.all().for_each(|server| server.prune_lists_and_lost_chunks());
         rounds += 1;
         if rounds % LOG_ROUNDS == 0 {
-            server.log_deleted_count();
+            groups.all().for_each(|server| server.log_deleted_count());
         }
     }
 }
 
-async fn run_commit_tracking(server: Arc<Chunkserver>, stop: CancellationToken) {
+async fn run_commit_tracking(groups: Arc<Groups>, stop: CancellationToken) {
     let mut round = 0;
     while sleep_unless_stopped(TIDY_PERIOD, &stop).await {
         round += 1;
-        let unknown = server.mark_commits_and_list_unknown();
-        server.ask_what_is_committed(unknown, round).await;
+        let mut questions = Vec::new();
+        for server in groups.served() {
+            questions.push(server.ask_what_is_committed(server.mark_commits_and_list_unknown(), round));
+        }
+        join_all(questions).await;
     }
 }
 
 /// Lets the disks have packs as soon as the leader allows it.
 async fn run_format_upgrade(server: Arc<Chunkserver>, stop: CancellationToken) {
-    while stop.run_until_cancelled(server.packs_allowed.notified()).await.is_some() {
+    while stop.run_until_cancelled(server.shared.packs_allowed.notified()).await.is_some() {
         let store = server.store.clone();
         if let Ok(Err(error)) = server.environment.workers.run(move || store.allow_packs()).await {
             tracing::debug!(%error, "could not change the format of a disk: trying again soon");
@@ -328,25 +331,27 @@ async fn run_format_upgrade(server: Arc<Chunkserver>, stop: CancellationToken) {
     }
 }
 
-async fn run_compaction(server: Arc<Chunkserver>, stop: CancellationToken) {
+async fn run_compaction(groups: Arc<Groups>, stop: CancellationToken) {
+    let server = &groups.root;
     while sleep_unless_stopped(COMPACTION_PERIOD, &stop).await {
         let store = server.store.clone();
         let Ok(round) = server.environment.workers.run(move || store.compact_packs()).await else { continue };
         metrics::counter!("gfs_compacted_packs_total").increment(round.packs);
         metrics::counter!("gfs_compaction_moved_bytes_total").increment(round.moved_bytes);
-        round.corrupt.into_iter().for_each(|handle| server.mark_corrupt_and_report(handle, 0));
+        round.corrupt.into_iter().for_each(|handle| groups.mark_corrupt_and_report(handle, 0));
     }
 }
 
 /// Verifies chunks in the background, a little at a time, so that damage is found while other replicas are good.
-async fn run_scrubber(server: Arc<Chunkserver>, stop: CancellationToken) {
+async fn run_scrubber(groups: Arc<Groups>, stop: CancellationToken) {
+    let server = &groups.root;
     while sleep_unless_stopped(SCRUB_PERIOD, &stop).await {
         let store = server.store.clone();
         let found = server.environment.workers.run(move || store.scrub(SCRUB_BYTES)).await;
         match found {
             Ok(Ok(scrubbed)) => {
                 for (handle, block) in scrubbed.corrupt {
-                    server.mark_corrupt_and_report(handle, block);
+                    groups.mark_corrupt_and_report(handle, block);
                 }
             }
             Ok(Err(error)) => tracing::debug!(%error, "scrub failed"),
@@ -356,11 +361,12 @@ async fn run_scrubber(server: Arc<Chunkserver>, stop: CancellationToken) {
 }
 
 /// Moves replicas to emptier disks of this server, one at a time.
-async fn run_disk_balancer(server: Arc<Chunkserver>, stop: CancellationToken) {
+async fn run_disk_balancer(groups: Arc<Groups>, stop: CancellationToken) {
     let mut pause = DISKS_PERIOD;
     while sleep_unless_stopped(pause, &stop).await {
-        let moving = server.clone();
-        let moved = server.environment.workers.run(move || moving.move_one_replica_between_disks()).await;
+        let moving = groups.clone();
+        let moved =
+            groups.root.environment.workers.run(move || moving.move_one_replica_between_disks()).await;
         let moved = moved.unwrap_or_else(Err);
         pause = match moved {
             Ok(Some(bytes)) => Duration::from_secs(bytes.into()) / DISKS_BYTES_PER_SECOND,

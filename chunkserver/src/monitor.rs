@@ -9,6 +9,7 @@ use gfs_proto::net::blocking;
 use gfs_proto::process::Described;
 use metrics::gauge;
 
+use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 
 impl Chunkserver {
@@ -21,7 +22,7 @@ impl Chunkserver {
         let result = work.await;
         let seconds = self.now().since(started).as_secs_f64();
         metrics::histogram!(REQUEST_SECONDS, "request" => request).record(seconds);
-        self.traffic.count_call(result.as_ref().is_err_and(gfs_proto::Error::is_fault));
+        self.shared.traffic.count_call(result.as_ref().is_err_and(gfs_proto::Error::is_fault));
         if let Err(error) = &result {
             metrics::counter!(REQUEST_ERRORS, "request" => request, "code" => format!("{:?}", error.grpc_code())).increment(1);
         }
@@ -40,16 +41,17 @@ impl Chunkserver {
     }
 }
 
-impl Described for Chunkserver {
+impl Described for Groups {
     fn cluster_and_id(&self) -> Result<(ClusterId, String)> {
-        self.identity().map(|(cluster, server)| (cluster, server.to_string()))
+        self.root.identity().map(|(cluster, server)| (cluster, server.to_string()))
     }
 }
 
-impl Monitored for Chunkserver {
+impl Monitored for Groups {
     fn update_gauges(&self) -> BoxFuture<'_, ()> {
         let measure = || {
-            for disk in blocking(|| self.store.disks()) {
+            let root = &self.root;
+            for disk in blocking(|| root.store.disks()) {
                 let directory = disk.directory.display().to_string();
                 let set = |name: &'static str, value: u64| {
                     gauge!(name, "directory" => directory.clone()).set(gauge_value(value));
@@ -62,21 +64,31 @@ impl Monitored for Chunkserver {
                     set("gfs_disk_free_inodes", inodes);
                 }
             }
-            for totals in self.store.pack_totals() {
+            for totals in root.store.pack_totals() {
                 let directory = totals.directory.display().to_string();
                 gauge!("gfs_disk_packs", "directory" => directory.clone()).set(gauge_value(totals.packs));
                 gauge!("gfs_disk_pack_freed_bytes", "directory" => directory)
                     .set(gauge_value(totals.freed_bytes));
             }
-            let traffic = self.traffic.totals();
+            let traffic = root.shared.traffic.totals();
             metrics::counter!("gfs_read_bytes_total").absolute(traffic.read_bytes);
             metrics::counter!("gfs_written_bytes_total").absolute(traffic.written_bytes);
-            gauge!("gfs_chunkserver_ready").set(gauge_value(self.reason_not_ready().is_none().into()));
+            gauge!("gfs_chunkserver_ready").set(gauge_value(root.reason_not_ready().is_none().into()));
+            // Of several volumes that have had the same path, the last one counts.
+            for volume in self.volumes() {
+                let path = volume.listed.borrow().path.to_string();
+                let is_ready = volume.server.fence.lock().is_valid(root.now());
+                gauge!("gfs_chunkserver_volume_ready", "volume" => path.clone())
+                    .set(gauge_value(is_ready.into()));
+                gauge!("gfs_chunkserver_volume_chunks", "volume" => path)
+                    .set(gauge_value(volume.server.chunk_count()));
+            }
         };
         async move { measure() }.boxed()
     }
 
+    /// A volume that is down does not count: the server is of use to all other groups.
     fn check_ready(&self) -> BoxFuture<'_, std::result::Result<(), String>> {
-        futures::future::ready(self.reason_not_ready().map_or(Ok(()), Err)).boxed()
+        futures::future::ready(self.root.reason_not_ready().map_or(Ok(()), Err)).boxed()
     }
 }

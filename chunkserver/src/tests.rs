@@ -9,6 +9,7 @@ mod refusals;
 mod restored_directories;
 mod stories;
 pub(crate) mod upkeep;
+mod volumes;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -68,6 +69,18 @@ struct Said {
     travel: Duration,
     answered: u64,
     lock_marks: Option<pb::LockMarks>,
+    /// Set if this is the master of a volume, which takes the server's id from the root group.
+    volume_cluster: Option<ClusterId>,
+    volumes: Vec<pb::Volume>,
+    access: Option<pb::AccessUpdate>,
+    /// The term in answers to heartbeats, if it is above 1.
+    term: u64,
+    /// The answer to the next registration.
+    refusal: Option<gfs_proto::Error>,
+    last_heartbeats: std::collections::BTreeMap<u64, pb::HeartbeatRequest>,
+    asked_clients: std::collections::BTreeSet<u64>,
+    /// The epochs of the servers that have left.
+    left: Vec<u64>,
 }
 
 impl Said {
@@ -81,6 +94,18 @@ impl Said {
 #[derive(Clone, Default)]
 struct Master(Arc<Mutex<Said>>);
 
+impl Master {
+    /// Starts to answer calls, and returns the address.
+    async fn serve(&self) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let service = pb::registry_server::RegistryServer::new(self.clone());
+        let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
+        tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
+        address
+    }
+}
+
 #[tonic::async_trait]
 impl pb::registry_server::Registry for Master {
     async fn register(
@@ -89,6 +114,9 @@ impl pb::registry_server::Registry for Master {
     ) -> std::result::Result<Response<pb::RegisterReply>, Status> {
         let request = request.into_inner();
         let mut said = self.0.lock();
+        if let Some(refusal) = said.refusal.take() {
+            return Err(refusal.into());
+        }
         let known = said.uuids.iter().position(|uuid| *uuid == request.uuid[..]);
         let index = known.unwrap_or(said.uuids.len());
         if known.is_none() {
@@ -109,8 +137,8 @@ impl pb::registry_server::Registry for Master {
         }
         said.epochs.push(request.epoch);
         Ok(Response::new(pb::RegisterReply {
-            cluster: CLUSTER.to_string(),
-            server: index as u64 + 1,
+            cluster: said.volume_cluster.unwrap_or(CLUSTER).to_string(),
+            server: if said.volume_cluster.is_some() { request.server } else { index as u64 + 1 },
             term: 1,
             chunk_bytes: CHUNK_BYTES,
             outdated,
@@ -119,8 +147,9 @@ impl pb::registry_server::Registry for Master {
     }
     async fn leave(
         &self,
-        _: Request<pb::LeaveRequest>,
+        request: Request<pb::LeaveRequest>,
     ) -> std::result::Result<Response<pb::LeaveReply>, Status> {
+        self.0.lock().left.push(request.get_ref().epoch);
         Ok(Response::new(pb::LeaveReply {}))
     }
     async fn report(
@@ -147,11 +176,14 @@ impl pb::registry_server::Registry for Master {
         let (reply, travel) = {
             let mut said = self.0.lock();
             *said.beating.entry(request.server).or_default() += 1;
+            said.last_heartbeats.insert(request.server, request.clone());
             said.failures.extend(request.failures);
             said.uses.extend(request.extend);
             said.answered += u64::from(!said.silent);
             let reply = pb::HeartbeatReply {
-                term: 1,
+                term: said.term.max(1),
+                volumes: said.volumes.clone(),
+                access: said.access.clone(),
                 leader: held || !said.silent,
                 epoch: request.epoch,
                 sequence: request.sequence,
@@ -176,7 +208,8 @@ impl pb::registry_server::Registry for Master {
         request: Request<pb::ExpiredClientsRequest>,
     ) -> std::result::Result<Response<pb::ExpiredClientsReply>, Status> {
         let clients = request.into_inner().clients;
-        let said = self.0.lock();
+        let mut said = self.0.lock();
+        said.asked_clients.extend(&clients);
         let expired = clients.into_iter().filter(|client| said.expired.contains(client)).collect();
         Ok(Response::new(pb::ExpiredClientsReply { expired, keep_ms: said.keep_ms }))
     }
@@ -222,11 +255,7 @@ impl Cluster {
 
     async fn start_in(environment: Environment, servers: usize) -> Self {
         let master = Master::default();
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let master_address = listener.local_addr().unwrap().to_string();
-        let service = pb::registry_server::RegistryServer::new(master.clone());
-        let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
-        tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
+        let master_address = master.serve().await;
         let links = Links::new(&environment);
         links.set_identity(CLUSTER, None);
         let mut cluster =

@@ -318,7 +318,7 @@ impl Stage {
                 self.master.handle_heartbeat_reply(reply);
             }
             _ => {
-                let asked = self.server.store.clients_with_requests(ClientId::default(), 10);
+                let asked = self.server.store.clients_with_requests(.., ClientId::default(), 10);
                 let ended = (0..dice.below(3)).map(|_| number(dice, 5)).collect();
                 let keep = Duration::from_millis(number(dice, 200));
                 let over =

@@ -5,13 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gfs_proto::access::{
-    self, Applicant, Authenticator, Fingerprint, Gate, InvitationSource, PassCheck, Role,
+    self, Applicant, Authenticator, Fingerprint, Gate, InvitationSource, Mode, PassCheck, Role,
 };
 use gfs_proto::time::Moment;
 use gfs_proto::trail::Notebook;
 use gfs_proto::{Environment, Error, Result, pb};
 
 use crate::masters::registration::RegistrationStatus;
+use crate::state::groups::{Groups, StoredVolume};
 use crate::state::server::Chunkserver;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -44,21 +45,62 @@ impl Chunkserver {
         }
     }
 
-    /// Applies the access settings in the leader's heartbeat answer: the key for checking passes, and any new policy.
+    /// Applies the access settings in the answer of the root group's leader: the key for checking passes, and any new
+    /// policy.
     pub(crate) fn take_access_update(&self, update: pb::AccessUpdate, masters: &[String]) {
         *self.policy_inbox.accepted_at.lock() = Some(self.now());
         match update.pass_key[..].try_into() {
             Ok(key) => self.gate.set_pass_check(PassCheck { key, oldest_epoch: update.oldest_pass_epoch }),
-            // The leader sent no pass key because it has not seen this server's certificate: reconnect with TLS.
-            Err(_) if self.gate.has_certificate() && update.policy.is_none() => {
-                self.gate.end_plain_connections()
-            }
-            Err(_) => {}
+            Err(_) => self.reconnect_to_show_certificate(&update),
         }
         if let Some(policy) = update.policy {
             *self.policy_inbox.latest.lock() = Some((policy, masters.to_vec()));
             self.policy_inbox.arrived.notify_one();
         }
+    }
+
+    /// A leader sends no pass key if it has not seen this server's certificate: reconnect with TLS.
+    fn reconnect_to_show_certificate(&self, without_key: &pb::AccessUpdate) {
+        if self.gate.has_certificate() && without_key.policy.is_none() {
+            self.gate.end_plain_connections();
+        }
+    }
+}
+
+impl Groups {
+    /// Notes whether a volume's leader has newer access settings than this server. Takes none of them.
+    pub(crate) fn compare_access(&self, volume: &StoredVolume, update: Option<&pb::AccessUpdate>) {
+        // Guard policy_of_volume: a volume that lags could reopen this server, or revive a revoked key.
+        let gate = &self.root.gate;
+        let is_newer = update.is_some_and(|update| {
+            update.policy.as_ref().is_some_and(|policy| policy.serial > gate.policy().serial)
+                || gate.pass_check().is_some_and(|check| update.oldest_pass_epoch > check.oldest_epoch)
+        });
+        volume.has_newer_access.store(is_newer, Ordering::Relaxed);
+        if let Some(update) = update.filter(|update| update.pass_key.is_empty()) {
+            self.root.reconnect_to_show_certificate(update);
+        }
+    }
+
+    /// Fails if the server must stay silent towards a volume until the root group answers. The volume then counts the
+    /// server as down, and uses others.
+    pub(crate) fn check_access_is_current(&self, volume: &StoredVolume) -> Result<()> {
+        let root = &self.root;
+        if root.fence.lock().is_valid(root.now()) {
+            return Ok(());
+        }
+        // Guard volume_outlives_revocation: a server that only a volume reaches would honour old passes for ever.
+        if volume.has_newer_access.load(Ordering::Relaxed) {
+            return Err(Error::unavailable(
+                "the access settings have changed, and the root group does not answer",
+            ));
+        }
+        if root.gate.mode() == Mode::Closed && root.gate.pass_check().is_none() {
+            return Err(Error::unavailable(
+                "only the root group gives the key for passes, and it does not answer",
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -1,9 +1,10 @@
 //! The watcher: a small process beside a chunkserver that tells the leader when the server has ended. Otherwise writes
 //! to the chunks of a killed server would wait for its fence (docs/develop/decisions/0039).
 //!
-//! The server writes a line to the watcher's standard input whenever its epoch or the leader changes. The kernel closes
-//! that pipe after the server's last thread has ended. A watcher that ends before its server is replaced.
+//! The server writes a line to the watcher's standard input whenever its epoch or the leader of a group changes. The
+//! kernel closes that pipe after the server's last thread has ended. A watcher that ends before its server is replaced.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::mem::ManuallyDrop;
@@ -12,8 +13,10 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use gfs_proto::access::Gate;
 use gfs_proto::pb::registry_client::RegistryClient;
+use gfs_proto::volume::VOLUMES_MAX;
 use gfs_proto::{Environment, Error, Result, net, pb};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
@@ -47,6 +50,9 @@ impl Farewell {
     }
 }
 
+/// The latest farewell for each group, by its cluster id.
+type Farewells = BTreeMap<String, Farewell>;
+
 /// The watcher of this process.
 #[derive(Debug)]
 pub(crate) struct Watcher {
@@ -59,7 +65,7 @@ pub(crate) struct Watcher {
 #[derive(Debug, Default)]
 struct State {
     running: Option<Running>,
-    farewell: Option<Farewell>,
+    farewells: Farewells,
     is_dismissed: bool,
 }
 
@@ -69,16 +75,19 @@ struct Running {
     // Guard left_reported_early: the pipe stays open while the watcher runs, because its end proves that this process
     // has ended.
     pipe: ManuallyDrop<ChildStdin>,
-    last_written: Option<Farewell>,
+    last_written: Farewells,
 }
 
 impl State {
-    fn write_farewell_if_new(&mut self) {
-        let (Some(running), Some(farewell)) = (&mut self.running, &self.farewell) else { return };
-        if running.last_written.as_ref() != Some(farewell) {
+    fn write_new_farewells(&mut self) {
+        let Some(running) = &mut self.running else { return };
+        for (cluster, farewell) in &self.farewells {
+            if running.last_written.get(cluster) == Some(farewell) {
+                continue;
+            }
             // A pipe takes a short line whole or not at all.
             match running.pipe.write_all(farewell.to_line().as_bytes()) {
-                Ok(()) => running.last_written = Some(farewell.clone()),
+                Ok(()) => drop(running.last_written.insert(cluster.clone(), farewell.clone())),
                 Err(error) => tracing::debug!(%error, "could not write to the watcher"),
             }
         }
@@ -117,7 +126,7 @@ impl Watcher {
         let mut state = self.state.lock();
         state.running = started.ok();
         state.end_watcher_if_dismissed();
-        state.write_farewell_if_new();
+        state.write_new_farewells();
         true
     }
 
@@ -132,13 +141,13 @@ impl Watcher {
         let mut process = command.spawn()?;
         let pipe = ManuallyDrop::new(process.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
         rustix::io::ioctl_fionbio(&*pipe, true)?;
-        Ok(Running { process, pipe, last_written: None })
+        Ok(Running { process, pipe, last_written: Farewells::new() })
     }
 
     pub(crate) fn set_farewell(&self, farewell: Farewell) {
         let mut state = self.state.lock();
-        state.farewell = Some(farewell);
-        state.write_farewell_if_new();
+        state.farewells.insert(farewell.request.cluster.clone(), farewell);
+        state.write_new_farewells();
     }
 
     /// Ends the watcher without a report, because the server has told the leader itself.
@@ -161,25 +170,34 @@ pub(crate) async fn keep_watcher_running(watcher: Arc<Watcher>, stop: Cancellati
     }
 }
 
-/// The work of the watcher: reads what a chunkserver writes to `input`, and tells the leader when that ends. The
-/// server's certificate is in its `data` directories.
+/// The work of the watcher: reads what a chunkserver writes to `input`, and tells the leader of each group when that
+/// ends. The server's certificate is in its `data` directories.
 pub async fn report_end_of_chunkserver(
     input: impl AsyncBufRead + Unpin,
     data: &[PathBuf],
     environment: &Environment,
 ) -> Result<()> {
     let mut lines = input.lines();
-    let mut farewell = None;
+    let mut farewells = Farewells::new();
     // An error proves nothing about the server, so nothing is reported then.
     while let Some(line) = lines.next_line().await.map_err(Error::unavailable)? {
-        farewell = Farewell::parse(&line);
+        // Guard farewell_of_one_group: each group has its own leader and epoch.
+        match Farewell::parse(&line).filter(|_| farewells.len() <= VOLUMES_MAX as usize + 1) {
+            Some(farewell) => drop(farewells.insert(farewell.request.cluster.clone(), farewell)),
+            None => farewells.clear(),
+        }
     }
-    let Some(Farewell { leader, request }) = farewell else { return Ok(()) };
-    let net = Gate::open(data, environment)?.net(environment.net.clone());
-    let mut registry = RegistryClient::new(net::channel(net, &leader, PATIENCE)?);
-    let reported = tokio::time::timeout(PATIENCE, registry.leave(request)).await;
-    reported.map_err(|_| Error::unavailable(format!("{leader} did not answer")))??;
-    Ok(())
+    if farewells.is_empty() {
+        return Ok(());
+    }
+    let net = &Gate::open(data, environment)?.net(environment.net.clone());
+    let report = |Farewell { leader, request }| async move {
+        let mut registry = RegistryClient::new(net::channel(net.clone(), &leader, PATIENCE)?);
+        let reported = tokio::time::timeout(PATIENCE, registry.leave(request)).await;
+        reported.map_err(|_| Error::unavailable(format!("{leader} did not answer")))??;
+        Ok::<(), Error>(())
+    };
+    join_all(farewells.into_values().map(report)).await.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use gfs_proto::net;
 use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::{HEARTBEAT_PERIOD, Moment, VALIDITY};
+use gfs_proto::volume::VolumeState;
 use gfs_proto::{Error, Result, fault, pb};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
@@ -28,6 +29,7 @@ use crate::masters::master_list::{KnownMasters, MasterList, SilenceMonitor, Sile
 use crate::masters::registration::RegistrationStatus;
 use crate::replica::{ChangeNumber, HeartbeatAnswer};
 use crate::state::change_journal::Change;
+use crate::state::groups::{Groups, StoredVolume};
 use crate::state::server::Chunkserver;
 
 /// How long an urgent heartbeat or report is delayed, so that one covers many events.
@@ -45,10 +47,15 @@ const BATCH: usize = 2000;
 /// Number of report batches that are remembered. The newest alone is not enough: a heartbeat answer refers to the
 /// last batch that the master had received when it answered, which may be an older one.
 const BATCHES_KEPT: usize = 64;
+/// Maximum number of lists of masters that wait to be applied.
+const MASTER_LISTS_MAX: usize = 16;
+/// Pause after a failed heartbeat to a removed volume, whose masters may be gone for good.
+const REMOVED_VOLUME_PAUSE: Duration = Duration::from_secs(5);
 
 /// What the server tells masters about itself.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerInfo {
+    pub(crate) groups: Arc<Groups>,
     /// `host:port` at which others reach the server.
     pub(crate) address: String,
     pub(crate) rack: String,
@@ -57,7 +64,7 @@ pub(crate) struct ServerInfo {
     /// Random id of this process. Two ids for one server show the masters that a second process runs on a copy of
     /// its data directories.
     pub(crate) boot: [u8; 16],
-    /// Whether the cluster accepts the server.
+    /// Whether the root group accepts the server.
     pub(crate) registration: Arc<RegistrationStatus>,
     /// The masters that the operator configured.
     pub(crate) masters: MasterChannel,
@@ -78,14 +85,40 @@ impl ServerInfo {
     }
 }
 
-/// Talks to all masters until `stop`: the configured ones, and those that the leader names.
-pub(crate) async fn run_master_connections(
+/// Talks to all masters of the root group until `stop`: the configured ones, and those that the leader names.
+pub(crate) async fn run_root_connections(info: ServerInfo, configured: Vec<String>, stop: CancellationToken) {
+    let (master_lists, received_lists) = mpsc::channel(MASTER_LISTS_MAX);
+    run_connections(info.groups.root.clone(), info, configured, master_lists, received_lists, stop).await;
+}
+
+/// Talks to all masters of a volume until `stop`: those that the root group lists, and those that the leader names.
+pub(crate) async fn run_volume_connections(
+    volume: Arc<StoredVolume>,
+    info: ServerInfo,
+    stop: CancellationToken,
+) {
+    let (master_lists, received_lists) = mpsc::channel(MASTER_LISTS_MAX);
+    let mut listed = volume.listed.subscribe();
+    let first = listed.borrow_and_update().masters.clone();
+    let follow_list = async {
+        while listed.changed().await.is_ok() {
+            let masters = listed.borrow_and_update().masters.clone();
+            master_lists.send(MasterList::Listed(masters)).await.ok();
+        }
+    };
+    let server = volume.server.clone();
+    let talk = run_connections(server, info, first, master_lists.clone(), received_lists, stop.clone());
+    futures::future::join(talk, stop.run_until_cancelled(follow_list)).await;
+}
+
+async fn run_connections(
     server: Arc<Chunkserver>,
     info: ServerInfo,
     configured: Vec<String>,
+    master_lists: mpsc::Sender<MasterList>,
+    mut received_lists: mpsc::Receiver<MasterList>,
     stop: CancellationToken,
 ) {
-    let (master_lists, mut received_lists) = mpsc::channel(16);
     let mut tasks = JoinSet::new();
     let mut masters = KnownMasters::new(configured);
     let silence_monitor = Arc::new(Mutex::new(SilenceMonitor::new(server.now())));
@@ -155,8 +188,10 @@ struct SentHeartbeat {
 
 struct MasterConnection {
     server: Arc<Chunkserver>,
+    /// `None` for a master of the root group.
+    volume: Option<Arc<StoredVolume>>,
     info: ServerInfo,
-    /// Shared by the connections to all masters. Never held across an await.
+    /// Shared by the connections to all masters of the group. Never held across an await.
     silence_monitor: Arc<Mutex<SilenceMonitor>>,
     address: String,
     client: RegistryClient<Channel>,
@@ -167,7 +202,7 @@ struct MasterConnection {
     report_answered: tokio::sync::Notify,
     /// Whether the master was the leader when it last answered.
     is_leader: AtomicBool,
-    /// Value of `Chunkserver::stamp_count` when this master last accepted the stamps, by which it recognises an
+    /// Value of `Shared::stamp_count` when this master last accepted the stamps, by which it recognises an
     /// older copy of a data directory (`stamp_renewal.rs`). If the count has changed since, the leader needs the new
     /// stamps.
     accepted_stamp_count: AtomicU64,
@@ -187,6 +222,7 @@ impl MasterConnection {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Ok(Self {
             server: server.clone(),
+            volume: info.groups.volume(server.group).cloned(),
             info: info.clone(),
             silence_monitor: silence_monitor.clone(),
             address: address.to_owned(),
@@ -223,16 +259,60 @@ impl MasterConnection {
                 urgent.mark_unchanged();
             }
             sequence += 1;
-            let beat = async {
-                let registered = self.register().await;
-                self.info.registration.record_answer(&registered, &self.address, self.server.now());
-                registered?;
-                self.send_heartbeat(sequence).await
-            };
             tokio::select! {
                 () = stop.cancelled() => return,
-                result = beat => self.log_heartbeat_outcome(result),
+                () = self.beat(sequence) => {}
             }
+        }
+    }
+
+    async fn beat(&self, sequence: u64) {
+        match &self.volume {
+            None => self.log_heartbeat_outcome(self.beat_at_root_group(sequence).await),
+            Some(volume) => {
+                let outcome = self.beat_at_volume(volume, sequence).await;
+                if outcome.is_err() && volume.listed.borrow().state == VolumeState::Removed {
+                    tokio::time::sleep(REMOVED_VOLUME_PAUSE).await;
+                } else {
+                    self.log_volume_heartbeat_outcome(volume, outcome);
+                }
+            }
+        }
+    }
+
+    async fn beat_at_root_group(&self, sequence: u64) -> Result<()> {
+        let registered = self.register().await;
+        self.info.registration.record_answer(&registered, &self.address, self.server.now());
+        registered?;
+        self.send_heartbeat(sequence).await
+    }
+
+    async fn beat_at_volume(&self, volume: &StoredVolume, sequence: u64) -> Result<()> {
+        self.info.groups.check_access_is_current(volume)?;
+        // Guard refused_by_volume: only a refusal of the root group ends the process.
+        self.register().await?;
+        self.send_heartbeat(sequence).await
+    }
+
+    fn log_volume_heartbeat_outcome(&self, volume: &StoredVolume, outcome: Result<()>) {
+        let master = &self.address;
+        if let Err(error) = &outcome {
+            tracing::debug!(master, %error, "heartbeat to a volume failed");
+        }
+        let outcome = outcome.map_err(|error| error.to_string());
+        let Some(notice) = self.silence_monitor.lock().record_heartbeat(outcome, self.server.now()) else {
+            return;
+        };
+        let volume = volume.listed.borrow().path.clone();
+        match notice {
+            SilenceNotice::Silent(silence, error) => tracing::warn!(
+                %volume,
+                master,
+                ?silence,
+                error,
+                "no master of a volume accepts heartbeats, so this server does not serve it: see `gfs volume list`"
+            ),
+            SilenceNotice::Back => tracing::info!(%volume, master, "a master of a volume answers again"),
         }
     }
 
@@ -263,7 +343,7 @@ impl MasterConnection {
         let server = &self.server;
         let epoch = server.fence.lock().epoch();
         let is_registered = self.progress.lock().epoch == Some(epoch);
-        let stamped = server.stamp_count.load(Ordering::Relaxed);
+        let stamped = server.shared.stamp_count.load(Ordering::Relaxed);
         let has_new_stamps = self.is_leader.load(Ordering::Relaxed)
             && self.accepted_stamp_count.load(Ordering::Relaxed) != stamped;
         if is_registered && !has_new_stamps {
@@ -300,7 +380,7 @@ impl MasterConnection {
         };
         fault::try_reach("heartbeat::registered").await?;
         if !reply.outdated.is_empty() {
-            server.mark_directories_outdated(&reply.outdated)?;
+            self.info.groups.mark_directories_outdated(&reply.outdated)?;
             return Err(Error::unavailable("this server registers again after marking outdated replicas"));
         }
         self.accepted_stamp_count.store(stamped, Ordering::Relaxed);
@@ -368,10 +448,23 @@ impl MasterConnection {
             *server.leader.lock() = Some(self.client.clone());
         }
         if reply.allows_packs && server.store.lacks_packs() {
-            server.packs_allowed.notify_one();
+            server.shared.packs_allowed.notify_one();
         }
-        if let Some(update) = reply.access {
-            server.take_access_update(update, &reply.masters);
+        let groups = &self.info.groups;
+        if let Some(volume) = &self.volume {
+            if reply.leader || reply.access.is_some() {
+                groups.compare_access(volume, reply.access.as_ref());
+            }
+        } else {
+            if let Some(update) = reply.access {
+                server.take_access_update(update, &reply.masters);
+            }
+            if reply.leader
+                && !reply.volumes.is_empty()
+                && Term::from_raw(reply.term) >= server.fence.lock().term()
+            {
+                groups.offer_volumes(reply.volumes);
+            }
         }
         if reply.register_wanted {
             self.progress.lock().epoch = None;
@@ -382,6 +475,9 @@ impl MasterConnection {
         }
         if reply.leader && !reply.masters.is_empty() {
             self.try_share_master_list(MasterList::Complete(reply.masters.clone()));
+        }
+        if self.volume.as_ref().is_some_and(|volume| groups.check_access_is_current(volume).is_err()) {
+            return;
         }
         // Ignore the answer if the master has no full report yet. Applying it would stop reads of all replicas
         // that the master has not heard of.

@@ -15,6 +15,8 @@ pub(crate) enum MasterList {
     Partial(Vec<String>),
     /// The complete list, from a leader.
     Complete(Vec<String>),
+    /// The masters of a volume, from the root group. They take the place of the configured ones.
+    Listed(Vec<String>),
 }
 
 #[derive(Debug)]
@@ -38,6 +40,12 @@ impl KnownMasters {
             }
             MasterList::Complete(all) => {
                 self.known = self.configured.iter().cloned().chain(all).take(MASTERS_MAX).collect()
+            }
+            MasterList::Listed(listed) => {
+                // Keep the masters that only the volume itself has named: they may have just joined.
+                let others = self.known.iter().filter(|address| !self.configured.contains(address));
+                self.known = listed.iter().chain(others).take(MASTERS_MAX).cloned().collect();
+                self.configured = listed;
             }
         }
     }

@@ -10,3 +10,4 @@ pub(crate) mod master_list;
 pub(crate) mod registration;
 pub(crate) mod shutdown;
 pub(crate) mod stamp_renewal;
+pub(crate) mod volumes;

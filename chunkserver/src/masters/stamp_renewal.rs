@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::replica::CommitState;
 use crate::state::chunk::summary_of;
+use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 
 /// How often the stamp of a directory is renewed while its chunks change. The masters recognise a copy of the
@@ -25,7 +26,7 @@ pub(crate) async fn run_stamp_renewal(server: Arc<Chunkserver>, stop: Cancellati
         let store = server.store.clone();
         let renew = move || store.renew_stamps().map_err(|error| error.to_string());
         match server.environment.workers.run(renew).await.map_err(|error| error.to_string()).flatten() {
-            Ok(renewed) => _ = server.stamp_count.fetch_add(renewed.into(), Ordering::Relaxed),
+            Ok(renewed) => _ = server.shared.stamp_count.fetch_add(renewed.into(), Ordering::Relaxed),
             Err(error) => {
                 tracing::debug!(%error, "could not renew the stamps that tell data directories from older copies")
             }
@@ -46,27 +47,6 @@ impl Chunkserver {
         directories.into_iter().map(message).collect()
     }
 
-    /// Handles data directories that are older copies: the masters know newer stamps of them. The replicas in
-    /// them serve nothing until a grant has compared them with the other members.
-    /// Fails with [`Error::BadArgument`] for ids of the wrong length; errors of the store.
-    pub(crate) fn mark_directories_outdated(&self, outdated: &[pb::OutdatedDirectory]) -> Result<()> {
-        for directory in outdated {
-            let ids = Uuid::from_slice(&directory.uuid).zip(Uuid::from_slice(&directory.stamp));
-            let (uuid, stamp) = ids.ok_or_else(|| {
-                Error::bad_argument("the master's answer names an outdated data directory by an invalid id")
-            })?;
-            let chunks = blocking(|| self.store.mark_directory_outdated(uuid, stamp))
-                .map_err(|error| self.to_wire_error(&error))?;
-            tracing::warn!(
-                directory = %uuid,
-                replicas = chunks.len(),
-                "data directory is an older copy: comparing its replicas before they are read"
-            );
-            chunks.into_iter().for_each(|handle| self.invalidate_outdated_replica(handle));
-        }
-        Ok(())
-    }
-
     /// Reloads a replica that the store has marked as coming from an older copy of its directory. Stops its reads.
     fn invalidate_outdated_replica(&self, handle: ChunkHandle) {
         let Some(chunk) = self.find_chunk(handle) else { return };
@@ -77,5 +57,32 @@ impl Chunkserver {
             state.replica = Some(self.record_new_replica(handle, summary_of(&stored), CommitState::Unknown));
             state.wake_waiters_and_drop_tickets();
         });
+    }
+}
+
+impl Groups {
+    /// Handles data directories that are older copies: the masters know newer stamps of them. The replicas in
+    /// them serve nothing until a grant has compared them with the other members.
+    /// Fails with [`Error::BadArgument`] for ids of the wrong length; errors of the store.
+    pub(crate) fn mark_directories_outdated(&self, outdated: &[pb::OutdatedDirectory]) -> Result<()> {
+        for directory in outdated {
+            let ids = Uuid::from_slice(&directory.uuid).zip(Uuid::from_slice(&directory.stamp));
+            let (uuid, stamp) = ids.ok_or_else(|| {
+                Error::bad_argument("the master's answer names an outdated data directory by an invalid id")
+            })?;
+            let chunks = blocking(|| self.root.store.mark_directory_outdated(uuid, stamp))
+                .map_err(|error| self.root.to_wire_error(&error))?;
+            tracing::warn!(
+                directory = %uuid,
+                replicas = chunks.len(),
+                "data directory is an older copy: comparing its replicas before they are read"
+            );
+            // Guard outdated_in_one_group: the directory has the missing stamp now, so the other groups' leaders may
+            // never find it outdated.
+            for handle in chunks {
+                self.owner_of(handle).into_iter().for_each(|owner| owner.invalidate_outdated_replica(handle));
+            }
+        }
+        Ok(())
     }
 }

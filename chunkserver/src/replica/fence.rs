@@ -127,10 +127,18 @@ impl Fence {
     pub(crate) fn start_new_epoch_if_expired(&mut self, now: Moment, next: Epoch) -> bool {
         let lapsed = self.answer.as_ref().is_some_and(|answer| now >= answer.sent.plus(VALIDITY));
         if lapsed {
-            self.expired = self.answer.take();
-            self.epoch = Epoch::from_raw(next.raw().max(self.epoch.raw() + 1));
+            let expired = self.answer.take();
+            self.start_new_epoch(next);
+            self.expired = expired;
         }
         lapsed
+    }
+
+    /// Ends all validation and begins a new epoch (at least `next`), as a restart does.
+    pub(crate) fn start_new_epoch(&mut self, next: Epoch) {
+        self.answer = None;
+        self.expired = None;
+        self.epoch = Epoch::from_raw(next.raw().max(self.epoch.raw() + 1));
     }
 
     /// Whether a replica at `version` may serve a reader that accepts data of this age.

@@ -21,6 +21,8 @@ impl Chunkserver {
         if request.more.len() >= DELETIONS_MAX {
             return Err(Error::bad_argument(format!("an order deletes at most {DELETIONS_MAX} replicas")));
         }
+        // Guard order_of_other_group: only the first handle has chosen this group.
+        request.more.iter().try_for_each(|garbage| self.check_owns(ChunkHandle::from_raw(garbage.handle)))?;
         let first = pb::GarbageReplica { handle: request.handle, version_max: request.version_max };
         let mut deletions = self.store.begin_deletions();
         let mut failure = None;

@@ -129,6 +129,8 @@ impl Chunkserver {
         if copy == source.handle {
             return Err(Error::bad_argument(format!("{copy} can't be copied to itself")));
         }
+        // Guard order_of_other_group: for the same reason, the copy must not have another group's handle.
+        self.check_owns(copy)?;
         let _only_one = CopyInProgress::begin(&self.copying, copy)?;
         if let Some(chunk) = self.find_chunk(copy) {
             chunk.with_state_inline(|state| check_copy_target(state, copy, version))?;

@@ -429,8 +429,12 @@ impl Chunkserver {
         let fetches = futures::stream::iter(pieces).map(|range| async move {
             let FetchSource { peer, bytes_per_second } = source
                 .ok_or(Error::Corrupt { handle, block: range.offset / gfs_proto::size::BLOCK_BYTES })?;
-            let delay =
-                self.throttle.reserve_slot_and_get_delay(range.length, length, bytes_per_second, self.now());
+            let delay = self.shared.throttle.reserve_slot_and_get_delay(
+                range.length,
+                length,
+                bytes_per_second,
+                self.now(),
+            );
             tokio::time::sleep(delay).await;
             Ok::<_, Error>((range.offset, self.fetch_piece(peer, &range).await?))
         });

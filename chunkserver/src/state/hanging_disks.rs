@@ -113,7 +113,7 @@ pub(crate) async fn watch_disks(server: Arc<Chunkserver>, stop: CancellationToke
 impl Chunkserver {
     /// Runs a call of the store, and counts it as waiting for this chunk's disk, so that a hanging disk is detected.
     pub(crate) fn run_watching_for_disk_hang<T>(&self, handle: ChunkHandle, call: impl FnOnce() -> T) -> T {
-        let _wait = self.disk_waits.begin(handle, self.now());
+        let _wait = self.shared.disk_waits.begin(handle, self.now());
         let _waiting = trail::waiting(Place::Disk);
         call()
     }
@@ -122,12 +122,12 @@ impl Chunkserver {
         let now = self.now();
         // For each disk: the number of calls that wait, and the oldest of them.
         let mut waits: BTreeMap<usize, (usize, u64)> = BTreeMap::new();
-        for (number, handle) in self.disk_waits.long_waits(now) {
+        for (number, handle) in self.shared.disk_waits.long_waits(now) {
             if let Some(disk) = self.store.disk_of(handle) {
                 waits.entry(disk).or_insert((0, number)).0 += 1;
             }
         }
-        let mut disks = self.disk_waits.disks.lock();
+        let mut disks = self.shared.disk_waits.disks.lock();
         disks.retain(|disk, _| {
             let waits = waits.contains_key(disk);
             if !waits && let Some(directory) = self.store.set_hanging(*disk, false) {
@@ -186,7 +186,7 @@ impl Chunkserver {
         if let Ok(done) = tokio::time::timeout(CHECK_PERIOD, &mut done).await {
             return Ok(done);
         }
-        let _wait = self.disk_waits.begin(handle, self.now());
+        let _wait = self.shared.disk_waits.begin(handle, self.now());
         let mut progress = DiskProgress { completed: None, at: self.now() };
         loop {
             if let Ok(done) = tokio::time::timeout(CHECK_PERIOD, &mut done).await {

@@ -1,9 +1,10 @@
-//! What a running chunkserver keeps in memory: `Chunkserver`, which all tasks share, and its parts.
+//! What a running chunkserver keeps in memory: a `Chunkserver` for each group of masters, and its parts.
 //!
 //! May use: `replica`, `store`.
 
 pub(crate) mod change_journal;
 pub(crate) mod chunk;
+pub(crate) mod groups;
 pub(crate) mod hanging_disks;
 pub(crate) mod lock_marks;
 pub(crate) mod member_timings;

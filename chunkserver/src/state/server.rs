@@ -1,8 +1,10 @@
-//! State shared by all parts of a chunkserver: the store, the chunks, the fence and the server's identity.
+//! What a chunkserver knows as a member of one group of masters: the group's chunks, the fence and the server's identity.
+//! All groups share the store and the connections.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use gfs_proto::access::{Gate, Role};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, ClusterId, Epoch, Serial, ServerId};
@@ -14,6 +16,7 @@ use gfs_proto::pb::registry_client::RegistryClient;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
 use gfs_proto::time::Moment;
 use gfs_proto::trail::Notebook;
+use gfs_proto::volume::{Group, Volume};
 use gfs_proto::{Environment, Error, Result};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -48,18 +51,48 @@ pub(crate) struct LeaseUse {
     pub(crate) at: Moment,
 }
 
+/// What the groups of one process count and limit together.
+#[derive(Default)]
+pub(crate) struct Shared {
+    /// Whether the server has stored a volume. Until then, all ids are the root group's, whatever their range.
+    has_volumes: AtomicBool,
+    /// Limits the rate at which this server fetches replicas from other servers.
+    pub(crate) throttle: Throttle,
+    channels: Mutex<BTreeMap<String, Channel>>,
+    /// The running calls that may wait for a disk.
+    pub(crate) disk_waits: DiskHangDetector,
+    pub(crate) traffic: gfs_proto::monitor::TrafficCounters,
+    /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
+    /// of a directory (`masters/stamp_renewal.rs`).
+    pub(crate) stamp_count: AtomicU64,
+    /// Notified while the cluster version allows packs, and a disk lacks them.
+    pub(crate) packs_allowed: tokio::sync::Notify,
+}
+
+/// What the `Chunkserver` of each group gets from the process.
+struct ProcessParts {
+    store: Store,
+    links: Links,
+    notebook: Arc<Notebook>,
+    environment: Environment,
+    gate: Arc<Gate>,
+    shared: Arc<Shared>,
+}
+
 pub(crate) struct Chunkserver {
+    pub(crate) group: Group,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) store: Store,
     pub(crate) links: Links,
     pub(crate) notebook: Arc<Notebook>,
     pub(crate) environment: Environment,
     pub(crate) gate: Arc<Gate>,
     pub(crate) policy_inbox: crate::state::policy_inbox::PolicyInbox,
-    /// Set once, at the first registration.
+    /// The group's cluster id and the server's id. Set once, at the first registration with the root group.
     identity: RwLock<Option<(ClusterId, ServerId)>>,
     /// Decides which chunks may be read at this moment. Changed by each answer to a heartbeat.
     pub(crate) fence: Mutex<Fence>,
-    /// The chunks of this server. Locked only to look up, add or remove chunks.
+    /// The group's chunks on this server. Locked only to look up, add or remove chunks.
     chunks: Mutex<BTreeMap<ChunkHandle, Arc<Chunk>>>,
     /// Lock order: first a chunk, then the journal.
     pub(crate) journal: Mutex<ChangeJournal>,
@@ -75,9 +108,6 @@ pub(crate) struct Chunkserver {
     pub(crate) outdated_reports: Mutex<BTreeSet<ChunkHandle>>,
     /// Handles of the new chunks that `copy_replica` is making, for copy on write or a truncation.
     pub(crate) copying: Mutex<BTreeSet<ChunkHandle>>,
-    /// Limits the rate at which this server fetches replicas from other servers.
-    pub(crate) throttle: Throttle,
-    channels: Mutex<BTreeMap<String, Channel>>,
     /// The master that last answered as the leader.
     pub(crate) leader: Mutex<Option<RegistryClient<Channel>>>,
     /// Expired sessions. Lock order: first a chunk, then this list.
@@ -86,18 +116,10 @@ pub(crate) struct Chunkserver {
     pub(crate) lock_marks: Mutex<LockMarks>,
     /// Number of failed disks whose chunks the server has forgotten.
     pub(crate) failed_disks: AtomicUsize,
-    /// The running calls that may wait for a disk.
-    pub(crate) disk_waits: DiskHangDetector,
     /// Number of replicas deleted since this was last logged.
     pub(crate) deleted_count: AtomicU64,
     /// How long the members of this server's chunks take to apply mutations.
     pub(crate) paces: MemberTimings,
-    pub(crate) traffic: gfs_proto::monitor::TrafficCounters,
-    /// Number of times that the data directories got new stamps: ids by which the masters recognise an older copy
-    /// of a directory (`masters/stamp_renewal.rs`).
-    pub(crate) stamp_count: AtomicU64,
-    /// Notified while the cluster version allows packs, and a disk lacks them.
-    pub(crate) packs_allowed: tokio::sync::Notify,
     /// A change of this number makes the server send heartbeats at once.
     pub(crate) urgent: watch::Sender<u64>,
 }
@@ -109,17 +131,42 @@ impl std::fmt::Debug for Chunkserver {
 }
 
 impl Chunkserver {
-    /// A server with the replicas in this store. It is not the primary of any chunk yet, and must not serve reads yet.
+    /// A server with the root group's replicas in this store. It is not the primary of any chunk yet, and must not serve reads yet.
     pub(crate) fn new(store: Store, environment: &Environment, gate: Arc<Gate>) -> Arc<Self> {
         let environment = Environment { net: gate.net(environment.net.clone()), ..environment.clone() };
-        let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
         let (links, notebook) = (Links::new(&environment), Notebook::new(&environment));
         links.set_notebook(notebook.clone());
         let identity = store.identity().registered;
         if let Some((cluster, server)) = identity {
             links.set_identity(cluster, Some(server));
         }
+        let has_volumes = AtomicBool::new(!store.volumes().is_empty());
+        let shared = Arc::new(Shared { has_volumes, ..Shared::default() });
+        Self::load(Group::ROOT, identity, ProcessParts { store, links, notebook, environment, gate, shared })
+    }
+
+    /// The same process as a member of a stored volume. `self` is the root group's.
+    pub(crate) fn for_volume(&self, volume: &Volume, us: ServerId) -> Arc<Self> {
+        if !self.shared.has_volumes.swap(true, Ordering::Relaxed) {
+            self.drop_chunks_of_other_groups();
+        }
+        let parts = ProcessParts {
+            store: self.store.clone(),
+            links: self.links.clone(),
+            notebook: self.notebook.clone(),
+            environment: self.environment.clone(),
+            gate: self.gate.clone(),
+            shared: self.shared.clone(),
+        };
+        Self::load(volume.group, Some((volume.cluster, us)), parts)
+    }
+
+    fn load(group: Group, identity: Option<(ClusterId, ServerId)>, parts: ProcessParts) -> Arc<Self> {
+        let ProcessParts { store, links, notebook, environment, gate, shared } = parts;
+        let epoch = Epoch::from_raw(environment.clock.wall().raw().max(1));
         let server = Self {
+            group,
+            shared,
             links,
             notebook,
             gate,
@@ -134,18 +181,12 @@ impl Chunkserver {
             outdated_marks: Mutex::default(),
             outdated_reports: Mutex::default(),
             copying: Mutex::default(),
-            throttle: Throttle::default(),
-            channels: Mutex::default(),
             leader: Mutex::default(),
             expired_sessions: Mutex::default(),
             lock_marks: Mutex::default(),
-            failed_disks: AtomicUsize::new(0),
-            disk_waits: DiskHangDetector::default(),
+            failed_disks: AtomicUsize::new(store.failed_disk_count()),
             deleted_count: AtomicU64::new(0),
             paces: MemberTimings::default(),
-            traffic: Default::default(),
-            stamp_count: AtomicU64::new(0),
-            packs_allowed: tokio::sync::Notify::new(),
             urgent: watch::Sender::new(0),
             store,
             environment,
@@ -157,14 +198,55 @@ impl Chunkserver {
     fn load_replicas_from_store(&self) {
         let us = self.own_id();
         let mut chunks = self.chunks.lock();
-        for state in self.store.list() {
+        // Guard foreign_replica_reported: a leader deletes the reported replicas that it doesn't know.
+        for state in
+            self.store.list_range(self.handles()).iter().filter(|state| self.owns(state.handle.raw()))
+        {
             let first_change = self.journal.lock().record(state.handle, Change::Changed);
             let validation = ChunkValidation { first_change, ..ChunkValidation::default() };
             let commit =
                 CommitState::committed_if(state.commit_mark.is_some_and(|mark| mark >= state.serial));
-            let replica = Replica::from_disk(us, state.handle, summary_of(&state), commit, validation);
+            let replica = Replica::from_disk(us, state.handle, summary_of(state), commit, validation);
             chunks.insert(state.handle, Chunk::new(state.handle, Some(replica)));
         }
+    }
+
+    /// Forgets the replicas outside the root group's range, which it may have before the first volume. They stay on the disks.
+    fn drop_chunks_of_other_groups(&self) {
+        let last_own = ChunkHandle::from_raw(Group::ROOT.ids().end - 1);
+        let above = self.chunks_after(Some(last_own), usize::MAX);
+        for chunk in above.iter().filter(|chunk| !self.owns(chunk.handle.raw())) {
+            chunk.with_state(State::mark_removed);
+            self.remove_chunk(chunk);
+            self.record_change(chunk.handle, Change::Removed);
+        }
+    }
+
+    pub(crate) fn has_volumes(&self) -> bool {
+        self.shared.has_volumes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the id of a chunk or session belongs to this group.
+    pub(crate) fn owns(&self, id: u64) -> bool {
+        self.group.owns(id) || !self.has_volumes()
+    }
+
+    /// Refuses an order that names a chunk of another group beside its own.
+    pub(crate) fn check_owns(&self, handle: ChunkHandle) -> Result<()> {
+        if self.owns(handle.raw()) {
+            return Ok(());
+        }
+        let owner = Group::of_id(handle.raw());
+        Err(Error::bad_argument(format!("{handle} belongs to {owner}, not to {}", self.group)))
+    }
+
+    /// A range with all handles that this group [owns](Self::owns). That of the root group includes the others.
+    pub(crate) fn handles(&self) -> (Bound<ChunkHandle>, Bound<ChunkHandle>) {
+        if self.group.is_root() {
+            return (Unbounded, Unbounded);
+        }
+        let ids = self.group.ids();
+        (Included(ChunkHandle::from_raw(ids.start)), Excluded(ChunkHandle::from_raw(ids.end)))
     }
 
     /// Records a new replica for the next report. It serves no reads until the leader has answered a later heartbeat.
@@ -266,7 +348,7 @@ impl Chunkserver {
         self.check_disk_responds(handle)?;
         let mut call = Some(call);
         loop {
-            let chunk = self.chunks.lock().entry(handle).or_insert_with(|| Chunk::new(handle, None)).clone();
+            let chunk = self.find_or_add_chunk(handle)?;
             let run = |state: &mut State| match (state.is_removed(), call.take()) {
                 (false, Some(call)) => Some(self.run_then_remove_if_empty(&chunk, state, call)),
                 (_, kept) => {
@@ -288,7 +370,7 @@ impl Chunkserver {
         handle: ChunkHandle,
         call: impl FnOnce(&mut State) -> Result<T>,
     ) -> Result<T> {
-        let chunk = self.chunks.lock().entry(handle).or_insert_with(|| Chunk::new(handle, None)).clone();
+        let chunk = self.find_or_add_chunk(handle)?;
         chunk.with_state_inline(|state| match &state.replica {
             Some(replica) => {
                 let asked = ChunkVersion::NONE.next();
@@ -299,6 +381,17 @@ impl Chunkserver {
             None if state.is_removed() => Err(Error::NoSuchChunk { handle }),
             None => self.run_then_remove_if_empty(&chunk, state, call),
         })
+    }
+
+    fn find_or_add_chunk(&self, handle: ChunkHandle) -> Result<Arc<Chunk>> {
+        let mut chunks = self.chunks.lock();
+        // Checked under the lock, because the first volume may have come since the request was routed.
+        self.check_owns(handle)?;
+        Ok(chunks.entry(handle).or_insert_with(|| Chunk::new(handle, None)).clone())
+    }
+
+    pub(crate) fn chunk_count(&self) -> u64 {
+        self.chunks.lock().len() as u64
     }
 
     fn run_then_remove_if_empty<T>(
@@ -325,7 +418,6 @@ impl Chunkserver {
 
     /// The next chunks after this handle, at most `limit`.
     pub(crate) fn chunks_after(&self, after: Option<ChunkHandle>, limit: usize) -> Vec<Arc<Chunk>> {
-        use std::ops::Bound::{Excluded, Unbounded};
         let from = after.map_or(Unbounded, Excluded);
         self.chunks.lock().range((from, Unbounded)).take(limit).map(|(_, chunk)| chunk.clone()).collect()
     }
@@ -362,7 +454,7 @@ impl Chunkserver {
 
     /// The control service of another chunkserver.
     pub(crate) fn peer_client(&self, address: &str) -> Result<ChunkserverClient<Channel>> {
-        let mut channels = self.channels.lock();
+        let mut channels = self.shared.channels.lock();
         if channels.len() >= CHANNELS_MAX && !channels.contains_key(address) {
             channels.clear();
         }

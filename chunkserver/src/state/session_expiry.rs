@@ -109,9 +109,12 @@ async fn run_expiry_round(server: &Arc<Chunkserver>, after: ClientId) -> Result<
     fault::try_reach("expiry::before_round").await?;
     let leader = server.leader.lock().clone();
     let mut leader = leader.ok_or_else(|| Error::unavailable("no leader is known"))?;
-    let store = server.store.clone();
-    let clients =
-        server.environment.workers.run(move || store.clients_with_requests(after, CLIENTS_MAX)).await?;
+    let (store, handles) = (server.store.clone(), server.handles());
+    let after = after.max(ClientId::from_raw(server.group.ids().start.saturating_sub(1)));
+    let list = move || store.clients_with_requests(handles, after, CLIENTS_MAX);
+    let mut clients = server.environment.workers.run(list).await?;
+    // Guard foreign_session_expired: a leader doesn't know the sessions of other groups, and would call them ended.
+    clients.retain(|client| server.owns(client.raw()));
     let next = clients.last().filter(|_| clients.len() >= CLIENTS_MAX).copied().unwrap_or_default();
     let (cluster, us) = server.identity()?;
     let unknown: Vec<u64> = {

@@ -154,6 +154,11 @@ impl Chunkserver {
         }
     }
 
+    /// Ends the permission to serve reads. The server must register and report again to get a new one.
+    pub(crate) fn start_new_epoch(&self) {
+        self.fence.lock().start_new_epoch(Epoch::from_raw(self.environment.clock.wall().raw()));
+    }
+
     pub(crate) fn build_heartbeat(
         &self,
         epoch: Epoch,
@@ -191,6 +196,12 @@ impl Chunkserver {
             rotating_subset(failed.collect(), HEARTBEAT_ENTRIES_MAX, sequence)
         };
         let (pace_period, paces) = self.paces.report(now);
+        let is_root = self.group.is_root();
+        let (chunks, volumes) = match (self.has_volumes(), is_root) {
+            (false, _) => (disks.iter().map(|disk| disk.chunks).sum(), Vec::new()),
+            (true, true) => (self.chunk_count(), self.store.volumes().iter().map(Into::into).collect()),
+            (true, false) => (self.chunk_count(), Vec::new()),
+        };
         Ok(pb::HeartbeatRequest {
             cluster: cluster.to_string(),
             server: server.raw(),
@@ -200,15 +211,16 @@ impl Chunkserver {
             total_bytes: disks.iter().map(|disk| disk.total_bytes).fold(0, u64::saturating_add),
             free_bytes: disks.iter().map(|disk| disk.free_bytes).fold(0, u64::saturating_add),
             used_bytes: disks.iter().map(|disk| disk.used_bytes).fold(0, u64::saturating_add),
-            chunks: disks.iter().map(|disk| disk.chunks).sum(),
+            chunks,
             extend,
             failures,
             disks,
             paces,
             pace_period,
             access: Some(self.gate.report()),
-            traffic: Some(self.traffic.totals()),
+            traffic: is_root.then(|| self.shared.traffic.totals()),
             lock_marks_changed: self.lock_marks.lock().changed(),
+            volumes,
         })
     }
 
@@ -291,20 +303,6 @@ impl Chunkserver {
                 self.outdated_reports.lock().insert(handle);
             }
         }
-    }
-
-    /// Moves a replica to an emptier disk of this server. Returns the length of the replica; `None` if the
-    /// disks are equally full, or if no replica can move now.
-    pub(crate) fn move_one_replica_between_disks(&self) -> Result<Option<u32>> {
-        let copied = self.store.copy_one_to_emptiest_disk().map_err(|error| self.to_wire_error(&error))?;
-        let Some(copied) = copied else { return Ok(None) };
-        let handle = copied.handle();
-        let length = copied.length();
-        // Locked, so that nobody reads or changes the replica while it switches disks.
-        let moved = self.chunk_for_request(handle)?.with_state(|_| copied.finish());
-        let moved = moved.map_err(|error| self.to_wire_error(&error))?;
-        tracing::debug!(%handle, moved, "replica copied to another disk");
-        Ok(Some(length))
     }
 
     /// Forgets a member's failure once this server is no longer the primary of the version in which it failed. The

@@ -59,10 +59,13 @@ pub(crate) fn log_record(data: &[u8]) {
         assert_eq!(parse_part(&again), Some(head));
     }
     let place = Path::new("/disk");
-    let titled = [format!("gfs-chunkserver 2 {:08x}\n", crc32fast::hash(data)).as_bytes(), data].concat();
-    for bytes in [data, &titled] {
-        // Parsing returns an identity or an error, and never panics.
-        drop(IdentityFile::parse(place, bytes));
+    let crc = crc32fast::hash(data);
+    let titled = |format: u32| [format!("gfs-chunkserver {format} {crc:08x}\n").as_bytes(), data].concat();
+    for bytes in [data, &titled(2), &titled(4)] {
+        if let Ok(identity) = IdentityFile::parse(place, bytes) {
+            let again = identity.encode().unwrap_or_default();
+            assert_eq!(IdentityFile::parse(place, again.as_bytes()), Ok(identity));
+        }
     }
     super::formats::stamp_history::fuzz_history(data);
 }

@@ -23,6 +23,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -37,6 +38,7 @@ pub use background::relocate::Relocation;
 pub use background::scrub::ScrubReport;
 pub(crate) use directories::detach::{FILES_OF_DETACH, detach};
 pub use directories::stamps::Directory;
+pub(crate) use formats::identity::VOLUME_MASTERS_MAX;
 pub use replicas::adopt::{Adoption, Origin};
 pub use replicas::copy::{CopyOptions, VersionedChunk};
 pub use replicas::deletions::Deletions;
@@ -81,6 +83,8 @@ struct Inner {
     /// Directories that could not be opened, and why.
     lost: Vec<DiskSpaceReport>,
     identities: Mutex<Vec<(usize, IdentityFile)>>,
+    /// Held while identity files of a registered server are written, so that no write undoes another.
+    identity_writer: Mutex<()>,
     threads: Mutex<Vec<(Arc<Disk>, DiskThreads)>>,
     scrub: Mutex<ScrubCursor>,
     /// The replica that was last chosen to move to another disk.
@@ -162,7 +166,8 @@ impl Store {
     /// have registered. If a disk fails, continues with the others and returns the first error.
     pub fn allow_packs(&self) -> Result<()> {
         let mut result = Ok(());
-        // Don't keep the lock while a disk is written.
+        let _only_writer = self.inner.identity_writer.lock();
+        // Don't keep `identities` locked while a disk is written.
         let identities = self.inner.identities.lock().clone();
         for (at, (index, mut identity)) in identities.into_iter().enumerate() {
             let disk = &self.inner.disks[index];
@@ -203,8 +208,12 @@ impl Store {
 
     /// All replicas in the order of their handles, without those on failed disks.
     pub fn list(&self) -> Vec<ReplicaState> {
-        let chunks: ChunksByHandle =
-            self.healthy_disks().flat_map(|disk| disk.chunks.read().clone()).collect();
+        self.list_range(..)
+    }
+    /// Like [`Self::list`], for some handles.
+    pub fn list_range(&self, handles: impl RangeBounds<ChunkHandle> + Clone) -> Vec<ReplicaState> {
+        let chunks = self.healthy_disks().flat_map(|disk| disk.chunks_in(handles.clone()));
+        let chunks: ChunksByHandle = chunks.map(|chunk| (chunk.handle, chunk)).collect();
         chunks.values().map(|chunk| chunk.replica_state()).collect()
     }
     pub fn state(&self, handle: ChunkHandle) -> Result<ReplicaState> {
@@ -347,10 +356,15 @@ impl Store {
         replicas::read::mark_corrupt(disk, &chunk, &mut chunk.state.lock());
         Ok(())
     }
-    /// The `limit` lowest client ids above `after` that have requests in any chunk.
-    pub fn clients_with_requests(&self, after: ClientId, limit: usize) -> BTreeSet<ClientId> {
+    /// The `limit` lowest client ids above `after` that have requests in any of these chunks.
+    pub fn clients_with_requests(
+        &self,
+        handles: impl RangeBounds<ChunkHandle> + Clone,
+        after: ClientId,
+        limit: usize,
+    ) -> BTreeSet<ClientId> {
         let mut clients = BTreeSet::new();
-        for chunk in self.responsive_disks().flat_map(|disk| disk.all_chunks()) {
+        for chunk in self.responsive_disks().flat_map(|disk| disk.chunks_in(handles.clone())) {
             chunk.state.lock().meta.content.requests.collect_clients(after, limit, &mut clients);
         }
         clients

@@ -30,6 +30,7 @@ mod life_cycle;
 mod packs;
 mod relocate;
 pub(crate) mod tally;
+mod volumes;
 mod without_threads;
 
 /// Small sizes, so that segments are recycled often.

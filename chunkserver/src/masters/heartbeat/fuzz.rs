@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{MasterConnection, MasterList, ServerInfo};
 use crate::masters::master_list::SilenceMonitor;
 use crate::masters::registration::RegistrationStatus;
+use crate::state::groups::Groups;
 use crate::state::server::Chunkserver;
 
 /// The state kept for one master, without a connection.
@@ -28,7 +29,18 @@ impl FakeMasterConnection {
         let (rack, release) = (String::new(), String::new());
         let masters = MasterChannel::new(&server.environment, &["m:1".to_owned()])?;
         let (address, boot, cluster) = ("s:1".into(), [0; 16], Arc::default());
-        let info = ServerInfo { address, rack, release, boot, registration, masters, cluster, watcher: None };
+        let groups = Groups::new(server.clone());
+        let info = ServerInfo {
+            groups,
+            address,
+            rack,
+            release,
+            boot,
+            registration,
+            masters,
+            cluster,
+            watcher: None,
+        };
         let silence_monitor = Arc::new(Mutex::new(SilenceMonitor::new(server.now())));
         Ok(Self {
             master: MasterConnection::new(server, &info, &silence_monitor, "m:1", master_lists)?,

@@ -1,4 +1,4 @@
-//! Data directories as a whole: opening, recovery after a crash, stamps, and handing one to another server.
+//! Data directories as a whole: opening, recovery after a crash, stamps, volumes, and handing one to another server.
 //!
 //! May use: `background`, `disk`, `files`, `formats`, `log`, `parallel`, `paths`, `replicas`, `types`.
 
@@ -7,3 +7,4 @@ pub(crate) mod detach;
 pub(crate) mod open;
 pub(crate) mod recover;
 pub(crate) mod stamps;
+pub(crate) mod volumes;

@@ -12,6 +12,7 @@ use gfs_proto::work::Workers;
 use parking_lot::{Mutex, RwLock};
 
 use super::recover::{RecoveredDisk, Recovery};
+use super::volumes::MergedVolumes;
 use crate::disk_calls::AdaptiveDiskCalls;
 use crate::store::Inner;
 use crate::store::background::scrub::ScrubCursor;
@@ -135,6 +136,7 @@ pub(crate) fn open(
         any_hangs: AtomicBool::new(false),
         lost,
         identities: Mutex::new(kept),
+        identity_writer: Mutex::default(),
         threads: Mutex::new(threads),
         scrub: Mutex::new(ScrubCursor::default()),
         relocated: Mutex::default(),
@@ -239,7 +241,7 @@ fn belongs_to_a_master(files: &dyn Files, path: &Path) -> io::Result<bool> {
 }
 
 /// Checks that all directories belong to one server, and returns their identities. Makes an identity for each
-/// new directory, and gives detached ones to this server.
+/// new directory, and gives detached ones to this server. Each directory gets the volumes of all.
 fn check_or_create_identities(
     files: &dyn Files,
     directories: &mut [LockedDirectory],
@@ -254,6 +256,7 @@ fn check_or_create_identities(
     let registered = directories.iter().find_map(|directory| directory.identity.as_ref()?.registration());
     let cluster = identities().find_map(|identity| identity.cluster);
     let mut agreed: Vec<IdentityFile> = Vec::new();
+    let mut volumes = MergedVolumes::default();
     for directory in &*directories {
         let disk = || directory.path.display().to_string();
         let wrong = |reason: &str| Err(Error::WrongDirectory { disk: disk(), reason: reason.to_owned() });
@@ -291,8 +294,17 @@ fn check_or_create_identities(
             own if own == registered => identity,
             None | Some(_) => return wrong(OTHER_SERVER),
         };
+        if let Err(volume) = volumes.add(&identity) {
+            return wrong(&format!(
+                "it knows {} as {}, but the --data directories before it know another volume by this number: give it \
+                 to a chunkserver of its own with `gfs detach-disk`",
+                volume.group, volume.path
+            ));
+        }
         agreed.push(identity);
     }
+    let volumes = volumes.into_list();
+    agreed.iter_mut().for_each(|identity| identity.volumes.clone_from(&volumes));
     Ok(agreed)
 }
 

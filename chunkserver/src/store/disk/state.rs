@@ -132,6 +132,10 @@ impl Disk {
         self.chunks.read().values().cloned().collect()
     }
 
+    pub(crate) fn chunks_in(&self, handles: impl std::ops::RangeBounds<ChunkHandle>) -> Vec<Arc<Chunk>> {
+        self.chunks.read().range(handles).map(|(_, chunk)| chunk.clone()).collect()
+    }
+
     /// Counts a newly created or renamed chunk file. Pass the result to [`Self::sync_chunk_directory`] to make the
     /// file's name durable.
     pub(crate) fn count_name_change(&self) -> u64 {

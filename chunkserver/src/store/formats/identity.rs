@@ -4,6 +4,9 @@
 //! copy of the directory has the same identity: the copy may replace the original, but the masters refuse the
 //! copy while the original runs. A directory with a cluster but no server id is *detached*: it joins any server of this
 //! cluster that is started with it.
+//!
+//! Format 4 adds `volumes`. An older release must not open such a directory: it would report the replicas of the
+//! volumes to the root group.
 
 use std::io;
 use std::path::Path;
@@ -11,16 +14,21 @@ use std::path::Path;
 use gfs_proto::fault;
 use gfs_proto::files::replace_file_in;
 use gfs_proto::id::{ClusterId, ServerId, Uuid};
+use gfs_proto::pb;
+use gfs_proto::volume::Volume;
 use serde::{Deserialize, Serialize};
 
-use super::records::{FORMAT, FORMAT_WITHOUT_PACKS};
+use super::records::{FORMAT, FORMAT_WITHOUT_PACKS, FORMAT_WITHOUT_VOLUMES};
 use crate::store::files::{File, Files, Open};
 use crate::store::types::error::{Error, Result};
 
 pub(crate) const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.new";
 const TITLE: &str = "gfs-chunkserver";
-const BYTES_MAX: usize = 64 * 1024;
+/// Enough for all volumes with the longest paths and addresses.
+const BYTES_MAX: u64 = 16 << 20;
+/// Maximum number of addresses that are stored with a volume.
+pub(crate) const VOLUME_MASTERS_MAX: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -34,15 +42,46 @@ pub(crate) struct IdentityFile {
     /// The identity file's inode number, written only for older releases, which refuse a directory if the number
     /// has changed. This release ignores it, so that a directory can be copied.
     number: u64,
-    /// Whether the directory has format 3. The format is in the first line.
+    /// The volumes whose replicas the directory may have, by number. None is ever taken out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(serialize_with = "write_volumes", deserialize_with = "read_volumes")]
+    pub(crate) volumes: Vec<Volume>,
+    /// Whether the directory has format 3 or higher. The format is in the first line.
     #[serde(skip)]
     pub(crate) allows_packs: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct VolumeEntry {
+    number: u32,
+    cluster: String,
+    path: String,
+    masters: Vec<String>,
+    /// `VolumeState` of `proto/proto/common.proto`.
+    state: i32,
+}
+
+fn write_volumes<S: serde::Serializer>(volumes: &[Volume], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(volumes.iter().map(|volume| {
+        let pb::Volume { number, path, cluster, masters, state } = volume.into();
+        VolumeEntry { number, cluster, path, masters, state }
+    }))
+}
+
+fn read_volumes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Volume>, D::Error> {
+    let parse = |VolumeEntry { number, cluster, path, masters, state }| {
+        Volume::try_from(&pb::Volume { number, path, cluster, masters, state }).ok()
+    };
+    let volumes: Option<Vec<Volume>> = Vec::deserialize(deserializer)?.into_iter().map(parse).collect();
+    let volumes = volumes.filter(|volumes| volumes.is_sorted_by(|one, next| one.group < next.group));
+    volumes.ok_or_else(|| serde::de::Error::custom("the list of volumes is invalid"))
 }
 
 impl IdentityFile {
     pub(crate) fn new(uuid: Uuid, directory: Uuid, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
-        Self { uuid, directory, cluster, server, number: 0, allows_packs: false }
+        Self { uuid, directory, cluster, server, number: 0, volumes: Vec::new(), allows_packs: false }
     }
     pub(crate) fn with_registration(self, registered: Option<(ClusterId, ServerId)>) -> Self {
         let (cluster, server) = registered.unzip();
@@ -65,7 +104,7 @@ impl IdentityFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             other => other.map_err(failed)?,
         };
-        let mut bytes = vec![0; BYTES_MAX];
+        let mut bytes = vec![0; usize::try_from(file.len().map_err(failed)?.min(BYTES_MAX)).unwrap_or(0)];
         let read = file.read_at(&mut bytes, 0).map_err(failed)?;
         Self::parse(directory, &bytes[..read]).map(Some)
     }
@@ -86,10 +125,23 @@ impl IdentityFile {
         if words.next() != Some(&format!("{:08x}", crc32fast::hash(body.as_bytes()))) {
             return Err(damaged());
         }
-        Ok(Self {
-            allows_packs: found > FORMAT_WITHOUT_PACKS,
-            ..serde_json::from_str(body).map_err(|_| damaged())?
-        })
+        let identity: Self = serde_json::from_str(body).map_err(|_| damaged())?;
+        if identity.volumes.is_empty() == (found > FORMAT_WITHOUT_VOLUMES) {
+            return Err(damaged());
+        }
+        Ok(Self { allows_packs: found > FORMAT_WITHOUT_PACKS, ..identity })
+    }
+
+    /// The content of the file.
+    pub(crate) fn encode(&self) -> serde_json::Result<String> {
+        // Guard format_raised_early: a server without volumes can go back to an older release.
+        let format = match (self.volumes.is_empty(), self.allows_packs) {
+            (false, _) => FORMAT,
+            (true, true) => FORMAT_WITHOUT_VOLUMES,
+            (true, false) => FORMAT_WITHOUT_PACKS,
+        };
+        let body = serde_json::to_string(self)? + "\n";
+        Ok(format!("{TITLE} {format} {:08x}\n{body}", crc32fast::hash(body.as_bytes())))
     }
 
     /// Stores cluster and server id. Writes the file first: if that fails, the ids in memory stay unset, and
@@ -109,10 +161,7 @@ impl IdentityFile {
     /// Writes the identity, durably.
     pub(crate) fn save(&self, files: &dyn Files, directory: &Path) -> Result<()> {
         let content = |file: &dyn File| {
-            let body = serde_json::to_string(&Self { number: file.inode_number()?, ..self.clone() })? + "\n";
-            let format = if self.allows_packs { FORMAT } else { FORMAT_WITHOUT_PACKS };
-            let head = format!("{TITLE} {format} {:08x}\n", crc32fast::hash(body.as_bytes()));
-            Ok((head + &body).into_bytes())
+            Ok(Self { number: file.inode_number()?, ..self.clone() }.encode()?.into_bytes())
         };
         let before_rename = || fault::try_at("store::identity::before_rename");
         replace_file_in(files, &directory.join(NAME), &directory.join(TEMPORARY), content, before_rename)

@@ -33,8 +33,10 @@ pub(crate) use part::{PartHead, parse_part, parse_part_with_life, part_bytes, pu
 
 /// The format of a data directory; a higher one is refused. Format 1 does not store the request number below which
 /// a client repeats nothing (`first_unacked`, `first_kept`). It can be read, and is rewritten as format 2.
-/// Format 3 may have packs. Only the file `identity` says so, which older releases read first.
-pub(crate) const FORMAT: u32 = 3;
+/// Format 3 may have packs, and format 4 also replicas of volumes. Only the file `identity` says so, which older
+/// releases read first.
+pub(crate) const FORMAT: u32 = 4;
+pub(crate) const FORMAT_WITHOUT_VOLUMES: u32 = 3;
 pub(crate) const FORMAT_WITHOUT_PACKS: u32 = 2;
 /// Bytes before the payload of a log record's part.
 pub(crate) const HEAD_BYTES: usize = 40;

@@ -415,10 +415,10 @@ fn request_ids_are_forgotten_despite_a_failed_disk() {
     memory.fail_syncs(false);
     assert_eq!(store.failed_disk_count(), 1);
     add(2);
-    assert_eq!(store.clients_with_requests(ClientId::default(), 10), BTreeSet::from([client(2)]));
+    assert_eq!(store.clients_with_requests(.., ClientId::default(), 10), BTreeSet::from([client(2)]));
     let changed = store.forget_requests(&[client(1), client(2)]).unwrap();
     assert_eq!(changed, BTreeSet::from([handle(2)]));
-    assert!(store.clients_with_requests(ClientId::default(), 10).is_empty());
+    assert!(store.clients_with_requests(.., ClientId::default(), 10).is_empty());
 }
 
 #[test]
