@@ -12,6 +12,9 @@ Everything that was acknowledged before the command is in the backup. Clients go
 
 The backup of a prepared or closed cluster contains its keys. It must be encrypted: `gfs backup-key` makes the key.
 
+Each volume gets one more file, FILE.volume-N with the number that `gfs volume list` shows. If a volume is silent, the \
+command writes the other files, and fails. The standard output holds only one backup, so with volumes - needs --volume.
+
 Examples:
   gfs backup /mnt/backup/gfs-$(date +%F)
   gfs backup - | ssh backup 'cat > gfs-masters'";
@@ -21,6 +24,9 @@ Examples:
 pub(crate) struct Backup {
     /// The file to write, or - for the standard output
     pub(crate) file: PathBuf,
+    /// Back up only this volume, to FILE itself; / for the root group
+    #[arg(long, value_name = "PATH")]
+    pub(crate) volume: Option<String>,
     /// Replace the file if it exists
     #[arg(short, long)]
     pub(crate) force: bool,
@@ -58,6 +64,9 @@ master, then others with empty directories and --join. Chunkservers and clients 
 
 Chunks that were stored after the backup belong to no file any more. They are kept: `gfs fsck --orphans` lists them.
 
+The backup of a volume restores only that volume. The root group must run, and the volume's former masters must not. In a \
+closed cluster, add --invited with what `gfs invite master` prints.
+
 Example:
   gfs restore /mnt/backup/gfs-2026-12-31 --data /srv/gfs-master --listen 10.0.0.1:7000
   gfs master --data /srv/gfs-master --listen 10.0.0.1:7000";
@@ -76,6 +85,12 @@ pub(crate) struct Restore {
     /// Close the cluster. If the backup has no keys it gets new ones, and its chunkservers need an invitation
     #[arg(long)]
     pub(crate) closed: bool,
+    /// For a volume: masters of the root group [default: those in the invitation, or in the backup] [env: GFS_MASTERS]
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',')]
+    pub(crate) masters: Vec<String>,
+    /// For a volume of a closed cluster: the file with an invitation for masters; without FILE it is asked for
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) invited: Option<PathBuf>,
     /// File with the private key of an encrypted backup, from `gfs backup-key`
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,

@@ -19,7 +19,9 @@ pub(super) const GROUPS: [Group; 6] = [
     },
     Group {
         heading: "Cluster",
-        commands: &["cluster", "page", "top", "notify", "df", "fsck", "chunks", "backup", "backup-key", "restore"],
+        commands: &[
+            "cluster", "page", "top", "notify", "df", "fsck", "chunks", "backup", "backup-key", "restore", "volume",
+        ],
     },
     Group {
         heading: "Diagnosis",

@@ -20,6 +20,7 @@ mod serve;
 mod trails;
 mod transfer;
 mod trash;
+mod volume;
 mod watch;
 
 use std::ffi::OsString;
@@ -58,6 +59,7 @@ pub(crate) use serve::page::Page;
 pub(crate) use trails::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
+pub(crate) use volume::{Volume, VolumeAttach, VolumeFill, VolumeList, VolumeRemove};
 pub(crate) use watch::{Notify, Top};
 
 static VERSION: OnceLock<String> = OnceLock::new();
@@ -231,6 +233,9 @@ pub(crate) enum Command {
     /// Show the state of the cluster
     #[command(subcommand)]
     Cluster(Cluster),
+    /// List, fill, attach and remove volumes: directories with masters of their own
+    #[command(subcommand, after_help = volume::VOLUME_HELP)]
+    Volume(Volume),
     /// Watch the findings, the traffic and the servers
     Top(Top),
     /// Report findings to a webhook or a command when they begin and end

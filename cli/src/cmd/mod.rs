@@ -16,6 +16,7 @@ mod page;
 pub(crate) mod serve;
 mod trails;
 mod transfer;
+mod volume;
 mod watch;
 
 use anyhow::Result;
@@ -102,6 +103,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Cluster(args::Cluster::Status(args)) => {
             run_connected(&top, &args.settings, status::print_status, &args).await
         }
+        Command::Volume(args) => volume::run(&top, args).await,
         Command::Top(args) => watch::top::run(&top, &args).await,
         Command::Notify(args) => watch::notify::run(&top, &args).await,
         Command::Login(args) => login::login(&top, &args).await,

@@ -6,7 +6,7 @@
 mod chunkserver;
 mod for_bundles;
 mod gateway;
-mod invitation;
+pub(crate) mod invitation;
 mod master;
 #[cfg(test)]
 mod tests;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use gfs_client::LeaderReply;
-use gfs_proto::Environment;
+use gfs_client::fs::Gfs;
 use gfs_proto::id::ClusterId;
+use gfs_proto::leader::Master;
 use gfs_proto::net::{self, Net};
 use gfs_proto::pb::LeaderRequest;
-use gfs_proto::pb::master_client::MasterClient;
+use gfs_proto::{Environment, Error};
 
 use crate::config::CommandSettings;
 use crate::exit::{self, ErrorWithAdvice};
@@ -102,10 +103,43 @@ async fn ask_each_for_leader(
     join_all(masters.iter().map(ask)).await
 }
 
+/// The master of a volume sends the question on to the root group.
 async fn ask_for_leader(net: Arc<dyn Net>, address: &str) -> Option<LeaderReply> {
-    let mut master = MasterClient::new(net::channel(net, address, PATIENCE).ok()?);
+    let root_masters = match ask_once(net.clone(), address, None).await {
+        Err(Error::IsVolume { root_masters, .. }) => root_masters,
+        answer => return answer.ok(),
+    };
+    let replies = join_all(root_masters.iter().map(|address| ask_once(net.clone(), address, None))).await;
+    replies.into_iter().flatten().next()
+}
+
+/// The masters of a volume answer only if the call names their `cluster`.
+async fn ask_once(
+    net: Arc<dyn Net>,
+    address: &str,
+    cluster: Option<ClusterId>,
+) -> Result<LeaderReply, Error> {
+    let channel = net::channel(net, address, PATIENCE)?;
+    let mut master = match cluster {
+        Some(cluster) => Master::of_cluster(channel, cluster),
+        None => Master::new(channel),
+    };
     let reply = tokio::time::timeout(PATIENCE, master.leader(LeaderRequest {})).await;
-    Some(reply.ok()?.ok()?.into_inner())
+    Ok(reply.map_err(|_| Error::unavailable("no answer"))??.into_inner())
+}
+
+/// Like [`ask_each_for_leader`], but only masters of this cluster count.
+async fn ask_each_of_cluster(
+    nets: &[Arc<dyn Net>],
+    masters: &[String],
+    cluster: ClusterId,
+) -> Vec<(String, Option<LeaderReply>)> {
+    let ask = async |address: &String| {
+        let replies = join_all(nets.iter().map(|net| ask_once(net.clone(), address, Some(cluster)))).await;
+        let is_ours = |reply: &LeaderReply| ClusterId::from_hex(&reply.cluster) == Some(cluster);
+        (address.clone(), replies.into_iter().flatten().find(is_ours))
+    };
+    join_all(masters.iter().map(ask)).await
 }
 
 /// The first of these addresses at which a master of this cluster runs.
@@ -114,9 +148,42 @@ pub(crate) async fn find_running_master(
     masters: &[String],
     cluster: ClusterId,
 ) -> Option<String> {
-    let answers = ask_each_for_leader(&[net], masters).await;
-    let is_ours = |reply: &LeaderReply| ClusterId::from_hex(&reply.cluster) == Some(cluster);
-    answers.into_iter().find(|(_, reply)| reply.as_ref().is_some_and(is_ours)).map(|(address, _)| address)
+    let answers = ask_each_of_cluster(&[net], masters, cluster).await;
+    answers.into_iter().find(|(_, reply)| reply.is_some()).map(|(address, _)| address)
+}
+
+/// If a command failed because too few masters of a volume answer, adds advice to its error.
+pub(crate) async fn add_volume_advice(
+    settings: &CommandSettings,
+    fs: &Gfs,
+    error: anyhow::Error,
+) -> anyhow::Error {
+    let silent = error.chain().find_map(|cause| match cause.downcast_ref() {
+        Some(Error::VolumeUnavailable { volume, .. }) => Some(volume),
+        _ => None,
+    });
+    let volume = fs.known_volumes().into_iter().find(|volume| Some(&volume.path) == silent);
+    let Some(volume) = volume else { return error };
+    let nets = nets_of(settings);
+    let known = ask_each_of_cluster(&nets, &volume.masters, volume.cluster).await;
+    let step = match known.iter().find_map(|(_, reply)| reply.as_ref()) {
+        None => Some(format!(
+            "no master answers at {}: start them; if they are lost, `gfs restore` the volume's backup",
+            volume.masters.join(",")
+        )),
+        Some(reply) => {
+            let voters =
+                reply.members.iter().filter(|member| member.voter).map(|member| member.address.clone());
+            lost_quorum_advice(&ask_each_of_cluster(&nets, &voters.collect::<Vec<_>>(), volume.cluster).await)
+        }
+    };
+    match step {
+        Some(step) => {
+            let step = format!("volume {}: {step}", volume.path);
+            ErrorWithAdvice { what: exit::message_of(&error), step, code: exit::UNAVAILABLE }.into()
+        }
+        None => error,
+    }
 }
 
 /// Advice if too few masters answer to elect a leader; `None` if enough answer.

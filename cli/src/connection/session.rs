@@ -77,7 +77,10 @@ impl Session {
         command_trail::end(outcome.as_ref().err());
         let explained = async {
             match outcome {
-                Err(error) => Err(quorum_advice::add_quorum_advice(&self.settings, error).await),
+                Err(error) => {
+                    let error = quorum_advice::add_volume_advice(&self.settings, &self.fs, error).await;
+                    Err(quorum_advice::add_quorum_advice(&self.settings, error).await)
+                }
                 done => done,
             }
         };

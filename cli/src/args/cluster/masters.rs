@@ -12,7 +12,7 @@ use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration
 /// The subcommands of `gfs master`. Without a subcommand, `gfs master` runs a master.
 #[derive(Subcommand, Debug)]
 pub(crate) enum MasterCommand {
-    /// Make a new cluster: the directory of its first master
+    /// Make a new cluster or volume: the directory of its first master
     Create(MasterCreate),
     /// List the masters and shadows, and how many may fail
     List(MasterList),
@@ -25,6 +25,9 @@ pub(crate) enum MasterCommand {
     /// Let one master continue alone, after most masters were lost for good
     Recover(MasterRecover),
 }
+
+/// The fields of [`NewCluster`]. A volume takes these settings from the root group.
+pub(crate) const NEW_CLUSTER_FLAGS: [&str; 4] = ["closed", "chunk_size", "replication", "trash"];
 
 /// Flags of both `gfs master create` and `gfs master --bootstrap`.
 #[derive(Args, Debug, Default)]
@@ -49,7 +52,14 @@ master at this address already.
 
 Example:
   gfs master create --data /srv/gfs-master --listen 10.0.0.1:7000 --closed
-  gfs master --data /srv/gfs-master --listen 10.0.0.1:7000";
+  gfs master --data /srv/gfs-master --listen 10.0.0.1:7000
+
+A volume of three masters in a closed cluster, with what `gfs invite master` prints:
+  gfs master create --data /srv/photos --listen 10.0.2.1:7000 --volume /photos --invited
+  gfs master --data /srv/photos --listen 10.0.2.1:7000
+  gfs master --data /srv/photos --listen 10.0.2.2:7000 --volume /photos --invited
+  gfs master --data /srv/photos --listen 10.0.2.3:7000 --volume /photos --invited
+In an open cluster, give the masters of the root group with --masters instead of --invited.";
 
 #[derive(Args, Debug)]
 #[command(after_help = CREATE_HELP)]
@@ -65,6 +75,15 @@ pub(crate) struct MasterCreate {
     pub(crate) advertise: Option<String>,
     #[command(flatten)]
     pub(crate) new_cluster: NewCluster,
+    /// Make a volume of a running cluster at this path, which must be new or an empty directory
+    #[arg(long, value_name = "PATH", conflicts_with_all = NEW_CLUSTER_FLAGS)]
+    pub(crate) volume: Option<String>,
+    /// For a volume: the masters of the root group [env: GFS_MASTERS]
+    #[arg(long, value_name = "ADDR,..", value_delimiter = ',', alias = "join")]
+    pub(crate) masters: Vec<String>,
+    /// For a volume of a closed cluster: the file with an invitation for masters; without FILE it is asked for
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    pub(crate) invited: Option<PathBuf>,
     /// TOML file of the first master, with the same settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -75,11 +94,14 @@ pub(crate) struct MasterCreate {
 
 const LIST_HELP: &str = "\
 A master with a long id has a short name, from the last four digits: m1987924314379 is m-4379. Commands take both, and --json \
-shows both.";
+shows both. The masters of volumes follow those of the root group; the exit code is 5 if a volume is silent.";
 
 #[derive(Args, Debug)]
 #[command(after_help = LIST_HELP)]
 pub(crate) struct MasterList {
+    /// List only the masters of this volume; / for the root group
+    #[arg(long, value_name = "PATH")]
+    pub(crate) volume: Option<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -97,6 +119,9 @@ pub(crate) struct MasterPromote {
     /// The shadow, as `gfs master list` shows it
     #[arg(value_parser = parse_master)]
     pub(crate) master: MasterName,
+    /// Look for the name only in this volume; / for the root group
+    #[arg(long, value_name = "PATH")]
+    pub(crate) volume: Option<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -116,6 +141,9 @@ pub(crate) struct MasterRemove {
     /// The master or shadow, as `gfs master list` shows it
     #[arg(value_parser = parse_master)]
     pub(crate) master: MasterName,
+    /// Look for the name only in this volume; / for the root group
+    #[arg(long, value_name = "PATH")]
+    pub(crate) volume: Option<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }
@@ -125,6 +153,9 @@ pub(crate) struct MasterTransferLeader {
     /// The new leader, as `gfs master list` shows it [default: the master with the smallest lag]
     #[arg(value_parser = parse_master)]
     pub(crate) master: Option<MasterName>,
+    /// Change the leader of this volume [default: the group of MASTER, or the root group]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) volume: Option<String>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

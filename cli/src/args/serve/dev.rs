@@ -32,6 +32,9 @@ pub(crate) struct Dev {
     /// Number of chunkservers [default: 4]
     #[arg(long, value_name = "N")]
     pub(crate) chunkservers: Option<u16>,
+    /// Number of volumes, /vol1 and so on, each with as many masters as the root group [default: 0]
+    #[arg(long, value_name = "N")]
+    pub(crate) volumes: Option<u16>,
     /// First port; the servers use this one and the next ones [default: 7000]
     #[arg(long, value_name = "PORT")]
     pub(crate) port: Option<u16>,

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use gfs_client::ClusterStatusReply;
+use gfs_client::ClusterDetails;
 use gfs_client::fs::{AccessChange, AccessMode, AccessStatus};
 use gfs_proto::id::{MasterId, ServerId, shorten_server_id};
 use gfs_proto::text::{escape_controls, show_rough_duration};
@@ -136,18 +136,19 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     if session.fs.identity().await?.mode == AccessMode::Closed {
         return Err(usage_error("the cluster is closed already: `gfs login --data DIR` logs you in"));
     }
-    let status = session.fs.admin().cluster_status().await?;
+    let details = session.fs.admin().partial_cluster_details().await?;
     if !args.yes {
-        confirm_servers(&status).await?;
+        confirm_servers(&details).await?;
     }
-    let servers: Vec<ServerId> = status.servers.iter().map(|server| ServerId::from_raw(server.id)).collect();
+    let servers: Vec<ServerId> =
+        details.status.servers.iter().map(|server| ServerId::from_raw(server.id)).collect();
     prepare_with_proof(&session, &data, &servers).await?;
     // Drop this session: it has no token, so the cluster would record its further calls as unauthenticated.
     drop(session);
 
     let name = login::name_of_this_login();
     let token = login::make_administrator(&data, &settings.masters, &name, settings.timeout).await;
-    let token = token.context("the cluster has its keys, but `gfs login --data` is still to do")?;
+    let token = token.context("the cluster has its keys, but `gfs login --data` is still to do")?.token;
     login::save_token(&file, &token)?;
     let servers: Vec<u64> = servers.iter().map(|server| server.raw()).collect();
     let file = file.display().to_string();
@@ -164,14 +165,19 @@ async fn prepare(top: &TopSettings, args: &AccessPrepare) -> Result<()> {
     )
 }
 
-async fn confirm_servers(status: &ClusterStatusReply) -> Result<()> {
+async fn confirm_servers(details: &ClusterDetails) -> Result<()> {
+    let status = &details.status;
+    let of_volumes = details.volumes.iter().flat_map(|volume| {
+        let name = format!("a master of the volume {}", escape_controls(&volume.path));
+        volume.addresses.iter().map(move |address| (name.clone(), address))
+    });
     let masters = status
         .masters
         .iter()
         .map(|master| (MasterId::from_raw(master.id).name().to_string(), &master.address));
     let servers =
         status.servers.iter().map(|server| (ServerId::from_raw(server.id).to_string(), &server.address));
-    for (name, address) in masters.chain(servers) {
+    for (name, address) in masters.chain(of_volumes).chain(servers) {
         exit::print_to_stderr(&format!("  {:<22} {name}", escape_controls(address)));
     }
     if std::io::stdin().is_terminal() {
@@ -196,8 +202,14 @@ async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]
         .with_context(|| format!("can't write in {}: run this as the user of the master", data.display()))?;
     let prepared = session.fs.admin().prepare_access(&proof, servers).await;
     std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
+    let step = match session.fs.known_volumes().is_empty() {
+        true => "--data must be the directory of a running master of this cluster",
+        false => {
+            "--data must be the directory of a running master of this cluster's root group, not of a volume"
+        }
+    };
     prepared.map_err(|error| match failed_with!(error, Denied) {
-        true => exit::with_advice(error, "--data must be the directory of a running master of this cluster"),
+        true => exit::with_advice(error, step),
         false => error.into(),
     })
 }

@@ -22,10 +22,17 @@ use crate::values::owners::NameCache;
 /// How long to wait for a newly started master to get its certificate. In an open cluster, it never gets one.
 const CERTIFICATE_PATIENCE: Duration = Duration::from_secs(2);
 
+/// The token with which somebody logs in.
+pub(crate) struct NewLogin {
+    pub(crate) token: Token,
+    /// Whether making it has ended an older token of this user.
+    has_replaced: bool,
+}
+
 pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
     let settings = CommandSettings::merge_without_login(top, &args.settings)?;
     let file = file_to_save_in(&settings)?;
-    let token = match &args.data {
+    let NewLogin { token, has_replaced } = match &args.data {
         Some(data) => {
             let data = local_path::resolve_directory(data)?;
             let name = args.name.clone().unwrap_or_else(name_of_this_login);
@@ -35,11 +42,12 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
         }
         None => {
             let text = secret_input::ask_without_echo("Paste your token").await?;
-            Token::parse(&text).map_err(|error| ErrorWithAdvice {
+            let token = Token::parse(&text).map_err(|error| ErrorWithAdvice {
                 what: error.to_string(),
                 step: "an administrator makes a token with `gfs user add NAME`".to_owned(),
                 code: exit::USAGE,
-            })?
+            })?;
+            NewLogin { token, has_replaced: false }
         }
     };
     // Check a pasted token before it replaces one that works.
@@ -53,7 +61,8 @@ pub(crate) async fn login(top: &TopSettings, args: &Login) -> Result<()> {
     value["file"] = json!(file.display().to_string());
     print_value(settings.json, &value, || {
         format!("{}\nthe token is in {}", describe(&identity), file.display())
-    })
+    })?;
+    if has_replaced { user_and_invite::await_end_of_old_token(&fs).await } else { Ok(()) }
 }
 
 pub(crate) fn file_to_save_in(settings: &CommandSettings) -> Result<PathBuf> {
@@ -84,7 +93,7 @@ pub(crate) async fn make_administrator(
     masters: &[String],
     name: &str,
     patience: Duration,
-) -> Result<Token> {
+) -> Result<NewLogin> {
     let environment = master_certificate::wait_for_certificate(data, patience).await?;
     let fs = Gfs::connect(masters).patience(patience).environment(&environment).await?;
     let token = replace_administrator(&fs, name).await;
@@ -92,8 +101,10 @@ pub(crate) async fn make_administrator(
     token
 }
 
-async fn replace_administrator(fs: &Gfs, name: &str) -> Result<Token> {
-    let administrator = match user_and_invite::find(fs, name).await? {
+async fn replace_administrator(fs: &Gfs, name: &str) -> Result<NewLogin> {
+    let old = user_and_invite::find(fs, name).await?;
+    let has_replaced = old.is_some();
+    let administrator = match old {
         Some(other) if other.kind != UserKind::Admin => {
             let what = format!(
                 "{name} exists, and is no administrator: {}",
@@ -106,7 +117,7 @@ async fn replace_administrator(fs: &Gfs, name: &str) -> Result<Token> {
         Some(administrator) => administrator,
         None => User::new(name, UserKind::Admin, 0, 0),
     };
-    Ok(fs.admin().replace_user(&administrator).await?)
+    Ok(NewLogin { token: fs.admin().replace_user(&administrator).await?, has_replaced })
 }
 
 pub(crate) fn logout(top: &TopSettings, args: &Logout) -> Result<()> {

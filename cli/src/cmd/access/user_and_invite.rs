@@ -33,6 +33,9 @@ pub(crate) async fn add_user(fs: &Gfs, args: &UserAdd) -> Result<(User, Token)> 
 
 /// Prints only the token on stdout, so that it can go to a file.
 async fn add(session: &Session, args: &UserAdd) -> Result<()> {
+    let has_volumes = !session.fs.known_volumes().is_empty();
+    let replaces = args.replace && has_volumes && find(&session.fs, &args.name).await?.is_some();
+    let is_own = replaces && session.fs.identity().await?.user.is_some_and(|own| own.name == args.name);
     let (user, token) = add_user(&session.fs, args).await?;
     let mut value = as_json(&user);
     value["token"] = json!(token.to_text());
@@ -42,7 +45,20 @@ async fn add(session: &Session, args: &UserAdd) -> Result<()> {
             "{name}: {rights}. The token is shown only once; `gfs login` saves it"
         ));
     }
-    session.print(&value, || token.to_text())
+    session.print(&value, || token.to_text())?;
+    if is_own && user.kind == UserKind::Admin {
+        let fs = Gfs::connect(&session.settings.masters).patience(session.timeout).token(token).await?;
+        await_end_of_old_token(&fs).await?;
+    } else if replaces && !is_own {
+        await_end_of_old_token(&session.fs).await?;
+    }
+    Ok(())
+}
+
+/// Fails if a volume may still accept a token that was replaced.
+pub(crate) async fn await_end_of_old_token(fs: &Gfs) -> Result<()> {
+    let step = "the new token is valid; the old one ends in that volume when it answers again, or else within ten minutes";
+    fs.admin().await_volumes().await.map_err(|error| exit::with_advice(error, step))
 }
 
 pub(crate) async fn find(fs: &Gfs, name: &str) -> Result<Option<User>> {

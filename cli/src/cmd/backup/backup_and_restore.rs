@@ -1,13 +1,13 @@
 //! `gfs backup` and `gfs restore`
 
 use std::io::{BufRead, BufReader, Cursor, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use gfs_client::fs::AccessMode;
+use gfs_client::fs::{AccessMode, Admin, Volume, VolumeState};
 use gfs_master::raft;
 use gfs_proto::retry::Backoff;
-use gfs_proto::text::{shell_quote, show_bytes};
+use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use gfs_proto::{Environment, Error, Retry};
 use serde_json::json;
 use tokio::io::{AsyncSeekExt, AsyncWrite, AsyncWriteExt};
@@ -15,9 +15,12 @@ use tokio::io::{AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 use crate::args::{Backup, Restore, TopSettings};
 use crate::cmd::backup::encryption::{self, Decryptor, Encryptor, PublicKey};
 use crate::cmd::backup::key_files::{PUBLIC_KEYS_FILE, find_public_keys, read_private_keys};
+use crate::cmd::backup::volume_restore;
+use crate::cmd::cluster::volumes::admin_of_volume;
 use crate::connection::session::Session;
 use crate::exit::{self, Interrupted, error_with_advice, failed_with, usage_error};
 use crate::files::local_temp_file::{PRIVATE_MODE, TemporaryFile, already_exists_error};
+use crate::files::remote_path::normalize_path;
 use crate::output::{print_json, print_line};
 use crate::process::stop_signal::StopSignal;
 use crate::values::date::show_date_from_ms;
@@ -37,42 +40,105 @@ if the authority was renewed since the backup, the old one is back, and chunkser
 `gfs access renew-ca` and again with `--finish --anyway`, `gfs invite chunkserver` for their --invited FILE, and new tokens \
 (`gfs user add NAME --replace`)";
 
+/// The backup of one group of masters.
+struct Part {
+    admin: Admin,
+    /// `None` for the root group.
+    volume: Option<String>,
+    file: PathBuf,
+}
+
 pub(crate) async fn backup(session: &Session, args: &Backup) -> Result<()> {
     let keys = choose_public_keys(session, args).await?;
+    let path = args.volume.as_deref().map(normalize_path);
+    let admin = session.fs.admin();
+    let first = admin_of_volume(&admin, path.as_deref().unwrap_or("/")).await?;
+    let volumes = || if path.is_some() { Vec::new() } else { volumes_to_back_up(session) };
     if args.file == Path::new("-") {
-        write_backup(session, &keys, &mut tokio::io::stdout()).await?;
-        return note_unless_unsound(session).await;
+        if !volumes().is_empty() {
+            return Err(usage_error(
+                "this cluster has volumes, and the standard output holds the backup of only one group: give a file, or \
+                 run this with --volume / and with --volume PATH for each volume",
+            ));
+        }
+        let group = if path.is_some() { &first } else { &admin };
+        write_backup(group, &keys, &mut tokio::io::stdout()).await?;
+        return note_unless_unsound(group).await;
     }
-    let file = &args.file;
-    if !args.force && tokio::fs::try_exists(file).await? {
-        return Err(already_exists_error(file));
+    let file_of = |volume: &Volume| {
+        let mut name = args.file.clone().into_os_string();
+        name.push(format!(".volume-{}", volume.number));
+        PathBuf::from(name)
+    };
+    for file in std::iter::once(args.file.clone()).chain(volumes().iter().map(file_of)) {
+        if !args.force && tokio::fs::try_exists(&file).await? {
+            return Err(already_exists_error(&file));
+        }
     }
+    let written = async {
+        let first =
+            Part { admin: first, volume: path.clone().filter(|path| path != "/"), file: args.file.clone() };
+        write_file(session, &first, &keys, args.force).await?;
+        let mut failures: Vec<anyhow::Error> =
+            note_unless_unsound(&first.admin).await.err().into_iter().collect();
+        // The root group has answered, so the list of volumes is complete.
+        for volume in volumes() {
+            let backed_up = async {
+                let admin = admin.of_volume(&volume.path).await?;
+                let part = Part { admin, volume: Some(volume.path.clone()), file: file_of(&volume) };
+                write_file(session, &part, &keys, args.force).await?;
+                note_unless_unsound(&part.admin).await
+            };
+            // Guard backup_lacks_volume: after a success, scripts delete the older backups.
+            let lacks = || format!("the backup of the volume {} has failed", volume.path);
+            failures.extend(backed_up.await.with_context(lacks).err());
+        }
+        let last = failures.pop();
+        for failure in &failures {
+            exit::print_to_stderr(&format!("gfs: {}", exit::message_of(failure)));
+        }
+        last.map_or(Ok(()), Err)
+    };
+    let mut signal = StopSignal::listen()?;
+    tokio::select! {
+        outcome = written => outcome,
+        // Dropping `written` removes the temporary file.
+        () = signal.wait() => Err(Interrupted.into()),
+    }
+}
+
+/// The known volumes, without those that were given up.
+fn volumes_to_back_up(session: &Session) -> Vec<Volume> {
+    session.fs.known_volumes().into_iter().filter(|volume| volume.state != VolumeState::Leaving).collect()
+}
+
+/// Writes the file of one group, and prints its line.
+async fn write_file(session: &Session, part: &Part, keys: &[PublicKey], force: bool) -> Result<()> {
+    let file = &part.file;
     let written = async {
         // Only this user may read a backup: it contains all file names, and the secrets of access keys.
         let (temporary, mut sink) = TemporaryFile::create(file, PRIVATE_MODE)?;
-        let bytes = write_backup_with_retries(session, &keys, &mut sink).await?;
-        temporary.sync_and_rename(&sink, file, args.force).await?;
+        let bytes = write_backup_with_retries(session, &part.admin, keys, &mut sink).await?;
+        temporary.sync_and_rename(&sink, file, force).await?;
         Ok::<_, anyhow::Error>(bytes)
     };
-    let mut signal = StopSignal::listen()?;
-    let bytes = tokio::select! {
-        bytes = written => bytes.with_context(|| file.display().to_string())?,
-        // Dropping `written` removes the temporary file.
-        () = signal.wait() => return Err(Interrupted.into()),
-    };
+    let bytes = written.await.with_context(|| file.display().to_string())?;
     let keys: Vec<String> = keys.iter().map(PublicKey::to_string).collect();
-    session.print(&json!({"file": file, "bytes": bytes, "encrypted_to": keys}), || {
+    let mut value = json!({"file": file, "bytes": bytes, "encrypted_to": keys});
+    if let Some(path) = &part.volume {
+        value["volume"] = json!(path);
+    }
+    session.print(&value, || {
+        let volume = part.volume.as_ref().map(|path| format!("volume {}, ", escape_controls(path)));
         let encrypted =
             if keys.is_empty() { String::new() } else { format!(", encrypted to {}", keys.join(", ")) };
-        format!("{}: {}{encrypted}", file.display(), show_bytes(bytes))
-    })?;
-    note_unless_unsound(session).await
+        format!("{}: {}{}{encrypted}", file.display(), volume.unwrap_or_default(), show_bytes(bytes))
+    })
 }
 
 /// Stores the date of a finished backup. Fails only if the masters doubt their state, so that scripts keep the older
 /// backups.
-async fn note_unless_unsound(session: &Session) -> Result<()> {
-    let admin = session.fs.admin();
+async fn note_unless_unsound(admin: &Admin) -> Result<()> {
     let noted = match admin.check_status().await {
         Ok(status) if !status.faults.is_empty() => {
             let what = "the backup is written, but the masters have found faults in their state, which it may contain";
@@ -111,16 +177,21 @@ async fn choose_public_keys(session: &Session, args: &Backup) -> Result<Vec<Publ
 /// `--timeout` has passed since the first failure.
 async fn write_backup_with_retries(
     session: &Session,
+    admin: &Admin,
     keys: &[PublicKey],
     sink: &mut tokio::fs::File,
 ) -> Result<u64> {
     let mut deadline = None;
     loop {
-        let failed = match write_backup(session, keys, sink).await {
+        let failed = match write_backup(admin, keys, sink).await {
             Ok(bytes) => return Ok(bytes),
             Err(failed) => failed,
         };
-        let Some(error) = failed.downcast_ref::<Error>().filter(|error| error.retry() != Retry::Never) else {
+        // The client has already waited for a silent volume.
+        let may_pass = |error: &&Error| {
+            error.retry() != Retry::Never && !matches!(error, Error::VolumeUnavailable { .. })
+        };
+        let Some(error) = failed.downcast_ref::<Error>().filter(may_pass) else {
             return Err(failed);
         };
         let new = || Backoff::new(&Environment::real(), session.timeout);
@@ -131,12 +202,12 @@ async fn write_backup_with_retries(
 }
 
 async fn write_backup(
-    session: &Session,
+    admin: &Admin,
     keys: &[PublicKey],
     sink: &mut (impl AsyncWrite + Unpin),
 ) -> Result<u64> {
     let mut encryptor = (!keys.is_empty()).then(|| Encryptor::new(keys)).transpose()?;
-    let mut backup = session.fs.admin().backup().await.map_err(Error::from)?;
+    let mut backup = admin.backup().await.map_err(Error::from)?;
     let mut count = 0;
     while let Some(mut bytes) = backup.next().await? {
         if let Some(encryptor) = &mut encryptor {
@@ -199,6 +270,16 @@ pub(crate) async fn restore(top: &TopSettings, args: &Restore) -> Result<()> {
         Box::new(std::fs::File::open(&args.file).with_context(|| args.file.display().to_string())?)
     };
     let source = open_backup(BufReader::new(source), args.key.as_deref())?;
+    let (volume, source) = volume_restore::peek_volume(source)?;
+    if let Some(volume) = volume {
+        let place = volume_restore::NewMaster { data: &data, listen: &listen };
+        return volume_restore::restore(top, args, place, volume.as_str(), source).await;
+    }
+    if args.invited.is_some() {
+        return Err(usage_error(
+            "--invited is for the backup of a volume, and this is one of the root group",
+        ));
+    }
     let access = if args.closed { raft::RestoredAccess::Closed } else { raft::RestoredAccess::AsInBackup };
     let founded = raft::restore_with_access(source, &data, &listen, access, &Environment::real()).await?;
     if args.json || top.json {

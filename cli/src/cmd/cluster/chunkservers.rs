@@ -133,6 +133,7 @@ pub(crate) fn show_drain(drain: Drain, awaited: Option<&str>) -> String {
     let waits =
         awaited.map(|awaited| format!(", waits for {}", escape_controls(awaited))).unwrap_or_default();
     match drain.chunks_left {
+        None if awaited.is_some() => format!("draining{waits}"),
         None => "draining, still counting its chunks".to_owned(),
         Some(0) => "drained: safe to remove".to_owned(),
         Some(left) => format!("draining, {left} chunks left{waits}"),

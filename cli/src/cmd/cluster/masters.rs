@@ -1,12 +1,13 @@
 //! `gfs master create|list|promote|remove|transfer-leader|recover`
 
 use anyhow::Result;
-use gfs_client::fs::{Cause, Error};
-use gfs_client::{ClusterDetails, MasterMember, MasterStatus};
+use gfs_client::fs::{Cause, Error, MasterOverview};
+use gfs_client::{ClusterDetails, MasterMember, MasterStatus, VolumeDetails};
 use gfs_master::raft::{self, StoppedMaster};
 use gfs_proto::Environment;
 use gfs_proto::id::{MasterId, MasterName};
-use gfs_proto::text::show_bytes;
+use gfs_proto::text::{escape_controls, show_bytes};
+use gfs_proto::volume::Group;
 use serde_json::{Value, json};
 
 use crate::args::{
@@ -14,11 +15,13 @@ use crate::args::{
     MasterTransferLeader, TopSettings,
 };
 use crate::cmd::cluster::column_widths::ColumnWidths;
+use crate::cmd::cluster::volumes;
 use crate::config;
 use crate::connection::master_certificate;
 use crate::connection::quorum_advice;
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;
 use crate::output::{print_json, print_line};
 use crate::values::date::show_date_from_ms;
@@ -39,10 +42,13 @@ pub(crate) async fn run(top: &TopSettings, command: MasterCommand) -> Result<()>
 
 /// Makes the directory of the first master of a new cluster.
 async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
-    let MasterCreate { data, listen, advertise, new_cluster, config, json } = args;
-    let flags = Master { data, listen, advertise, bootstrap: true, new_cluster, config, ..Master::default() };
+    let MasterCreate { data, listen, advertise, new_cluster, volume, masters: join, invited, config, json } =
+        args;
+    let flags =
+        Master { data, listen, advertise, new_cluster, volume, join, invited, config, ..Master::default() };
+    let flags = Master { bootstrap: true, ..flags };
     let (config, listen) = config::master_settings(top, flags)?;
-    let (data, is_closed) = (config.data.clone(), config.access.closed);
+    let (data, is_closed, volume) = (config.data.clone(), config.access.closed, config.volume.clone());
     let environment = Environment::real();
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     let cluster = gfs_master::create(config, environment, listener).await?;
@@ -50,6 +56,12 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
         return print_json(&json!({"cluster": cluster.to_string()}));
     }
     let data = data.display();
+    if let Some(volume) = volume {
+        return print_line(&format!(
+            "created the volume {}; it is unavailable until its first master runs\nstart that: gfs master --data {data} --listen {listen}",
+            volume.path
+        ));
+    }
     let next = match is_closed {
         true => format!("then become its administrator: gfs login --data {data}"),
         false => "it is open: whoever reaches a server can do everything (--closed makes a closed cluster)"
@@ -60,15 +72,44 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
     ))
 }
 
-async fn list(session: &Session, _: &MasterList) -> Result<()> {
-    let details = session.fs.admin().cluster_details().await?;
+async fn list(session: &Session, args: &MasterList) -> Result<()> {
+    if let Some(path) = &args.volume {
+        let details = volumes::admin_of_volume(&session.fs.admin(), path).await?.cluster_details().await?;
+        return print_group(
+            session,
+            &details,
+            Some(normalize_path(path)).filter(|path| path != "/").as_deref(),
+        );
+    }
+    let details = session.fs.admin().partial_cluster_details().await?;
+    print_group(session, &details, None)?;
+    for VolumeDetails { path, addresses, details, .. } in &details.volumes {
+        match details {
+            Ok(details) => {
+                if !session.json {
+                    print_line(&format!("\nvolume {}:", escape_controls(path)))?;
+                }
+                print_group(session, details, Some(path))?;
+            }
+            Err(_) if session.json => {}
+            Err(_) => print_line(&format!("\n{}", volumes::describe_silence(path, addresses)))?,
+        }
+    }
+    volumes::first_silence(&details).map_or(Ok(()), |silence| Err(Error::from(silence).into()))
+}
+
+fn print_group(session: &Session, details: &ClusterDetails, volume: Option<&str>) -> Result<()> {
     let widths = ColumnWidths::fitting_masters(&details.status.masters);
     for master in &details.status.masters {
-        session.print(&as_json(&details, master), || as_text(&details, master, widths))?;
+        let mut value = as_json(details, master);
+        if let Some(path) = volume {
+            value["volume"] = path.into();
+        }
+        session.print(&value, || as_text(details, master, widths))?;
     }
     if !session.json {
-        describe_shared_names(&details).iter().try_for_each(|line| print_line(line))?;
-        print_line(&describe_fault_tolerance(&details))?;
+        describe_shared_names(details).iter().try_for_each(|line| print_line(line))?;
+        print_line(&describe_fault_tolerance(details))?;
     }
     Ok(())
 }
@@ -138,15 +179,25 @@ fn print_group_change(session: &Session, what: &str, master: MasterId, group: &[
     })
 }
 
+/// The details of the root group, and of each volume that has answered.
+fn groups_of(details: &ClusterDetails) -> impl Iterator<Item = &ClusterDetails> {
+    std::iter::once(details).chain(details.volumes.iter().filter_map(|volume| volume.details.as_ref().ok()))
+}
+
+fn present_masters(details: &ClusterDetails) -> impl Iterator<Item = &MasterStatus> {
+    groups_of(details).flat_map(|group| &group.status.masters)
+}
+
 /// The present and former masters with this name. Former ones count, so that a name never comes to mean another master.
 fn masters_named(details: &ClusterDetails, name: MasterName) -> Vec<MasterId> {
-    let present = details.status.masters.iter().map(|master| MasterId::from_raw(master.id));
-    present.chain(details.former_masters.iter().copied()).filter(|id| id.name() == name).collect()
+    let present = present_masters(details).map(|master| MasterId::from_raw(master.id));
+    let former = groups_of(details).flat_map(|group| group.former_masters.iter().copied());
+    present.chain(former).filter(|id| id.name() == name).collect()
 }
 
 /// Tells masters with the same name apart, by their ids and addresses.
 fn describe_namesakes(details: &ClusterDetails, name: MasterName) -> String {
-    let describe = |id: MasterId| match details.status.masters.iter().find(|master| master.id == id.raw()) {
+    let describe = |id: MasterId| match present_masters(details).find(|master| master.id == id.raw()) {
         Some(master) => format!("{id} at {}", master.address),
         None => format!("{id} (removed)"),
     };
@@ -156,7 +207,7 @@ fn describe_namesakes(details: &ClusterDetails, name: MasterName) -> String {
 
 /// A line for each name in the list of masters that commands would refuse as ambiguous.
 pub(crate) fn describe_shared_names(details: &ClusterDetails) -> Vec<String> {
-    let present = details.status.masters.iter().map(|master| MasterId::from_raw(master.id));
+    let present = present_masters(details).map(|master| MasterId::from_raw(master.id));
     let is_first_of_several =
         |id: &MasterId| matches!(masters_named(details, id.name())[..], [first, _, ..] if first == *id);
     present.filter(is_first_of_several).map(|id| describe_namesakes(details, id.name())).collect()
@@ -175,11 +226,32 @@ fn only_master_named(details: &ClusterDetails, name: MasterName) -> Result<Maste
 }
 
 /// The id of the master that the user has named.
-async fn look_up_master(session: &Session, name: MasterName) -> Result<MasterId> {
-    match name {
-        MasterName::Id(id) => Ok(id),
-        MasterName::Short(_) => only_master_named(&session.fs.admin().cluster_details().await?, name),
+async fn look_up_master(session: &Session, name: MasterName, volume: Option<&str>) -> Result<MasterId> {
+    let admin = session.fs.admin();
+    if let Some(path) = volume {
+        let details = volumes::admin_of_volume(&admin, path).await?.cluster_details().await?;
+        return match name {
+            MasterName::Id(id) if masters_named(&details, id.name()).contains(&id) => Ok(id),
+            MasterName::Id(_) => Err(unknown_master_error(name)),
+            MasterName::Short(_) => only_master_named(&details, name),
+        };
     }
+    if let MasterName::Id(id) = name {
+        return Ok(id);
+    }
+    let details = admin.partial_cluster_details().await?;
+    if let Some(silence) = volumes::first_silence(&details) {
+        // The name may mean a master of a silent volume, even if another group has it, too.
+        let mut silent =
+            admin.overview().await?.volumes.into_iter().filter(|volume| volume.leader.is_empty());
+        let is_named = |master: &MasterOverview| master.name == name.to_string();
+        if masters_named(&details, name).is_empty()
+            || silent.any(|volume| volume.masters.iter().any(is_named))
+        {
+            return Err(Error::from(silence).into());
+        }
+    }
+    only_master_named(&details, name)
 }
 
 fn unknown_master_error(name: MasterName) -> anyhow::Error {
@@ -192,14 +264,14 @@ fn explain_unknown_master(error: Error, name: MasterName) -> anyhow::Error {
 }
 
 async fn promote(session: &Session, args: &MasterPromote) -> Result<()> {
-    let master = look_up_master(session, args.master).await?;
+    let master = look_up_master(session, args.master, args.volume.as_deref()).await?;
     let group = session.fs.admin().promote_master(master).await;
     let group = group.map_err(|error| explain_unknown_master(error, args.master))?;
     print_group_change(session, "promoted", master, &group)
 }
 
 async fn remove(session: &Session, args: &MasterRemove) -> Result<()> {
-    let master = look_up_master(session, args.master).await?;
+    let master = look_up_master(session, args.master, args.volume.as_deref()).await?;
     let group = session.fs.admin().remove_master(master).await;
     let group = group.map_err(|error| explain_unknown_master(error, args.master))?;
     print_group_change(session, "removed", master, &group)
@@ -209,10 +281,13 @@ async fn transfer_leader(session: &Session, args: &MasterTransferLeader) -> Resu
     let admin = session.fs.admin();
     let leader = match args.master {
         Some(name) => {
-            let master = look_up_master(session, name).await?;
+            let master = look_up_master(session, name, args.volume.as_deref()).await?;
             admin.transfer_leader(Some(master)).await.map_err(|error| explain_unknown_master(error, name))?
         }
-        None => admin.transfer_leader(None).await?,
+        None => {
+            let group = volumes::admin_of_volume(&admin, args.volume.as_deref().unwrap_or("/")).await?;
+            group.transfer_leader(None).await?
+        }
     };
     session.print(&json!({"leader": leader}), || format!("{leader} leads"))
 }
@@ -246,8 +321,10 @@ async fn recover(top: &TopSettings, args: &MasterRecover) -> Result<()> {
     }
     let founded = raft::recover_from_directory(&data, &environment).await?;
     if !(args.json || top.json) {
+        let flags =
+            if Group::of_id(founded.master.raw()).is_root() { "--join" } else { "--volume PATH --join" };
         print_line(&format!(
-            "this master is {} now, and the only one: start it, then the others with empty directories and --join",
+            "this master is {} now, and the only one: start it, then the others with empty directories and {flags}",
             founded.master.name()
         ))?;
     }

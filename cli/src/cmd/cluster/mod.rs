@@ -12,3 +12,4 @@ pub(crate) mod fsck;
 pub(crate) mod masters;
 pub(crate) mod settings;
 pub(crate) mod status;
+pub(crate) mod volumes;

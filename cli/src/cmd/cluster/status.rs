@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_client::{ClusterDetails, ClusterStatusReply};
+use gfs_client::{ClusterDetails, ClusterStatusReply, VolumeDetails};
 use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::text::{escape_controls, show_bytes, show_rough_duration};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use crate::args::ClusterStatus;
 use crate::cmd::access::closing;
 use crate::cmd::cluster::column_widths::ColumnWidths;
 use crate::cmd::cluster::masters::{describe_lag, describe_shared_names, role_name};
-use crate::cmd::cluster::{chunkservers, df, findings};
+use crate::cmd::cluster::{chunkservers, df, findings, volumes};
 use crate::cmd::locks::list_and_end;
 use crate::connection::session::Session;
 
@@ -24,7 +24,7 @@ pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Res
     if let Some(age) = args.since {
         return findings::print_changes(session, age).await;
     }
-    let details = session.fs.admin().cluster_details().await?;
+    let details = session.fs.admin().partial_cluster_details().await?;
     let overview = session.fs.admin().overview().await?;
     let mode = session.fs.identity().await?.mode;
     let mut value = as_json(&details);
@@ -144,6 +144,9 @@ fn show_release(release: Option<&str>) -> String {
 /// How many chunks lack replicas, if the leader has counted them (promise P9).
 fn describe_redundancy(details: &ClusterDetails) -> String {
     let ClusterStatusReply { chunks_below_goal, chunks_without_replica, counted, .. } = &details.status;
+    if let Some(silent) = details.volumes.iter().find(|volume| volume.details.is_err()) {
+        return format!("the volume {} is unavailable, and not counted", escape_controls(&silent.path));
+    }
     if !counted {
         return "still counting their replicas".to_owned();
     }
@@ -154,6 +157,24 @@ fn describe_redundancy(details: &ClusterDetails) -> String {
     format!(
         "{chunks_below_goal} with too few replicas, {chunks_without_replica} without a live replica{misplaced}"
     )
+}
+
+fn describe_masters(details: &ClusterDetails) -> Vec<String> {
+    let status = &details.status;
+    let ColumnWidths { name, address } = ColumnWidths::fitting_masters(&status.masters);
+    let lines = status.masters.iter().map(|master| {
+        let role = role_name(details, master);
+        let lag = describe_lag(details, master);
+        let free =
+            master.free_bytes.map_or_else(String::new, |bytes| format!("{:>10} free", show_bytes(bytes)));
+        let release = match details.release_of_master(master.id) {
+            None if lag == "not heard from" => "release unknown".to_owned(),
+            known => show_release(known),
+        };
+        let id = MasterId::from_raw(master.id).name();
+        format!("  {id:<name$} {:<address$} {role:<9} {lag:<20} {free:>15}  {release}", master.address)
+    });
+    lines.collect()
 }
 
 pub(crate) fn as_text(details: &ClusterDetails) -> String {
@@ -193,19 +214,16 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
     }
     lines.extend(describe_balancing(details));
     lines.push("masters:".to_owned());
-    let ColumnWidths { name, address } = ColumnWidths::fitting_masters(&status.masters);
-    lines.extend(status.masters.iter().map(|master| {
-        let role = role_name(details, master);
-        let lag = describe_lag(details, master);
-        let free =
-            master.free_bytes.map_or_else(String::new, |bytes| format!("{:>10} free", show_bytes(bytes)));
-        let release = match details.release_of_master(master.id) {
-            None if lag == "not heard from" => "release unknown".to_owned(),
-            known => show_release(known),
-        };
-        let id = MasterId::from_raw(master.id).name();
-        format!("  {id:<name$} {:<address$} {role:<9} {lag:<20} {free:>15}  {release}", master.address)
-    }));
+    lines.extend(describe_masters(details));
+    for VolumeDetails { path, addresses, details, .. } in &details.volumes {
+        match details {
+            Ok(details) => {
+                lines.push(volumes::describe_content(path, details));
+                lines.extend(describe_masters(details));
+            }
+            Err(_) => lines.push(volumes::describe_silence(path, addresses)),
+        }
+    }
     lines.extend(describe_shared_names(details).iter().map(|line| format!("  {line}")));
     lines.push(format!("chunkservers: {alive} of {} alive", status.servers.len()));
     let chunkservers = status.servers.iter().map(|server| (server.id, server.address.as_str()));

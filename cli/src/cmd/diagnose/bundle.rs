@@ -89,6 +89,9 @@ async fn write_bundle(settings: CommandSettings, out: &mut impl Write) -> Result
         out,
         "It has no secrets, and no names of files or users. The servers that were silent are listed at its end."
     )?;
+    if session.as_ref().is_ok_and(|session| !session.fs.known_volumes().is_empty()) {
+        writeln!(out, "It does have the paths of the volumes.")?;
+    }
     let mut attendance = Attendance { failure: processes.as_ref().err().cloned(), ..Attendance::default() };
     if let Ok(admin) = &admin {
         write_cluster(admin, out).await?;
@@ -97,7 +100,8 @@ async fn write_bundle(settings: CommandSettings, out: &mut impl Write) -> Result
         let ask = |process| async move { (process, admin.describe_process(process).await) };
         let mut reports = futures::stream::iter(&processes).map(ask).buffered(SERVERS_AT_A_TIME);
         while let Some((process, report)) = reports.next().await {
-            let name = escape_controls(&format!("{} at {}", process.name(), process.address));
+            let volume = process.volume().map(|path| format!(" of the volume {path}")).unwrap_or_default();
+            let name = escape_controls(&format!("{} at {}{volume}", process.name(), process.address));
             writeln!(out, "\n# Server {name}\n")?;
             match report {
                 Ok(report) => {
@@ -127,7 +131,7 @@ async fn write_cluster(admin: &Admin, out: &mut impl Write) -> Result<()> {
     let (overview, changes, details, slow) = tokio::join!(
         admin.overview(),
         admin.finding_changes(day),
-        admin.cluster_details(),
+        admin.partial_cluster_details(),
         admin.slow_calls(day / 24)
     );
     let findings = overview.as_ref().map_err(Clone::clone).map(|overview| {

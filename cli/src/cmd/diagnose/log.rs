@@ -31,7 +31,7 @@ pub(crate) async fn run(session: &Session, args: &Log) -> Result<()> {
         failed += u64::from(answer.is_err());
         let report = answer.as_ref().ok();
         let added = report.filter(|report| !report.added_filter.is_empty());
-        let json = json!({
+        let mut json = json!({
             "server": process.id,
             "address": process.address,
             "filter": report.map(|report| &report.usual_filter),
@@ -39,9 +39,13 @@ pub(crate) async fn run(session: &Session, args: &Log) -> Result<()> {
             "added_for_ms": added.map(|report| report.added_for_ms),
             "error": answer.as_ref().err(),
         });
+        if let Some(path) = process.volume() {
+            json["volume"] = path.into();
+        }
+        let volume = process.volume().map(|path| format!(" (volume {path})")).unwrap_or_default();
         let state = answer.as_ref().map_or_else(|why| format!("no answer: {why}"), describe_filter);
         session.print(&json, || {
-            escape_controls(&format!("{:6} {:22} {state}", process.name(), process.address))
+            escape_controls(&format!("{:6} {:22} {state}{volume}", process.name(), process.address))
         })?;
     }
     if failed > 0 {

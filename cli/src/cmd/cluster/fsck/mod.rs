@@ -13,9 +13,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::TryStreamExt;
-use gfs_client::fs::{Cause, Error};
-use gfs_client::{CheckChunksReply, CheckedChunk, ChunkHealth, SurveyCursor, SurveyReply, SurveyedChunk};
+use gfs_client::fs::{Admin, Cause, Error, Volume, VolumeState};
+use gfs_client::{
+    CheckChunksReply, CheckedChunk, ChunkHealth, ClusterDetails, SurveyCursor, SurveyReply, SurveyedChunk,
+};
 use gfs_proto::id::{ChunkHandle, ChunkVersion, EntryId, ServerId};
+use gfs_proto::text::{escape_controls, shell_quote};
+use gfs_proto::volume::Group;
 use indicatif::ProgressBar;
 use serde_json::json;
 
@@ -47,9 +51,11 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
         return orphans::list(session).await;
     }
     let paths = expand_patterns(&session.fs, std::slice::from_ref(&args.path), PathUse::Look).await?;
-    let details = session.fs.admin().cluster_details().await?;
+    let details = session.fs.admin().partial_cluster_details().await?;
     let mut checker = Checker {
         session,
+        silences: Vec::new(),
+        details: &details,
         any_misplaced: details.chunks_misplaced > 0,
         space: ServersByRoom::from_cluster(&details),
         tally: ProblemCounts::default(),
@@ -73,7 +79,10 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
     let walked = walked.await;
     checker.bar.finish_and_clear();
     walked?;
-    checker.tally.print_summary_and_fail_if_bad(session)
+    let unchecked = checker.report_unchecked_volumes().await?;
+    checker.tally.print_summary_and_fail_if_bad(session)?;
+    // Guard fsck_silent_group: the chunks of a volume that was not checked may be lost.
+    unchecked.map_or(Ok(()), Err)
 }
 
 /// Carries out an operator's decision: makes the replica on one server the content of a chunk.
@@ -208,6 +217,9 @@ impl ProblemCounts {
 
 struct Checker<'a> {
     session: &'a Session,
+    details: &'a ClusterDetails,
+    /// The volumes that could not be checked, each with its error.
+    silences: Vec<(String, Error)>,
     /// Whether the cluster has chunks in too few racks.
     any_misplaced: bool,
     space: ServersByRoom,
@@ -228,11 +240,49 @@ impl Checker<'_> {
         self.check_pages_of_file(path, id, first).await
     }
 
+    /// Checks a directory in its own group, and then each volume below it.
     async fn check_directory(&mut self, top: &str, directory: EntryId) -> Result<()> {
+        let admin = self.session.fs.admin();
+        if self.details.volumes.is_empty() {
+            return self.check_in_one_group(&admin, top, directory).await;
+        }
+        let below = self.session.fs.volumes_below(directory).await?;
+        self.check_in_one_group(&admin.of_volume("/").await?, top, directory).await?;
+        for volume in below.into_iter().filter(|volume| volume.state != VolumeState::Leaving) {
+            let listed = self.details.volumes.iter().find(|listed| listed.path == volume.path);
+            if let Some(silence) = listed.and_then(|listed| listed.details.as_ref().err()) {
+                self.silences.push((volume.path, silence.clone().into()));
+            } else if let Some(group) = Group::from_number(volume.number) {
+                self.check_in_one_group(&admin, &volume.path, group.top_directory()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a line for each volume that is silent or unlisted. Returns the error for the first of them.
+    async fn report_unchecked_volumes(&mut self) -> Result<Option<anyhow::Error>> {
+        let mut unchecked = std::mem::take(&mut self.silences);
+        let mut first = unchecked.first().map(|(_, error)| error.clone().into());
+        for Volume { path, .. } in self.session.fs.admin().unlisted_volumes().await? {
+            let why = "chunkservers know it, but the root group does not".to_owned();
+            let error = Error::from(Cause::VolumeUnavailable { volume: path.clone(), why });
+            let step = format!("start its masters, and run `gfs volume attach {}`", shell_quote(&path));
+            first.get_or_insert_with(|| exit::with_advice(error.clone(), &step));
+            unchecked.push((path, error));
+        }
+        for (path, error) in unchecked {
+            let why = exit::message_of(&error.into());
+            let text = || escape_controls(&format!("not checked: {why}"));
+            self.session.print(&json!({"volume": path, "error": why}), text)?;
+        }
+        Ok(first)
+    }
+
+    async fn check_in_one_group(&mut self, admin: &Admin, top: &str, directory: EntryId) -> Result<()> {
         let fs = &self.session.fs;
         let first = async {
-            let usage = fs.usage(directory).await?;
-            Ok::<_, Error>((usage, wait_for_directory_check_page(self.session, directory, None).await?))
+            let usage = fs.own_usage(directory).await?;
+            Ok::<_, Error>((usage, wait_for_directory_check_page(admin, directory, None).await?))
         };
         let (usage, mut page) = match first.await {
             // Older masters can only be asked about one file at a time.
@@ -259,7 +309,7 @@ impl Checker<'_> {
             if page.next.is_none() {
                 return Ok(());
             }
-            page = wait_for_directory_check_page(self.session, directory, page.next).await?;
+            page = wait_for_directory_check_page(admin, directory, page.next).await?;
         }
     }
 
@@ -388,11 +438,11 @@ async fn wait_for_file_check_page(
 }
 
 async fn wait_for_directory_check_page(
-    session: &Session,
+    admin: &Admin,
     directory: EntryId,
     after: Option<SurveyCursor>,
 ) -> Result<SurveyReply, Error> {
-    retry_until_counted(async || session.fs.admin().survey(directory, after).await, |page| page.counted).await
+    retry_until_counted(async || admin.survey(directory, after).await, |page| page.counted).await
 }
 
 /// Polls until the leader has the chunkservers' reports, for at most `COUNT_PATIENCE`.

@@ -33,7 +33,7 @@ pub(super) async fn log_in(dir: &Path, plan: &ClusterPlan) -> Result<Gfs> {
             connected => return Ok(connected?),
         }
     }
-    let token = make_administrator(&dir.join("master-1"), &masters, ADMINISTRATOR, PATIENCE).await?;
+    let token = make_administrator(&dir.join("master-1"), &masters, ADMINISTRATOR, PATIENCE).await?.token;
     save_token(&token_file(dir), &token)?;
     Ok(connect(dir, &masters, PATIENCE).await?)
 }

@@ -8,6 +8,7 @@ mod page;
 mod plan;
 mod preflight;
 mod s3;
+mod volumes;
 
 use std::path::Path;
 use std::time::Duration;
@@ -53,6 +54,9 @@ struct ProcessEntry {
     name: String,
     pid: u32,
     addr: String,
+    /// The path of the volume whose master it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    volume: Option<String>,
 }
 
 pub(crate) async fn run(flags: args::Dev) -> Result<()> {
@@ -72,9 +76,10 @@ pub(crate) async fn run(flags: args::Dev) -> Result<()> {
     remove_if_exists(&flags.dir.join(CLUSTER_FILE))?;
 
     let mut stop = StopSignal::listen()?;
+    let (of_volumes, servers) = servers.into_iter().partition(|server| server.volume.is_some());
     let mut children = ServerProcesses::start_all(&flags.dir, servers)?;
     let outcome = tokio::select! {
-        outcome = supervise(&flags, &plan, &mut children) => outcome,
+        outcome = supervise(&flags, &plan, of_volumes, &mut children) => outcome,
         () = stop.wait() => Ok(()),
     };
     tracing::info!("stopping {} processes", children.running_count());
@@ -84,8 +89,18 @@ pub(crate) async fn run(flags: args::Dev) -> Result<()> {
 }
 
 /// Waits until the cluster is up, announces it, then watches its processes.
-async fn supervise(flags: &args::Dev, plan: &ClusterPlan, children: &mut ServerProcesses) -> Result<()> {
-    wait_until_up(flags, plan, children).await?;
+async fn supervise(
+    flags: &args::Dev,
+    plan: &ClusterPlan,
+    of_volumes: Vec<Server>,
+    children: &mut ServerProcesses,
+) -> Result<()> {
+    let missing = async || {
+        let root = credentials::log_in(&flags.dir, plan).await?.admin().of_volume("/").await?;
+        Ok(describe_missing_servers(plan, &root.cluster_status().await?))
+    };
+    wait_until_up(&flags.dir, children, missing).await?;
+    volumes::start_volumes(&flags.dir, plan, of_volumes, children).await?;
     let s3 = s3::start_gateway(flags, &plan.master_addresses(), children).await;
     let page = page::start_page(flags, &plan.master_addresses()).await;
     write_cluster_file(&flags.dir, plan, children)?;
@@ -106,24 +121,26 @@ async fn supervise(flags: &args::Dev, plan: &ClusterPlan, children: &mut ServerP
     }
 }
 
-async fn wait_until_up(flags: &args::Dev, plan: &ClusterPlan, children: &mut ServerProcesses) -> Result<()> {
+/// Waits until `missing` names nothing any more.
+async fn wait_until_up(
+    dir: &Path,
+    children: &mut ServerProcesses,
+    missing: impl AsyncFn() -> Result<Option<String>>,
+) -> Result<()> {
     let waited = tokio::time::timeout(START_PATIENCE, async {
         loop {
             tokio::select! {
-                exit = children.wait_for_exit() => return Err(exit_at_start_error(&flags.dir, &exit)),
+                exit = children.wait_for_exit() => return Err(exit_at_start_error(dir, &exit)),
                 () = tokio::time::sleep(START_POLL) => {}
             }
-            let status = async {
-                anyhow::Ok(credentials::log_in(&flags.dir, plan).await?.admin().cluster_status().await?)
-            };
-            match status.await.map(|status| describe_missing_servers(plan, &status)) {
+            match missing().await {
                 Ok(None) => return Ok(()),
                 Ok(Some(missing)) => tracing::debug!(%missing, "the cluster is not up yet"),
                 Err(error) => tracing::debug!(%error, "the cluster is not up yet"),
             }
         }
     });
-    let logs = flags.dir.join("logs");
+    let logs = dir.join("logs");
     match waited.await {
         Ok(outcome) => outcome,
         Err(_) => bail!(
@@ -169,6 +186,7 @@ fn cluster_file<'a>(plan: &ClusterPlan, children: impl Iterator<Item = (&'a Serv
         name: server.name.clone(),
         pid,
         addr: server.address.clone(),
+        volume: server.volume.clone(),
     });
     let processes: Vec<ProcessEntry> = processes.collect();
     let gateway = processes.iter().find(|process| process.role == Role::Gateway);
@@ -221,6 +239,9 @@ fn print_instructions(
         plan.master_addresses().join(","),
         token_assignment_if_needed(&flags.dir)?
     ))?;
+    if plan.volumes > 0 {
+        print_line("  gfs volume list")?;
+    }
     if plan.chunkservers == 0 {
         print_line("The cluster has no chunkserver: it can make directories, but can't store files.")?;
         print_line("To store files, stop the cluster, and start it again with --chunkservers 3.")?;

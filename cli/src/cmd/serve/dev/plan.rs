@@ -16,6 +16,8 @@ use crate::values::data_directories::Directories;
 const PLAN_FILE: &str = "dev.json";
 /// Maximum number of servers of one kind, because of the memory they need.
 const SERVERS_MAX: u16 = 64;
+/// With five masters each, the volumes stay below that limit.
+const VOLUMES_MAX: u16 = 12;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -28,6 +30,13 @@ pub(crate) struct ClusterPlan {
     /// Whether the cluster requires tokens and certificates. Not saved if false: older releases refuse the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) closed: bool,
+    /// Not saved if zero, for the same reason.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) volumes: u16,
+}
+
+fn is_zero(count: &u16) -> bool {
+    *count == 0
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -45,6 +54,8 @@ pub(crate) struct Server {
     pub(crate) role: Role,
     pub(crate) name: String,
     pub(crate) address: String,
+    /// The path of the volume whose master it is.
+    pub(crate) volume: Option<String>,
     /// The arguments of `gfs`.
     pub(crate) arguments: Vec<OsString>,
 }
@@ -60,6 +71,7 @@ impl ClusterPlan {
             port: 7000,
             chunk_bytes: 64 << 20,
             closed: false,
+            volumes: 0,
         };
         let base = saved.clone().unwrap_or(default);
         let plan = Self {
@@ -69,6 +81,7 @@ impl ClusterPlan {
             port: flags.port.unwrap_or(base.port),
             chunk_bytes: flags.chunk_size.unwrap_or(base.chunk_bytes),
             closed: flags.closed || base.closed,
+            volumes: flags.volumes.unwrap_or(base.volumes),
         };
         plan.validate()?;
         if let Some(saved) = saved {
@@ -87,6 +100,9 @@ impl ClusterPlan {
         }
         if self.shadows > SERVERS_MAX || self.chunkservers > SERVERS_MAX {
             return Err(usage_error(format!("--shadows and --chunkservers can be at most {SERVERS_MAX}")));
+        }
+        if self.volumes > VOLUMES_MAX {
+            return Err(usage_error(format!("--volumes can be at most {VOLUMES_MAX}")));
         }
         if self.port == 0 || self.port.checked_add(self.servers_count()).is_none() {
             return Err(usage_error(format!(
@@ -110,6 +126,7 @@ impl ClusterPlan {
         for (flag, wanted, fixed) in [
             ("--masters", u64::from(self.masters), u64::from(saved.masters)),
             ("--shadows", u64::from(self.shadows), u64::from(saved.shadows)),
+            ("--volumes", u64::from(self.volumes), u64::from(saved.volumes)),
             ("--port", u64::from(self.port), u64::from(saved.port)),
             ("--chunk-size", self.chunk_bytes, saved.chunk_bytes),
         ] {
@@ -152,7 +169,7 @@ impl ClusterPlan {
         let again = serde_json::to_vec(&plan).ok().and_then(|bytes| Self::parse(&bytes).ok());
         assert_eq!(again.as_ref(), Some(&plan));
         let servers = plan.servers(Path::new("no-such-directory"));
-        assert!(servers.len() <= 3 * usize::from(SERVERS_MAX));
+        assert!(servers.len() <= 4 * usize::from(SERVERS_MAX));
         let mut ports: Vec<_> = servers.iter().map(|server| server.address.clone()).collect();
         ports.sort();
         ports.dedup();
@@ -161,7 +178,7 @@ impl ClusterPlan {
     }
 
     fn servers_count(&self) -> u16 {
-        self.masters + self.shadows + self.chunkservers
+        self.masters * (1 + self.volumes) + self.shadows + self.chunkservers
     }
 
     fn address(&self, index: u16) -> String {
@@ -183,7 +200,39 @@ impl ClusterPlan {
         let named = roles.into_iter().flat_map(|(role, kind, count)| {
             (1..=count).map(move |number| (role, format!("{kind}-{number}")))
         });
-        (0..).zip(named).map(|(index, (role, name))| self.server_command(dir, index, role, name)).collect()
+        // The masters of volumes come before the chunkservers, whose number can change.
+        let first_of_volumes = self.masters + self.shadows;
+        let others = first_of_volumes + self.masters * self.volumes..;
+        let indexes = (0..first_of_volumes).chain(others);
+        let mut servers: Vec<Server> = indexes
+            .zip(named)
+            .map(|(index, (role, name))| self.server_command(dir, index, role, name))
+            .collect();
+        let chunkservers = servers.split_off(first_of_volumes.into());
+        for volume in 1..=self.volumes {
+            servers.extend((1..=self.masters).map(|number| self.volume_master(dir, volume, number)));
+        }
+        servers.extend(chunkservers);
+        servers
+    }
+
+    fn volume_master(&self, dir: &Path, volume: u16, number: u16) -> Server {
+        let name_of = |number: u16| format!("vol{volume}-master-{number}");
+        let (name, path) = (name_of(number), format!("/vol{volume}"));
+        let address = self.address(self.masters * volume + self.shadows + number - 1);
+        let mut arguments: Vec<OsString> = vec!["master".into(), "--data".into(), dir.join(&name).into()];
+        let root_masters = self.master_addresses().join(",");
+        arguments
+            .extend(["--listen", &address, "--volume", &path, "--join", &root_masters].map(OsString::from));
+        if number == 1
+            && !(1..=self.masters).any(|any| gfs_master::identity::has_started(&dir.join(name_of(any))))
+        {
+            arguments.push("--bootstrap".into());
+        }
+        if self.closed {
+            arguments.extend(["--invited".into(), master_invitation(dir).into()]);
+        }
+        Server { role: Role::Master, name, address, volume: Some(path), arguments }
     }
 
     /// Whether any master has started before. If so, the cluster exists, and the first master must not create
@@ -237,7 +286,7 @@ impl ClusterPlan {
                 }
             }
         }
-        Server { role, name, address, arguments }
+        Server { role, name, address, volume: None, arguments }
     }
 }
 
@@ -265,6 +314,7 @@ mod tests {
             masters: None,
             shadows: None,
             chunkservers: None,
+            volumes: None,
             port: None,
             chunk_size: None,
             s3: None,
@@ -300,6 +350,7 @@ mod tests {
             args::Dev { port: Some(65_535), ..flags(dir.path()) },
             args::Dev { chunk_size: Some(1000), ..flags(dir.path()) },
             args::Dev { chunkservers: Some(1000), ..flags(dir.path()) },
+            args::Dev { volumes: Some(u16::MAX), ..flags(dir.path()) },
         ] {
             assert!(ClusterPlan::from_flags_and_saved(&bad, dir.path()).is_err(), "{bad:?}");
         }
@@ -314,6 +365,7 @@ mod tests {
             port: 7000,
             chunk_bytes: 1 << 26,
             closed: false,
+            volumes: 0,
         };
         let lines: Vec<String> = plan
             .servers(Path::new("d"))

@@ -103,6 +103,7 @@ mod tests {
             port,
             chunk_bytes: 1 << 26,
             closed: false,
+            volumes: 0,
         };
         let refuse =
             || ensure_ports_are_free(dir.path(), &plan, &plan.servers(dir.path())).unwrap_err().to_string();

@@ -74,7 +74,13 @@ async fn try_start_gateway(
 
     let address = format!("127.0.0.1:{port}");
     let arguments = ["gateway", "--s3", &address, "--masters", &masters.join(",")].map(Into::into).to_vec();
-    let gateway = Server { role: Role::Gateway, name: NAME.to_owned(), address: address.clone(), arguments };
+    let gateway = Server {
+        role: Role::Gateway,
+        name: NAME.to_owned(),
+        address: address.clone(),
+        volume: None,
+        arguments,
+    };
     children.add_and_start(&flags.dir, gateway)?;
     let listens = async {
         while TcpStream::connect(&address).await.is_err() {

@@ -1,0 +1,108 @@
+//! `gfs restore` with the backup of a volume: the root group has to accept the new master.
+
+use std::collections::BTreeSet;
+use std::io::{self, Cursor, Read};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use gfs_master::raft;
+use gfs_proto::Environment;
+use gfs_proto::path::FilePath;
+use gfs_proto::text::{escape_controls, shell_quote};
+use serde_json::json;
+
+use crate::args::{Restore, TopSettings};
+use crate::config::invitation;
+use crate::exit::{self, error_with_advice, usage_error};
+use crate::output::print_value;
+use crate::values::address;
+use crate::values::date::show_date_from_ms;
+
+/// So much of a backup says whose it is, even with the longest path.
+const HEAD_BYTES: u64 = 1 << 20;
+
+type Source = Box<dyn Read + Send>;
+
+#[derive(Clone, Copy)]
+pub(super) struct NewMaster<'a> {
+    pub(super) data: &'a Path,
+    pub(super) listen: &'a str,
+}
+
+/// The volume that a backup is of, and the backup from its start.
+pub(super) fn peek_volume(mut source: Source) -> Result<(Option<FilePath>, Source)> {
+    let mut head = Vec::new();
+    source
+        .by_ref()
+        .take(HEAD_BYTES)
+        .read_to_end(&mut head)
+        .map_err(|error| raft::backup_read_error(&error))?;
+    // The restore itself says what is wrong with a damaged backup.
+    let volume = raft::volume_of_backup(head.as_slice()).unwrap_or_default();
+    Ok((volume, Box::new(Cursor::new(head).chain(source))))
+}
+
+pub(super) async fn restore(
+    top: &TopSettings,
+    args: &Restore,
+    NewMaster { data, listen }: NewMaster<'_>,
+    path: &str,
+    source: Source,
+) -> Result<()> {
+    if args.closed {
+        return Err(usage_error(format!(
+            "this is the backup of the volume {path}, which is closed if its root group is: leave out --closed"
+        )));
+    }
+    if args.file == Path::new("-") && args.invited.as_deref() == Some(Path::new(invitation::ASK)) {
+        return Err(usage_error("the backup comes from the standard input, so --invited needs a file"));
+    }
+    let invited = invitation::source(args.invited.as_deref(), &[data.to_owned()])?;
+    let given =
+        [&args.masters, &top.masters].into_iter().find(|list| list.iter().any(|one| !one.trim().is_empty()));
+    let root_masters = match given {
+        Some(masters) => address::parse_list("--masters", masters)?,
+        None => invitation::masters(&invited, &[])?,
+    };
+    let (environment, before) = (Environment::real(), entries_of(data).unwrap_or_default());
+    let founded =
+        raft::restore_with_access(source, data, listen, raft::RestoredAccess::AsInBackup, &environment)
+            .await?;
+    let volume = founded.volume.as_ref().context("the backup names a volume, but has none")?;
+    let announced =
+        gfs_master::announce_restored_volume(data, listen, volume, &root_masters, &invited, &environment)
+            .await;
+    if let Err(error) = announced {
+        // The same command must work again, and it needs an empty directory.
+        remove_new_entries(data, &before)
+            .with_context(|| format!("{error}; can't empty {}", data.display()))?;
+        let error = anyhow::Error::from(error);
+        let what =
+            format!("the backup of {path} is sound, but was not restored: {}", exit::message_of(&error));
+        let step = "the root group must run at --masters, the volume's former masters must be stopped, and a closed cluster \
+                    needs --invited with what `gfs invite master` prints";
+        return Err(error_with_advice(exit::code_of(&error), what, step));
+    }
+    let value = json!({"cluster": founded.cluster.to_string(), "master": founded.master.raw(),
+                       "date_ms": founded.date.raw(), "volume": path});
+    print_value(args.json || top.json, &value, || {
+        let path = escape_controls(&shell_quote(path));
+        format!(
+            "restored: volume {path}, as it was at {}\nstart its first master: gfs master --data {} --listen {listen}\n\
+             then the others, with empty directories and --volume {path}",
+            show_date_from_ms(founded.date.raw()),
+            shell_quote(&data.display().to_string()),
+        )
+    })
+}
+
+fn entries_of(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+fn remove_new_entries(directory: &Path, before: &BTreeSet<PathBuf>) -> io::Result<()> {
+    entries_of(directory)?.difference(before).try_for_each(|entry| match entry.is_dir() {
+        true => std::fs::remove_dir_all(entry),
+        false => std::fs::remove_file(entry),
+    })
+}

@@ -1,0 +1,58 @@
+//! What several commands say about volumes.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_client::ClusterDetails;
+use gfs_client::fs::{Admin, Cause, Error};
+use gfs_proto::pb::VolumeOverview;
+use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
+
+use crate::exit::{self, failed_with};
+use crate::files::remote_path::normalize_path;
+
+const LIST_VOLUMES: &str = "`gfs volume list` shows the volumes";
+
+pub(crate) fn unknown_volume_error(path: &str) -> anyhow::Error {
+    exit::error_with_advice(exit::NOT_FOUND, Cause::NotFound { what: format!("volume {path}") }, LIST_VOLUMES)
+}
+
+pub(crate) fn explain_unknown_volume(error: Error) -> anyhow::Error {
+    if failed_with!(error, NotFound) { exit::with_advice(error, LIST_VOLUMES) } else { error.into() }
+}
+
+/// The calls for the group that `--volume` names.
+pub(crate) async fn admin_of_volume(admin: &Admin, path: &str) -> Result<Admin> {
+    admin.of_volume(&normalize_path(path)).await.map_err(explain_unknown_volume)
+}
+
+/// Who leads a volume and how many of its masters may fail, or for how long it has been silent.
+pub(crate) fn describe_health(volume: &VolumeOverview) -> String {
+    match (volume.silent_ms, volume.spare_masters) {
+        (None, _) => "not heard from".to_owned(),
+        (Some(ms), _) if volume.leader.is_empty() => {
+            format!("silent for {}", show_rough_duration(Duration::from_millis(ms)))
+        }
+        (_, None) => format!("{} leads", volume.leader),
+        (_, Some(0)) => format!("{} leads, none may fail", volume.leader),
+        (_, Some(spare)) => format!("{} leads, {spare} may fail", volume.leader),
+    }
+}
+
+/// The error of the first volume that has not answered.
+pub(crate) fn first_silence(details: &ClusterDetails) -> Option<Cause> {
+    details.volumes.iter().find_map(|volume| volume.details.as_ref().err().cloned())
+}
+
+/// The line above the masters of a volume in `gfs cluster status`.
+pub(crate) fn describe_content(path: &str, details: &ClusterDetails) -> String {
+    let (files, chunks) = (count_of(details.status.files, "file"), count_of(details.status.chunks, "chunk"));
+    let held = if details.version_held == Some(true) { " (held)" } else { "" };
+    let version = details.version.map(|version| format!(", version {version}{held}")).unwrap_or_default();
+    format!("volume {}: {files}, {chunks}{version}", escape_controls(path))
+}
+
+/// The line that stands for the masters of a silent volume.
+pub(crate) fn describe_silence(path: &str, addresses: &[String]) -> String {
+    escape_controls(&format!("volume {path}: unavailable; its masters are at {}", addresses.join(", ")))
+}

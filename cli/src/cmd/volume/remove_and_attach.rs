@@ -1,0 +1,110 @@
+//! `gfs volume remove` and `gfs volume attach`
+
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use anyhow::Result;
+use gfs_client::fs::{Admin, Volume, VolumeState};
+use gfs_proto::text::{count_of, escape_controls, shell_quote};
+use serde_json::json;
+
+use crate::args::{VolumeAttach, VolumeRemove};
+use crate::cmd::cluster::volumes::{explain_unknown_volume, unknown_volume_error};
+use crate::connection::session::Session;
+use crate::exit::{self, error_with_advice, failed_with};
+use crate::files::remote_path::normalize_path;
+use crate::process::secret_input;
+use crate::values::address;
+
+const POLL_PERIOD: Duration = Duration::from_millis(500);
+/// The root group needs about twelve minutes to give up a volume, and starts again under each new leader.
+const LEAVING_PATIENCE: Duration = Duration::from_secs(3600);
+
+pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()> {
+    let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
+    let volume = admin.volumes().await?.into_iter().find(|volume| volume.path == path);
+    let volume = volume.ok_or_else(|| unknown_volume_error(&path))?;
+    if args.lost && !args.yes && volume.state != VolumeState::Leaving {
+        confirm_loss(&admin, &volume).await?;
+    }
+    admin.remove_volume(&path, args.lost).await.map_err(|error| match error {
+        _ if failed_with!(error, NotEmpty) => {
+            let path = shell_quote(&path);
+            let what = format!("the volume {path} is not empty");
+            let step = format!("remove what `gfs ls -a {path}` shows, then run `gfs trash empty {path}`");
+            error_with_advice(exit::OTHER, what, step)
+        }
+        _ if failed_with!(error, VolumeUnavailable) => exit::with_advice(
+            error,
+            "start its masters; if they are gone for good, `gfs restore` its backup, or give it up with --lost",
+        ),
+        _ => explain_unknown_volume(error),
+    })?;
+    if args.lost {
+        if !session.json {
+            exit::print_to_stderr(&format!(
+                "{path} is given up; waiting about twelve minutes, until none of its masters can serve any more. The \
+                 masters go on if you stop this command"
+            ));
+        }
+        wait_until_gone(&admin, &volume).await?;
+    }
+    let value = json!({"path": path, "number": volume.number, "removed": true, "lost": args.lost});
+    session.print(&value, || {
+        let masters = volume.masters.join(", ");
+        escape_controls(&format!(
+            "{path} is removed; stop its masters at {masters}, and delete their directories"
+        ))
+    })
+}
+
+async fn confirm_loss(admin: &Admin, volume: &Volume) -> Result<()> {
+    let overview = admin.overview().await?;
+    let seen = overview.volumes.iter().find(|seen| seen.number == volume.number && seen.silent_ms.is_some());
+    let files = seen.map_or_else(|| "all its files".to_owned(), |seen| count_of(seen.files, "file"));
+    exit::print_to_stderr(&format!("{} would be lost for good, with {files}.", volume.path));
+    if let Some(seen) = seen.filter(|seen| !seen.leader.is_empty()) {
+        exit::print_to_stderr(&format!("Its masters are not gone: {} leads it.", seen.leader));
+    }
+    if std::io::stdin().is_terminal() {
+        write!(std::io::stderr(), "Give it up? [yes/no] ").ok();
+    }
+    let answer = tokio::task::spawn_blocking(|| secret_input::first_line(std::io::stdin().lock())).await??;
+    if ["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()) {
+        return Ok(());
+    }
+    let step = "`gfs restore` brings a volume back from its backup; to give it up, answer yes or add --yes";
+    Err(error_with_advice(exit::OTHER, "nothing was changed", step))
+}
+
+async fn wait_until_gone(admin: &Admin, volume: &Volume) -> Result<()> {
+    let gone = async {
+        while admin.volumes().await?.iter().any(|listed| listed.number == volume.number) {
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+        anyhow::Ok(())
+    };
+    tokio::time::timeout(LEAVING_PATIENCE, gone).await.unwrap_or_else(|_| {
+        let step = "`gfs cluster status` shows whether the root group keeps changing its leader";
+        Err(error_with_advice(exit::UNAVAILABLE, format!("{} is still leaving", volume.path), step))
+    })
+}
+
+pub(super) async fn attach(session: &Session, args: &VolumeAttach) -> Result<()> {
+    let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
+    let masters = if args.at.is_empty() { Vec::new() } else { address::parse_list("--at", &args.at)? };
+    admin.attach_volume(&path, &masters).await.map_err(|error| match error {
+        _ if failed_with!(error, NotFound) => exit::with_advice(
+            error,
+            "`gfs volume list` shows the volumes that chunkservers know; for another one, add --at ADDR",
+        ),
+        _ if failed_with!(error, NotEmpty | AlreadyExists | NotADirectory) => {
+            exit::with_advice(error, "the volume needs this path: `gfs mv` moves away what is there")
+        }
+        _ => error.into(),
+    })?;
+    let volume = admin.volumes().await?.into_iter().find(|volume| volume.path == path);
+    let value =
+        json!({"path": path, "number": volume.as_ref().map(|volume| volume.number), "attached": true});
+    session.print(&value, || escape_controls(&format!("{path} is attached")))
+}
