@@ -7,7 +7,7 @@ RUN = $(CARGO) run --locked --release --quiet --bin
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
-.PHONY: help setup build python demo install package check-package test releases doors page posix verify fix jepsen proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup build python demo install package check-package test releases doors page posix verify fix jepsen jepsen-volumes proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
 
 help:
 	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
@@ -26,9 +26,10 @@ help:
 	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python and iproute2 (DOORS=name for one)"
 	@echo "make page     clicks through the web page in Chromium, and takes screenshots; needs Chromium and npm (PARTS=name for one)"
 	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
+	@echo "make jepsen-volumes  only the runs of make jepsen with two volumes, on open and closed clusters (10 minutes)"
 	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
 	@echo "make faults   triggers every fail point under load; wrong clocks and slow disks (40 minutes)"
-	@echo "make bugs     shows that the workloads find four deliberate bugs; needs root, /dev/fuse (5 minutes after the build)"
+	@echo "make bugs     shows that the workloads find five deliberate bugs; needs root, /dev/fuse (5 minutes after the build)"
 	@echo "make mutants  finds changes to FILES, or to the lines since BASE (main~1), that no test notices; needs Python"
 	@echo "make bench    the benchmarks, each next to the limit of the machine without gfs"
 	@echo "make fuzz     every decoder under libFuzzer (GFS_FUZZ_SECONDS each, 20 if not set; needs cargo-fuzz)"
@@ -122,6 +123,17 @@ MIXES := $(MIXES),overload+last-lost,access+kill+leader
 MIXES := $(MIXES),kill+pause+leader+leader-pause+master+restart+cut+cut-leader+halves+bridge+deaf+mute+flap+loss
 jepsen: build
 	$(RUN) gfs-jepsen -- matrix --time 7s --nemesis $(MIXES) $(addprefix --workload=,$(WORKLOADS))
+	$(if $(WORKLOADS),,$(MAKE) jepsen-volumes)
+
+# Clusters with two volumes. An open and a closed one run side by side, because runs mostly wait. WORKLOADS=append,doors runs others.
+VOLUME_MIXES = kill+leader+leader-pause+master,restart+rolling+startup+access
+VOLUME_MIXES := $(VOLUME_MIXES),cut-groups+cut-leader+cut-heartbeats+cut-clients+halves
+VOLUME_MATRIX = $(TARGET)/release/gfs-jepsen matrix --volumes 2 --time 12s --workload=$(or $(WORKLOADS),$(VOLUME_WORKLOADS))
+VOLUME_WORKLOADS = mixed,volumes
+jepsen-volumes: build
+	$(BUILD) --bin gfs-jepsen
+	GFS_CLOSED=1 $(VOLUME_MATRIX) --nemesis $(VOLUME_MIXES) & closed=$$!; \
+		$(VOLUME_MATRIX) --nemesis $(subst +access,,$(VOLUME_MIXES)); open=$$?; wait $$closed && exit $$open
 
 PROOF = $(RUN) gfs-jepsen --
 PROOF_RUN = $(PROOF) run --workload append --clients 16 --operations 10000
@@ -156,6 +168,7 @@ faulty-programs: setup
 faults: faulty-programs
 	$(FAULTY) faults
 	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+kill+pause+leader+cut-heartbeats+cut-servers
+	$(FAULTY) matrix --time 10s --nemesis clock-jump+clock-drift+disk-slow+leader+cut-groups --volumes 2 --workload mixed,volumes
 
 # Tests the workloads: each must pass without a bug, and have a finding with each deliberate bug (`gfs_proto::fault::has_bug`).
 bugs: faulty-programs
@@ -179,6 +192,7 @@ model:
 	$(RUN) gfs-model -- variants
 	$(RUN) gfs-model -- fence
 	$(RUN) gfs-model -- claims
+	$(RUN) gfs-model -- volumes
 	$(RUN) gfs-model -- locks
 
 # Runs the targets under libFuzzer, then those of the commands, the gateway and the mount, without coverage. `make test` runs
@@ -197,8 +211,10 @@ SEEDS ?= 0..40
 TIME ?= 20s
 sim: setup
 	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME)
+	$(RUN) gfs-sim -- sweep --seeds $(SEEDS) --time $(TIME) --volumes
 
 # The same with fail points, armed as the seed decides.
 sim-faults: setup
 	$(CARGO) test --locked --release --quiet --package gfs-sim --features faults
 	$(RUN) gfs-sim --features gfs-sim/faults -- sweep --seeds $(SEEDS) --time $(TIME)
+	$(RUN) gfs-sim --features gfs-sim/faults -- sweep --seeds $(SEEDS) --time $(TIME) --volumes
