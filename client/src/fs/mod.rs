@@ -102,7 +102,7 @@ pub use gfs_proto::overview::{
     BackgroundTask, ChunkserverOverview, ClusterOverview, Color, DoorOverview, Finding, FindingChange, Light,
     MasterOverview, TrafficCurve, TrafficPoint,
 };
-pub use gfs_proto::pb::{CheckStatus, ListedLock, LockList, StateComparison};
+pub use gfs_proto::pb::{CheckStatus, ListedLock, LockList, StateComparison, VolumeOverview};
 pub use gfs_proto::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
 pub use gfs_proto::volume::VolumeState;
