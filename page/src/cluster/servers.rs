@@ -86,7 +86,10 @@ fn masters(overview: &ClusterOverview) -> Markup {
         div.card { table aria-label="Masters" {
             thead { tr { th { "Master" } @if !volumes.is_empty() { th.wide { "Volume" } } th { "State" } th.grow.wide { "Address" } th.extra { "Release" } th.number.wide { "Free" } } }
             tbody { @for (volume, master) in masters { tr {
-                td { strong { (name(&master.name)) } " " span.tag.accent[master.role == "leader"] { (name(&master.role)) } }
+                td {
+                    strong { (name(&master.name)) } " " span.tag.accent[master.role == "leader"] { (name(&master.role)) }
+                    @if let Some(volume) = volume { div.narrow { small.short { (name(&volume.path)) } } }
+                }
                 @if !volumes.is_empty() {
                     td.wide.muted { span.short { @if let Some(volume) = volume { (name(&volume.path)) } @else { "root group" } } }
                 }

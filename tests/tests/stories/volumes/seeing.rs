@@ -80,6 +80,8 @@ async fn faults_and_silence_of_a_volume_are_found() {
     assert!(lost["command"].as_str().unwrap().ends_with(" --volume /data/photos"), "{lost}");
 
     cluster.kill_group("/data/photos").unwrap();
+    until_shown(&visitor, "files?path=/data", &[">volume does not answer<"]).await;
+    until_shown(&visitor, "files?path=/data/photos", &["The volume /data/photos does not answer"]).await;
     until_finding(&cluster, "volume_silent", |found| found["color"] == "red").await;
     see(&cluster, "volume_silent", &["GfsVolumeSilent"]).await;
     let silent = top(&cluster).unwrap();
@@ -91,8 +93,6 @@ async fn faults_and_silence_of_a_volume_are_found() {
     until_finding(&cluster, "master_silent", |found| found["subject"] == lost["subject"]).await;
     let report = printed(&cluster.run_gfs(&["notify", "--test"]).unwrap());
     assert!(report.contains("problem: The volume /data/photos has not answered"), "{report}");
-    until_shown(&visitor, "files?path=/data", &["does not answer"]).await;
-    until_shown(&visitor, "files?path=/data/photos", &["The volume /data/photos does not answer"]).await;
 
     cluster.restart_group("/data/photos").unwrap();
     see_green(&cluster).await;
@@ -108,9 +108,14 @@ async fn volume_that_a_restored_root_group_lacks_is_found() {
     let mut cluster = Cluster::start(open()).await.unwrap();
     let backup = cluster.directory().join("before").display().to_string();
     printed(&cluster.run_gfs(&["backup", &backup]).unwrap());
-    cluster.add_volume("/photos", 1).await.unwrap();
+    let master = cluster.add_volume("/photos", 1).await.unwrap().remove(0);
 
     cluster.lose_group("/").unwrap();
+    cluster.kill(&master).unwrap();
+    cluster.restart(&master).unwrap();
+    for path in ["/readyz", "/"] {
+        until_served(&cluster, &master, path, &["no recent update from the root group"]).await;
+    }
     let (data, address) = (cluster.data_of("master-1"), cluster.address_of("master-1").unwrap());
     let restore = ["restore", &backup, "--data", data.to_str().unwrap(), "--listen", &address];
     printed(&cluster.run_gfs(&restore).unwrap());
@@ -119,4 +124,5 @@ async fn volume_that_a_restored_root_group_lacks_is_found() {
     let unlisted = until_finding(&cluster, "volume_unlisted", |found| found["volume"] == "/photos").await;
     operate(&cluster, unlisted["command"].as_str().unwrap().strip_prefix("gfs ").unwrap());
     see_green(&cluster).await;
+    until_served(&cluster, &master, "/readyz", &["ready\n"]).await;
 }

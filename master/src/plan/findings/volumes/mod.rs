@@ -115,8 +115,8 @@ fn silent(heard: &HeardVolume) -> Finding {
             let time = heard
                 .silence
                 .map_or_else(|| "this leader".to_owned(), |time| format!("for {}", show_rough_duration(time)));
-            let why = if heard.problem.is_empty() { String::new() } else { format!(": {}", heard.problem) };
-            red(format!("The volume {path} has not answered {time}, so its files may be unavailable{why}.")).advise(
+            let why = if heard.problem.is_empty() { String::new() } else { format!(" The last error: {}.", heard.problem) };
+            red(format!("The volume {path} has not answered {time}, so its files may be unavailable.{why}")).advise(
                 format!(
                     "Start its masters at {masters}, until more than half of them run. If they are lost, use `gfs restore` \
                      with its backup. This shows the volumes:"

@@ -194,7 +194,7 @@ fn advice_fits_the_state_of_the_volume() {
     let silent = in_state(VolumeState::Serving, Some(LONG));
     assert_eq!(
         silent.text,
-        r"The volume /it's has not answered for 60 s, so its files may be unavailable: refused\n."
+        r"The volume /it's has not answered for 60 s, so its files may be unavailable. The last error: refused\n."
     );
     assert!(silent.advice.contains("v:1 and v:2"), "{}", silent.advice);
 
