@@ -46,7 +46,8 @@ pub async fn compare_states(cluster: &Cluster) -> Result<()> {
 
 async fn compare_states_of(cluster: &Cluster, group: &str) -> Result<()> {
     let environment = cluster.environment()?;
-    let cluster_id = cluster.status_of(group).await?.cluster;
+    let status = eventually("the group has a leader", PATIENCE, async || cluster.status_of(group).await);
+    let cluster_id = status.await?.cluster;
     let names = cluster.masters_of(group);
     let mut peers = Vec::new();
     for name in &names {
