@@ -20,7 +20,7 @@ use crate::state::location_cache::Cache;
 use crate::state::session::Sessions;
 use crate::state::session::scope::{Fence, SessionScope};
 use crate::state::spare_drafts::SpareDrafts;
-use crate::state::volumes::VolumeList;
+use crate::state::volume_list::VolumeList;
 use crate::values::client_options::Options;
 
 /// Asks the masters for the cluster's id, and starts the tasks that renew the session and the holds on files.

@@ -30,7 +30,7 @@ use crate::state::location_cache::Cache;
 use crate::state::lock_watch::LockWatch;
 use crate::state::session::{Answer, Sessions};
 use crate::state::spare_drafts::SpareDrafts;
-use crate::state::volumes::VolumeList;
+use crate::state::volume_list::VolumeList;
 use crate::values::client_options::Options;
 
 /// The client of one group of masters. A connection is the root group's `Core`, which owns those of the volumes.

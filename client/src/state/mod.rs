@@ -11,4 +11,5 @@ pub(crate) mod location_cache;
 pub(crate) mod lock_watch;
 pub(crate) mod session;
 pub(crate) mod spare_drafts;
-pub(crate) mod volumes;
+pub(crate) mod volume_list;
+mod volumes;

@@ -5,7 +5,7 @@ mod buckets;
 mod filling;
 mod groups;
 mod mounts;
-mod sdk;
 mod operating;
+mod sdk;
 mod seeing;
 mod shell;

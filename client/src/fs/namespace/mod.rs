@@ -1,6 +1,6 @@
 //! The calls of [`Gfs`](super::Gfs) for names and attributes.
 //!
-//! May use: `content`, `error`, `file`, `version`.
+//! May use: `content`, `error`, `file`, `version`, `volume`.
 
 pub(super) mod change_attributes;
 pub(super) mod copy;

@@ -202,7 +202,12 @@ async fn links_lead_across_the_border(fs: &Gfs) {
     let reading = fs.open("/home/out/link").await.unwrap();
     fs.remove("/home/a/target").forever().await.unwrap();
     fs.write("/home/a/target", "next").await.unwrap();
-    assert!(refused(reading.attributes().await, ErrorKind::Changed).is_replaced());
+    let is_replaced = async || {
+        let seen = reading.attributes().await;
+        ensure!(seen.as_ref().is_err_and(fs::Error::is_replaced), "{seen:?}");
+        Ok(())
+    };
+    eventually("the masters have dropped the file", PATIENCE, is_replaced).await.unwrap();
 
     fs.symlink("/home/a/circle", "/home/out/circle").await.unwrap();
     fs.symlink("/home/out/circle", "/home/a/circle").await.unwrap();

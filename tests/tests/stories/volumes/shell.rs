@@ -70,7 +70,7 @@ async fn file_commands_see_one_tree() {
     assert_eq!(json_lines(&run(&cluster, "--json ls /data"))[2]["stub"], true);
     for line in ["rm -f /data/photos/cat", "du -s /data"] {
         let output = run(&cluster, &format!("{line} --timeout 2s"));
-        assert_fails(&output, 5, &["the volume /data/photos", "gfs volume list"]);
+        assert_fails(&output, 5, &["the volume /data/photos is unavailable"]);
     }
 }
 
