@@ -1,7 +1,8 @@
-//! The clients: the workloads of `jepsen/`, one client that makes snapshots, and the judge, which starts and
-//! ends the run.
+//! The clients: the workloads of `jepsen/`, one client that makes snapshots, one that makes and removes volumes, and
+//! the judge, which starts and ends the run.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,24 +11,21 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use gfs_client::fs::{ErrorKind, Gfs};
 use gfs_jepsen::{Load, Scene, Verdict, WORKLOADS, Workload};
-use gfs_proto::Environment;
+use gfs_proto::path::FilePath;
+use gfs_proto::volume::{Group, Volume};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::fail_points;
-use crate::hosts::Servers;
+use crate::hosts::{ROOT_GROUP, Servers};
 use crate::leases::Leases;
-use crate::plan::Plan;
+use crate::passing_volumes::make_and_remove;
+use crate::startup::{ClientNet, LOOK, PATIENCE, bring_up, wait_until_whole};
 
 /// Workloads that always run, in addition to one that the seed may choose.
 const NAMES: [&str; 5] = ["append", "cells", "namespace", "files", "bank"];
-/// How often tasks check the phase.
-const LOOK: Duration = Duration::from_millis(20);
-/// How long the cluster may take to start.
-const UP_PATIENCE: Duration = Duration::from_secs(60);
 /// Time limit for the clients to end after the last fault, and then for the cluster to recover.
 const WHOLE_PATIENCE: Duration = Duration::from_secs(180);
-const PATIENCE: Duration = Duration::from_secs(10);
 /// Number of snapshots kept at a time.
 const SNAPSHOTS: u64 = 3;
 
@@ -52,56 +50,117 @@ struct Snapshot {
     crc: Option<u32>,
 }
 
+/// A workload in one group.
+#[derive(Clone)]
+struct Play {
+    name: String,
+    workload: &'static Workload,
+    scene: Arc<Scene>,
+    history: PathBuf,
+}
+
 /// State shared by the clients of a run.
 pub(crate) struct Stage {
     pub(crate) phase: Cell<Phase>,
     directory: PathBuf,
-    pub(crate) scenes: Vec<(&'static Workload, Arc<Scene>)>,
+    net: Arc<ClientNet>,
+    servers: Servers,
+    /// Empty until the cluster is up.
+    plays: RefCell<Vec<Play>>,
     clients_at_work: Cell<usize>,
-    snapshots_pause: Duration,
     snapshots: RefCell<Vec<Snapshot>>,
     pub(crate) snapshots_made: Cell<u64>,
+    pub(crate) volumes_removed: Cell<u64>,
     pub(crate) findings: RefCell<Vec<String>>,
     pub(crate) doubts: RefCell<Vec<String>>,
     pub(crate) notes: RefCell<Vec<String>>,
 }
 
 impl Stage {
-    /// Prepares all workloads. Their clients use `environment`.
-    pub(crate) fn new(
-        environment: &Environment,
-        masters: &[String],
-        directory: &Path,
-        plan: &Plan,
-    ) -> Result<Rc<Self>> {
-        let mut scenes = Vec::new();
-        let is_played = |name: &str| NAMES.contains(&name) || plan.extra_workload == Some(name);
-        let workloads = WORKLOADS.iter().filter(|workload| is_played(workload.name));
-        for (number, workload) in (0_u64..).zip(workloads) {
-            // Each workload needs its own seed: clients with equal nonces would share a session.
-            let seed = plan.seed.wrapping_mul(WORKLOADS.len() as u64).wrapping_add(number);
-            let load = Load { seed, think: plan.think, trash_expires: true };
-            let history = directory.join(format!("{}.jsonl", workload.name));
-            scenes.push((workload, Scene::over(environment.clone(), masters.to_vec(), &history, load)?));
-        }
-        Ok(Rc::new(Self {
+    /// A stage whose histories go to `directory`.
+    pub(crate) fn new(net: &Arc<ClientNet>, servers: &Servers, directory: &Path) -> Rc<Self> {
+        Rc::new(Self {
             directory: directory.to_owned(),
             phase: Cell::new(Phase::Setup),
-            scenes,
+            net: net.clone(),
+            servers: servers.clone(),
+            plays: RefCell::default(),
             clients_at_work: Cell::new(0),
-            snapshots_pause: plan.snapshots,
             snapshots: RefCell::default(),
             snapshots_made: Cell::new(0),
+            volumes_removed: Cell::new(0),
             findings: RefCell::default(),
             doubts: RefCell::default(),
             notes: RefCell::default(),
-        }))
+        })
+    }
+
+    /// The groups in which a workload runs: all for `append`, and one by the seed for most others.
+    fn groups_of(&self, workload: &str) -> Range<usize> {
+        let plan = &self.servers.plan;
+        let all = plan.lasting_groups();
+        let group = match workload {
+            "append" => return all,
+            "older-names" => ROOT_GROUP,
+            _ => {
+                let place = NAMES.iter().position(|name| *name == workload).unwrap_or(0);
+                (usize::try_from(plan.seed / 2 % all.len() as u64).unwrap_or(0) + place) % all.len()
+            }
+        };
+        group..group + 1
+    }
+
+    /// The files of which snapshots are made, each as the prefix of its group and its path there.
+    fn snapshot_sources(&self) -> Vec<(String, &'static str)> {
+        let in_groups = |(workload, path)| {
+            self.groups_of(workload).map(move |group| (self.servers.plan.prefix_of(group), path))
+        };
+        [("append", "/log"), ("cells", "/cells")].into_iter().flat_map(in_groups).collect()
+    }
+
+    /// Makes the scene of each workload in each of its groups.
+    async fn make_plays(&self, client: &Gfs) -> Result<()> {
+        let plan = &self.servers.plan;
+        let volumes = if plan.volumes.is_some() { client.admin().volumes().await? } else { Vec::new() };
+        let is_played = |name: &str| NAMES.contains(&name) || plan.extra_workload == Some(name);
+        let workloads = WORKLOADS.iter().filter(|workload| is_played(workload.name));
+        let placed =
+            workloads.flat_map(|workload| self.groups_of(workload.name).map(move |group| (workload, group)));
+        for (number, (workload, group)) in (0_u64..).zip(placed) {
+            // Each workload needs its own seed: clients with equal nonces would share a session.
+            let seed = plan.seed.wrapping_mul(WORKLOADS.len() as u64).wrapping_add(number);
+            let load = Load { seed, think: plan.think, trash_expires: true };
+            let name = format!("{}{}", workload.name, plan.prefix_of(group).replace('/', "-"));
+            let history = self.directory.join(format!("{name}.jsonl"));
+            let (environment, masters) = (self.net.environment(), self.servers.masters());
+            let scene = if group == ROOT_GROUP {
+                Scene::over(environment, masters, &history, load)?
+            } else {
+                let path = plan.path_of(group);
+                let listed =
+                    volumes.iter().find(|volume| volume.path == path).context("a volume is not listed")?;
+                let volume = Volume {
+                    group: Group::from_number(listed.number).context("a volume has an invalid number")?,
+                    path: FilePath::parse(&path)?,
+                    cluster: listed.cluster,
+                    masters: self.servers.members(group).map(|master| master.first_address()).collect(),
+                    state: listed.state,
+                };
+                Scene::in_volume(environment, masters, &history, load, volume)?
+            };
+            self.plays.borrow_mut().push(Play { name, workload, scene, history });
+        }
+        Ok(())
+    }
+
+    fn plays(&self) -> Vec<Play> {
+        self.plays.borrow().clone()
     }
 
     /// Tells the clients to end.
     pub(crate) fn stop(&self) -> Result<()> {
         self.phase.set(Phase::Heal);
-        self.scenes.iter().try_for_each(|(_, scene)| scene.stop())
+        self.plays().iter().try_for_each(|play| play.scene.stop())
     }
 
     async fn wait_for(&self, phase: Phase) {
@@ -116,7 +175,7 @@ impl Stage {
         self.clients_at_work.set(self.clients_at_work.get() + 1);
         self.wait_for(Phase::Rage).await;
         let mut tasks = JoinSet::new();
-        for (workload, scene) in &self.scenes {
+        for Play { workload, scene, .. } in self.plays() {
             for number in (0..clients).filter(|number| number % hosts == host) {
                 tasks.spawn_local(persist(self.clone(), workload, scene.clone(), number));
             }
@@ -126,12 +185,12 @@ impl Stage {
     }
 
     /// Makes snapshots of the files that clients write, and deletes old ones.
-    pub(crate) async fn snapshot_client(self: Rc<Self>, environment: Environment, masters: Vec<String>) {
+    pub(crate) async fn snapshot_client(self: Rc<Self>) {
         self.clients_at_work.set(self.clients_at_work.get() + 1);
         self.wait_for(Phase::Rage).await;
         let mut number = 0;
         while self.phase.get() == Phase::Rage {
-            if let Err(error) = self.make_snapshots(&environment, &masters, &mut number).await {
+            if let Err(error) = self.make_snapshots(&mut number).await {
                 tracing::info!(%error, "restarting the client that makes snapshots");
                 sleep(Duration::from_millis(200)).await;
             }
@@ -139,18 +198,16 @@ impl Stage {
         self.clients_at_work.set(self.clients_at_work.get() - 1);
     }
 
-    async fn make_snapshots(
-        &self,
-        environment: &Environment,
-        masters: &[String],
-        number: &mut u64,
-    ) -> Result<()> {
-        let client = Gfs::connect(masters).environment(environment).patience(PATIENCE).await?;
-        while tokio::time::timeout(self.snapshots_pause, self.wait_for(Phase::Heal)).await.is_err() {
+    async fn make_snapshots(&self, number: &mut u64) -> Result<()> {
+        let environment = self.net.environment();
+        let client =
+            Gfs::connect(self.servers.masters()).environment(&environment).patience(PATIENCE).await?;
+        let sources = self.snapshot_sources();
+        while tokio::time::timeout(self.servers.plan.snapshots, self.wait_for(Phase::Heal)).await.is_err() {
             *number += 1;
-            let source = if number.is_multiple_of(2) { "/log" } else { "/cells" };
-            let path = format!("/snapshot-{number}");
-            client.copy(source, &path).await?;
+            let (prefix, source) = &sources[usize::try_from(*number)? % sources.len()];
+            let path = format!("{prefix}/snapshot-{number}");
+            client.copy(format!("{prefix}{source}"), &path).await?;
             self.snapshots_made.set(self.snapshots_made.get() + 1);
             let crc = client.read(&path).await.ok().map(|bytes| crc32fast::hash(&bytes));
             self.snapshots.borrow_mut().push(Snapshot { path, crc });
@@ -162,28 +219,36 @@ impl Stage {
         Ok(())
     }
 
+    /// Makes and removes volumes, one after the other.
+    pub(crate) async fn volume_operator(self: Rc<Self>) {
+        self.clients_at_work.set(self.clients_at_work.get() + 1);
+        self.wait_for(Phase::Rage).await;
+        for group in self.servers.plan.passing_groups().take_while(|_| self.phase.get() == Phase::Rage) {
+            if let Err(error) = make_and_remove(&self.servers, &self.net.environment(), group).await {
+                self.findings
+                    .borrow_mut()
+                    .push(format!("the passing volume of master-v{group}-1: {error:#}"));
+                break;
+            }
+            self.volumes_removed.set(self.volumes_removed.get() + 1);
+        }
+        self.clients_at_work.set(self.clients_at_work.get() - 1);
+    }
+
     /// Controls the run from start to end.
-    pub(crate) async fn judge(self: Rc<Self>, servers: Servers, environment: Environment) {
-        if let Err(error) = self.try_judge(&servers, &environment).await {
+    pub(crate) async fn judge(self: Rc<Self>) {
+        if let Err(error) = self.try_judge().await {
             self.doubts.borrow_mut().push(format!("the run was aborted: {error:#}"));
         }
         self.phase.set(Phase::Done);
     }
 
-    async fn try_judge(&self, servers: &Servers, environment: &Environment) -> Result<()> {
-        let until = Instant::now() + UP_PATIENCE;
-        let client = loop {
-            match Gfs::connect(servers.masters()).environment(environment).patience(PATIENCE).await {
-                Ok(client) => break client,
-                Err(error) if Instant::now() > until => return Err(error).context("no leader"),
-                Err(_) => sleep(LOOK).await,
-            }
-        };
-        wait_until_whole(&client, servers, UP_PATIENCE).await.context("the cluster does not start")?;
-        for (workload, scene) in &self.scenes {
-            (workload.prepare)(scene.clone())
-                .await
-                .with_context(|| format!("the workload {} can't start", workload.name))?;
+    async fn try_judge(&self) -> Result<()> {
+        let servers = &self.servers;
+        let client = bring_up(servers, &self.net).await?;
+        self.make_plays(&client).await?;
+        for Play { name, workload, scene, .. } in self.plays() {
+            (workload.prepare)(scene).await.with_context(|| format!("the workload {name} can't start"))?;
         }
         self.phase.set(Phase::Rage);
         self.wait_for(Phase::Heal).await;
@@ -202,12 +267,12 @@ impl Stage {
         self.notes
             .borrow_mut()
             .push(format!("the cluster recovered {} ms after the last fault", healed.elapsed().as_millis()));
-        for (workload, scene) in &self.scenes {
-            (workload.finish)(scene.clone()).await?;
+        for Play { name, workload, scene, .. } in self.plays() {
+            (workload.finish)(scene).await.context(name)?;
         }
         self.look_at_snapshots(&client).await?;
-        for path in ["/log", "/cells"] {
-            self.compare(&client, path).await?;
+        for (prefix, path) in self.snapshot_sources() {
+            self.compare(&client, &format!("{prefix}{path}")).await?;
         }
         Ok(())
     }
@@ -280,50 +345,13 @@ async fn persist(stage: Rc<Stage>, workload: &'static Workload, scene: Arc<Scene
     }
 }
 
-async fn wait_until_whole(client: &Gfs, servers: &Servers, patience: Duration) -> Result<()> {
-    let until = Instant::now() + patience;
-    let masters = servers.plan.masters + servers.plan.shadows;
-    loop {
-        let missing = match client.admin().cluster_status().await {
-            Err(error) => error.to_string(),
-            Ok(status) => {
-                let alive = status.servers.iter().filter(|server| server.alive).count();
-                let together =
-                    status.masters.iter().filter(|master| master.lag.is_some_and(|lag| lag < 20)).count();
-                let voters = status.masters.iter().filter(|master| master.voter).count();
-                if alive >= servers.plan.chunkservers
-                    && together >= masters
-                    && voters >= servers.plan.masters
-                    // A new leader reports no missing chunks until it has counted them.
-                    && status.counted
-                    && status.chunks_below_goal == 0
-                    && status.chunks_without_replica == 0
-                {
-                    return Ok(());
-                }
-                format!(
-                    "{alive} chunkservers alive, {together} masters up to date, {voters} voters, {} chunks below goal, {} without replica",
-                    status.chunks_below_goal, status.chunks_without_replica
-                )
-            }
-        };
-        if Instant::now() > until {
-            bail!("{missing}");
-        }
-        sleep(Duration::from_millis(200)).await;
-    }
-}
-
 /// The verdicts of the checkers on the histories and leases.
-pub(crate) fn verdicts(stage: &Stage, leases: &Leases) -> Result<Vec<(&'static str, Verdict)>> {
-    let judge = |(workload, scene): &(&'static Workload, Arc<Scene>)| {
-        let history = stage.directory.join(format!("{}.jsonl", workload.name));
-        Ok((workload.name, scene.judge(workload, &history)?))
-    };
-    let mut verdicts: Vec<(&'static str, Verdict)> = stage.scenes.iter().map(judge).collect::<Result<_>>()?;
+pub(crate) fn verdicts(stage: &Stage, leases: &Leases) -> Result<Vec<(String, Verdict)>> {
+    let judge = |play: Play| Ok((play.name, play.scene.judge(play.workload, &play.history)?));
+    let mut verdicts: Vec<(String, Verdict)> = stage.plays().into_iter().map(judge).collect::<Result<_>>()?;
     let wrote = verdicts.iter().any(|(_, verdict)| verdict.wrote());
     let mut primaries = Verdict::new();
     leases.judge(wrote, &mut primaries);
-    verdicts.push(("leases", primaries));
+    verdicts.push(("leases".to_owned(), primaries));
     Ok(verdicts)
 }

@@ -20,8 +20,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// Wall time at the start of every run: 2026.
-pub(crate) const EPOCH_MS: u64 = 1_767_225_600_000;
+use crate::plan::Plan;
+
+/// Number of writes to connections, by the addresses of sender and receiver.
+static SENT: Mutex<BTreeMap<(IpAddr, IpAddr), u64>> = Mutex::new(BTreeMap::new());
+
+pub(crate) fn messages_sent() -> BTreeMap<(IpAddr, IpAddr), u64> {
+    SENT.lock().clone()
+}
 
 /// How often the connections between two hosts were reset. The key is both addresses in ascending order.
 static RESETS: LazyLock<Mutex<BTreeMap<(IpAddr, IpAddr), u64>>> = LazyLock::new(Mutex::default);
@@ -47,6 +53,12 @@ impl Ends {
         let peer = stream.peer_addr()?.ip();
         Ok(Self(local, peer, resets_between(local, peer), knobs.clone()))
     }
+    fn count_if_sent(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if matches!(written, Poll::Ready(Ok(_))) {
+            *SENT.lock().entry((self.0, self.1)).or_default() += 1;
+        }
+        written
+    }
     fn check(&self) -> io::Result<()> {
         let Self(local, peer, resets, knobs) = self;
         if resets_between(*local, *peer) == *resets && !knobs.dead.load(Ordering::Relaxed) {
@@ -66,21 +78,19 @@ pub(crate) struct Knobs {
     pub(crate) slow: AtomicU32,
     /// Extra delay of the next disk access.
     pub(crate) stall_us: AtomicU64,
+    /// Number of batches of disk operations. A master syncs its log once for each.
+    pub(crate) disk_batches: AtomicU64,
     /// The host has died at a fail point: its tasks may still run, but must have no effect.
     pub(crate) dead: AtomicBool,
 }
 
 /// Creates the simulated environment for one run of a host. After a restart, the host gets a new one.
-pub(crate) fn environment(
-    seed: u64,
-    rate_ppm: i64,
-    disk: (Duration, Duration),
-    knobs: &Arc<Knobs>,
-) -> Environment {
+pub(crate) fn environment(plan: &Plan, seed: u64, rate_ppm: i64, knobs: &Arc<Knobs>) -> Environment {
     let paces = SeededRandom::new(seed ^ 0xD15C);
     let slow = knobs.clone();
+    let (least, most) = plan.disk;
     let pace = move || {
-        let (least, most) = disk;
+        slow.disk_batches.fetch_add(1, Ordering::Relaxed);
         let spread = u64::try_from((most - least).as_micros()).unwrap_or(0) + 1;
         // The square of a random fraction, so that most disk accesses are fast.
         let fraction = paces.below(1000);
@@ -90,7 +100,7 @@ pub(crate) fn environment(
     };
     Environment {
         net: Arc::new(SimNet(knobs.clone())),
-        clock: Arc::new(SimClock { rate_ppm, knobs: knobs.clone() }),
+        clock: Arc::new(SimClock { epoch_ms: plan.epoch_ms(), rate_ppm, knobs: knobs.clone() }),
         random: Arc::new(SeededRandom::new(seed)),
         workers: Workers::Inline(Arc::new(pace)),
     }
@@ -98,6 +108,7 @@ pub(crate) fn environment(
 
 /// Simulated time, as one host's clocks show it.
 struct SimClock {
+    epoch_ms: u64,
     rate_ppm: i64,
     knobs: Arc<Knobs>,
 }
@@ -113,7 +124,7 @@ impl SimClock {
 
 impl Clock for SimClock {
     fn wall(&self) -> UnixMs {
-        let now = EPOCH_MS + u64::try_from(self.elapsed().as_millis()).unwrap_or(0);
+        let now = self.epoch_ms + u64::try_from(self.elapsed().as_millis()).unwrap_or(0);
         UnixMs::from_raw(now.saturating_add_signed(self.knobs.wall_ms.load(Ordering::Relaxed)))
     }
     fn moment(&self) -> Moment {
@@ -185,7 +196,8 @@ impl AsyncRead for SimStream {
 impl AsyncWrite for SimStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.1.check()?;
-        Pin::new(&mut self.0).poll_write(cx, buf)
+        let written = Pin::new(&mut self.0).poll_write(cx, buf);
+        self.1.count_if_sent(written)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_flush(cx)
@@ -215,7 +227,8 @@ impl WriteStream for SimWriter {}
 impl AsyncWrite for SimWriter {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.1.check()?;
-        Pin::new(&mut self.0).poll_write(cx, buf)
+        let written = Pin::new(&mut self.0).poll_write(cx, buf);
+        self.1.count_if_sent(written)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_flush(cx)

@@ -1,7 +1,7 @@
 //! The servers on the simulated hosts, and the state that survives their crashes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,9 +11,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use gfs_chunkserver::ChunkserverConfig;
 use gfs_chunkserver::store::{Options, Store};
-use gfs_master::raft::{BootstrapConfig, Node, NodeConfig, StartMode, Timers};
+use gfs_master::raft::{BootstrapConfig, Node, NodeConfig, ReadView, StartMode, Timers};
+use gfs_master::{AccessConfig, VolumeStart};
 use gfs_memory_files::MemoryFiles;
+use gfs_proto::access::InvitationSource;
 use gfs_proto::files::Files;
+use gfs_proto::path::FilePath;
 use gfs_proto::random::SeededRandom;
 use gfs_proto::size::{CHUNK_BYTES_MAX, ChunkBytes};
 use gfs_proto::{Environment, Error};
@@ -23,6 +26,13 @@ use turmoil::Sim;
 use crate::environment::{self, Knobs};
 use crate::fail_points;
 use crate::plan::Plan;
+
+/// The groups of masters are numbered by the plan. The cluster may give its volumes other numbers.
+pub(crate) const ROOT_GROUP: usize = 0;
+/// The master that creates the cluster.
+pub(crate) const FIRST_MASTER: &str = "master-1";
+/// How often the master of a volume checks whether the operator wants it to run.
+const WANTED_LOOK: Duration = Duration::from_millis(50);
 
 /// The ports of a master. If masters move in a run, they use the next one after each crash.
 const MASTER_PORTS: [u16; 2] = [7000, 7001];
@@ -46,6 +56,8 @@ pub(crate) enum Role {
 pub(crate) struct Server {
     pub(crate) name: String,
     pub(crate) role: Role,
+    /// The group of a master; the root group for all other servers.
+    pub(crate) group: usize,
     pub(crate) knobs: Arc<Knobs>,
     /// A chunkserver's disks.
     pub(crate) files: MemoryFiles,
@@ -68,22 +80,36 @@ pub(crate) struct Server {
 pub(crate) struct Servers {
     pub(crate) plan: Rc<Plan>,
     pub(crate) all: Rc<BTreeMap<String, Rc<Server>>>,
+    /// The groups whose masters should run.
+    wanted: Rc<RefCell<BTreeSet<usize>>>,
+    /// The file in which the first master of a closed cluster keeps the invitation for chunkservers.
+    invitations: PathBuf,
 }
 
 impl Servers {
     pub(crate) fn new(plan: &Rc<Plan>, directory: &Path) -> Self {
         let mut all = BTreeMap::new();
-        let counts = [
-            (Role::Master, "master", plan.masters),
-            (Role::Shadow, "shadow", plan.shadows),
-            (Role::Chunkserver, "chunkserver", plan.chunkservers),
+        let mut counts = vec![
+            (Role::Master, ROOT_GROUP, "master".to_owned(), plan.masters),
+            (Role::Shadow, ROOT_GROUP, "shadow".to_owned(), plan.shadows),
+            (Role::Chunkserver, ROOT_GROUP, "chunkserver".to_owned(), plan.chunkservers),
         ];
-        for (role, prefix, count) in counts {
+        for group in 1..plan.passing_groups().end {
+            let lasting = plan.volumes.filter(|_| plan.lasting_groups().contains(&group));
+            counts.push((
+                Role::Master,
+                group,
+                format!("master-v{group}"),
+                lasting.map_or(1, |all| all.masters),
+            ));
+        }
+        for (role, group, prefix, count) in counts {
             for index in 1..=count {
                 let name = format!("{prefix}-{index}");
                 let server = Server {
                     name: name.clone(),
                     role,
+                    group,
                     knobs: Arc::default(),
                     files: MemoryFiles::new(DISK_BYTES),
                     directory: directory.join(&name),
@@ -97,11 +123,66 @@ impl Servers {
                 all.insert(name, Rc::new(server));
             }
         }
-        Self { plan: plan.clone(), all: Rc::new(all) }
+        Self {
+            plan: plan.clone(),
+            all: Rc::new(all),
+            wanted: Rc::new(RefCell::new([ROOT_GROUP].into())),
+            invitations: directory.join("invitation"),
+        }
     }
 
+    /// The servers with this role, without the masters of volumes.
     pub(crate) fn of(&self, role: Role) -> impl Iterator<Item = &Rc<Server>> {
-        self.all.values().filter(move |server| server.role == role)
+        self.all.values().filter(move |server| server.role == role && server.group == ROOT_GROUP)
+    }
+
+    /// The masters of a group, then its shadows.
+    pub(crate) fn members(&self, group: usize) -> impl Iterator<Item = &Rc<Server>> {
+        self.all.values().filter(move |server| server.role != Role::Chunkserver && server.group == group)
+    }
+
+    pub(crate) fn wanted_groups(&self) -> Vec<usize> {
+        self.wanted.borrow().iter().copied().collect()
+    }
+
+    pub(crate) fn is_wanted(&self, group: usize) -> bool {
+        self.wanted.borrow().contains(&group)
+    }
+
+    /// Starts the masters of a volume, or stops them for good.
+    pub(crate) fn set_wanted(&self, group: usize, is_wanted: bool) {
+        let mut wanted = self.wanted.borrow_mut();
+        if is_wanted {
+            wanted.insert(group)
+        } else {
+            wanted.remove(&group)
+        };
+    }
+
+    async fn wait_until_wanted_is(&self, group: usize, is_wanted: bool) {
+        while self.is_wanted(group) != is_wanted {
+            tokio::time::sleep(WANTED_LOOK).await;
+        }
+    }
+
+    /// The running masters of a group, without its shadows.
+    pub(crate) fn nodes(&self, group: usize) -> impl Iterator<Item = Node> {
+        let masters = self.members(group).filter(|server| server.role == Role::Master);
+        masters.filter_map(|server| server.node.borrow().clone())
+    }
+
+    /// The newest state that a master of a group has.
+    pub(crate) fn newest_view(&self, group: usize) -> Option<ReadView> {
+        self.nodes(group).map(|node| node.view()).max_by_key(|view| view.applied())
+    }
+
+    /// Where a server finds its invitation.
+    fn invitation_for(&self, role: Role) -> InvitationSource {
+        match role {
+            _ if !self.plan.is_closed() => InvitationSource::None,
+            Role::Master | Role::Shadow => InvitationSource::File(self.invitations.with_extension("master")),
+            Role::Chunkserver => InvitationSource::File(self.invitations.clone()),
+        }
     }
 
     /// The first server that matches.
@@ -109,7 +190,7 @@ impl Servers {
         self.all.values().find(|server| is(server)).cloned()
     }
 
-    /// Addresses of the masters, then of the shadows. If masters move, these are all addresses that they may have.
+    /// Addresses of the root group's masters, then of the shadows. If masters move, these are all addresses that they may have.
     pub(crate) fn masters(&self) -> Vec<String> {
         let ports = if self.plan.moves { &MASTER_PORTS[..] } else { &MASTER_PORTS[..1] };
         let servers = || self.of(Role::Master).chain(self.of(Role::Shadow));
@@ -117,12 +198,12 @@ impl Servers {
         ports.iter().flat_map(at).collect()
     }
 
-    /// The name of a master that considers itself leader.
-    pub(crate) fn leader(&self) -> Option<String> {
+    /// The name of a master that considers itself leader of this group.
+    pub(crate) fn leader(&self, group: usize) -> Option<String> {
         let leads = |server: &&Rc<Server>| {
             server.node.borrow().as_ref().is_some_and(|node| node.leadership().borrow().leading)
         };
-        self.of(Role::Master).find(leads).map(|server| server.name.clone())
+        self.members(group).find(leads).map(|server| server.name.clone())
     }
 }
 
@@ -131,7 +212,8 @@ impl Server {
     pub(crate) async fn run(self: Rc<Self>, servers: Servers) {
         fail_points::begin(self.number, Some(self.clone()));
         let ended = match self.role {
-            Role::Master | Role::Shadow => self.run_master(&servers).await,
+            Role::Master if self.group != ROOT_GROUP => self.run_master_while_wanted(&servers).await,
+            Role::Master | Role::Shadow => self.run_master(&servers, CancellationToken::new()).await,
             Role::Chunkserver => self.run_chunkserver(&servers).await,
         };
         tracing::warn!(?ended, "a server ended by itself");
@@ -140,19 +222,65 @@ impl Server {
 
     fn environment(&self, plan: &Plan) -> Environment {
         let seed = plan.seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ (self.number << 32) ^ self.life.get();
-        environment::environment(seed, plan.rate_ppm(self.number), plan.disk, &self.knobs)
+        environment::environment(plan, seed, plan.rate_ppm(self.number), &self.knobs)
     }
 
-    fn life_directory(&self) -> PathBuf {
+    /// The address of a master until it moves.
+    pub(crate) fn first_address(&self) -> String {
+        format!("{}:{}", self.name, MASTER_PORTS[0])
+    }
+
+    /// How often the server has crashed.
+    pub(crate) fn life(&self) -> u64 {
+        self.life.get()
+    }
+
+    /// Whether this master has completed its first start.
+    pub(crate) fn has_started(&self) -> bool {
+        gfs_master::identity::has_started(&self.life_directory())
+    }
+
+    /// Empties the disks of a chunkserver that is down.
+    pub(crate) fn lose_disks(&self) -> Result<()> {
+        self.files.empty_directory(Path::new("/"), &[]);
+        if self.directory.exists() {
+            std::fs::remove_dir_all(&self.directory)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn life_directory(&self) -> PathBuf {
         self.directory.join(self.life.get().to_string())
     }
 
-    async fn run_master(&self, servers: &Servers) -> Result<(), Error> {
+    async fn run_master_while_wanted(&self, servers: &Servers) -> Result<(), Error> {
+        servers.wait_until_wanted_is(self.group, true).await;
+        let stop = CancellationToken::new();
+        let stopping = async {
+            servers.wait_until_wanted_is(self.group, false).await;
+            stop.cancel();
+            std::future::pending().await
+        };
+        let ended = tokio::select! {
+            ended = self.run_master(servers, stop.clone()) => ended,
+            ended = stopping => ended,
+        };
+        if stop.is_cancelled() {
+            *self.node.borrow_mut() = None;
+            std::future::pending::<()>().await;
+        }
+        ended
+    }
+
+    async fn run_master(&self, servers: &Servers, stop: CancellationToken) -> Result<(), Error> {
         let plan = &servers.plan;
         let environment = self.environment(plan);
-        let port = if plan.moves && self.life.get() % 2 == 1 { MASTER_PORTS[1] } else { MASTER_PORTS[0] };
+        // The root group finds a volume only while some of its masters keep their addresses.
+        let moves = plan.moves && self.group == ROOT_GROUP;
+        let port = if moves && self.life.get() % 2 == 1 { MASTER_PORTS[1] } else { MASTER_PORTS[0] };
         let listener =
             environment.net.listen(&format!("0.0.0.0:{port}")).await.map_err(Error::unavailable)?;
+        let creates_closed_cluster = self.name == FIRST_MASTER && plan.is_closed();
         let config = NodeConfig {
             timers: Timers {
                 heartbeat: plan.heartbeat,
@@ -164,9 +292,21 @@ impl Server {
             log_keep: plan.log_keep,
             // The machine's free space must not influence a run; fail points simulate full disks.
             headroom_bytes: None,
+            access: AccessConfig {
+                closed: creates_closed_cluster,
+                invitation: servers.invitation_for(self.role),
+                invite_file: creates_closed_cluster.then(|| servers.invitations.clone()),
+            },
             ..NodeConfig::new(self.life_directory(), format!("{}:{port}", self.name))
         };
-        let origin = if self.name == "master-1" {
+        let origin = if self.group != ROOT_GROUP {
+            let path = FilePath::parse(&plan.path_of(self.group)).map_err(Error::internal)?;
+            let volume = VolumeStart { path, root_masters: servers.masters() };
+            match servers.members(self.group).next().is_some_and(|first| first.name == self.name) {
+                true => StartMode::Volume(volume),
+                false => StartMode::JoinVolume { volume, shadow: false },
+            }
+        } else if self.name == FIRST_MASTER {
             StartMode::Bootstrap(BootstrapConfig {
                 chunk_bytes: ChunkBytes::parse(plan.chunk_bytes).map_err(Error::internal)?,
                 replication: REPLICATION,
@@ -177,7 +317,7 @@ impl Server {
             StartMode::Join { masters: servers.masters(), shadow: self.role == Role::Shadow }
         };
         let look = |node: &Node| *self.node.borrow_mut() = Some(node.clone());
-        gfs_master::run_node(config, &origin, environment, listener, CancellationToken::new(), look).await
+        gfs_master::run_node(config, &origin, environment, listener, stop, look).await
     }
 
     async fn run_chunkserver(&self, servers: &Servers) -> Result<(), Error> {
@@ -200,7 +340,15 @@ impl Server {
         let store = Store::open(&directories, options, files, &*environment.random)
             .map_err(|error| Error::unavailable(format!("store: {error}")))?;
         *self.store.borrow_mut() = Some(store.clone());
+        let directories = if plan.is_closed() {
+            // The store is open already. The server keeps only its credentials here, in real files.
+            std::fs::create_dir_all(&self.directory).map_err(Error::internal)?;
+            vec![self.directory.clone()]
+        } else {
+            directories
+        };
         let config = ChunkserverConfig {
+            invitation: servers.invitation_for(self.role),
             advertise: Some(format!("{}:{CHUNKSERVER_PORT}", self.name)),
             rack: format!("rack-{}", self.number % 3),
             buffer_bytes: plan.buffer_bytes,

@@ -10,9 +10,10 @@ use gfs_master::state::schema::format::END;
 use gfs_master::state::{Table, View, alarm, invariant, round};
 use gfs_proto::id::ChunkVersion;
 use gfs_proto::time::UnixMs;
+use gfs_proto::volume::Group;
 
-use crate::environment::EPOCH_MS;
-use crate::hosts::{Role, Servers};
+use crate::hosts::{ROOT_GROUP, Role, Servers};
+use crate::kept_replicas::KeptReplicas;
 
 /// Largest difference between a master's clock and the common time of the masters (decision 0023), plus a
 /// second.
@@ -20,16 +21,23 @@ const CLOCKS_APART: Duration = Duration::from_secs(6);
 /// Maximum number of findings.
 const FINDINGS_MAX: usize = 20;
 
-/// The history that the checks need.
+/// The history of one group of masters.
 #[derive(Default)]
-pub(crate) struct Probe {
+struct GroupHistory {
     /// The one leader of each term.
     leaders: BTreeMap<u64, String>,
     /// For each log index: the hash of the state, and the first master that was seen in this state.
     states: BTreeMap<u64, (u64, String)>,
     /// The newest index whose state was checked.
     newest: u64,
-    /// When the masters last ended a round of comparisons of their own.
+}
+
+/// The history that the checks need.
+#[derive(Default)]
+pub(crate) struct Probe {
+    groups: BTreeMap<usize, GroupHistory>,
+    pub(crate) kept_replicas: KeptReplicas,
+    /// When the root group's masters last ended a round of comparisons of their own.
     pub(crate) last_round: Option<UnixMs>,
     pub(crate) findings: Vec<String>,
     /// Number of checks.
@@ -45,32 +53,40 @@ impl Probe {
 
     /// Runs the checks of each step: one leader per term, and the invariants of each new state.
     pub(crate) fn check_step(&mut self, servers: &Servers) {
-        self.check_leaders(servers);
-        self.check_newest(servers);
+        for group in servers.wanted_groups() {
+            self.check_leaders(servers, group);
+            self.check_newest(servers, group);
+        }
+        if servers.plan.volumes.is_some() {
+            self.kept_replicas.note_starts(servers);
+        }
     }
 
     /// Checks the newest state that any master has, unless it was already checked.
-    fn check_newest(&mut self, servers: &Servers) {
-        let nodes = servers.of(Role::Master).filter_map(|server| server.node.borrow().clone());
-        let newest = nodes
+    fn check_newest(&mut self, servers: &Servers, group: usize) {
+        let history = self.groups.entry(group).or_default();
+        let newest = servers
+            .nodes(group)
             .map(|node| (node.watch_applied_index().borrow().raw(), node))
             .max_by_key(|(applied, _)| *applied);
-        let Some((applied, node)) = newest.filter(|(applied, _)| *applied > self.newest) else { return };
-        self.newest = applied;
+        let Some((applied, node)) = newest.filter(|(applied, _)| *applied > history.newest) else { return };
+        history.newest = applied;
         let view = node.view();
         self.checks += 1;
         if let Err(broken) = invariant::check(&view) {
-            self.find(format!("the state at index {}: {broken}", self.newest));
+            self.find(format!("the state of {} at index {applied}: {broken}", servers.plan.path_of(group)));
         }
         if let Ok(Some(alarm)) = alarm(&view) {
             self.find(format!("the masters have raised the alarm: {:?}", alarm.faults));
         }
-        self.last_round = round(&view).ok().and_then(|round| round.last_ended_at);
+        if group == ROOT_GROUP {
+            self.last_round = round(&view).ok().and_then(|round| round.last_ended_at);
+        }
     }
 
     /// Checks that each term has at most one leader.
-    fn check_leaders(&mut self, servers: &Servers) {
-        for server in servers.of(Role::Master).chain(servers.of(Role::Shadow)) {
+    fn check_leaders(&mut self, servers: &Servers, group: usize) {
+        for server in servers.members(group) {
             let node = server.node.borrow();
             let Some(leadership) = node.as_ref().map(|node| node.leadership().borrow().clone()) else {
                 continue;
@@ -78,7 +94,8 @@ impl Probe {
             if !leadership.leading {
                 continue;
             }
-            let first = self.leaders.entry(leadership.term.raw()).or_insert_with(|| server.name.clone());
+            let leaders = &mut self.groups.entry(group).or_default().leaders;
+            let first = leaders.entry(leadership.term.raw()).or_insert_with(|| server.name.clone());
             if *first != server.name {
                 let what = format!("term {} has two leaders: {first} and {}", leadership.term, server.name);
                 self.find(what);
@@ -90,26 +107,45 @@ impl Probe {
     /// with the same mutations have the same content.
     pub(crate) fn check_states(&mut self, servers: &Servers, elapsed: Duration) {
         self.checks += 1;
-        self.check_masters(servers, elapsed);
+        for group in servers.wanted_groups() {
+            self.check_masters(servers, group, elapsed);
+        }
         self.check_replicas(servers);
+        if servers.plan.volumes.is_some() {
+            self.check_kept_replicas(servers);
+        }
     }
 
-    fn check_masters(&mut self, servers: &Servers, elapsed: Duration) {
-        for server in servers.of(Role::Master).chain(servers.of(Role::Shadow)) {
+    fn check_kept_replicas(&mut self, servers: &Servers) {
+        let mut views = BTreeMap::new();
+        for (group, history) in &self.groups {
+            // An older state, as after the crash of a leader, may still count on a replica that is garbage.
+            let view = servers.newest_view(*group).filter(|view| view.applied().raw() >= history.newest);
+            let number = servers.nodes(*group).next().map(|node| Group::of_id(node.id().raw()));
+            views.extend(number.zip(view));
+        }
+        for finding in self.kept_replicas.check(servers, &views) {
+            self.find(finding);
+        }
+    }
+
+    fn check_masters(&mut self, servers: &Servers, group: usize, elapsed: Duration) {
+        for server in servers.members(group) {
             let view = match &*server.node.borrow() {
                 Some(node) => node.view(),
                 None => continue,
             };
             let index = view.applied().raw();
             let hash = hash(&view);
-            match self.states.get(&index) {
+            let states = &mut self.groups.entry(group).or_default().states;
+            match states.get(&index) {
                 Some((other, _)) if *other == hash => continue,
                 Some((_, first)) => {
                     let what = format!("the states of {first} and {} differ at index {index}", server.name);
                     self.find(what);
                 }
                 None => {
-                    self.states.insert(index, (hash, server.name.clone()));
+                    states.insert(index, (hash, server.name.clone()));
                 }
             }
             // Promise P7: one wrong clock must not make anything expire (decision 0023).
@@ -161,8 +197,12 @@ impl Probe {
     /// Checks that at the end all masters have applied the same entries.
     pub(crate) fn check_end(&mut self, servers: &Servers, elapsed: Duration) {
         self.check_states(servers, elapsed);
+        servers.plan.lasting_groups().for_each(|group| self.check_all_have_applied(servers, group));
+    }
+
+    fn check_all_have_applied(&mut self, servers: &Servers, group: usize) {
         let mut ends = BTreeMap::new();
-        for server in servers.of(Role::Master).chain(servers.of(Role::Shadow)) {
+        for server in servers.members(group) {
             match &*server.node.borrow() {
                 Some(node) => ends.insert(server.name.clone(), node.view().applied().raw()),
                 None => ends.insert(server.name.clone(), 0),
@@ -181,7 +221,7 @@ impl Probe {
 /// The deliberately wrong clock counts as correct while it is within this limit.
 fn latest(servers: &Servers, elapsed: Duration) -> UnixMs {
     let jump = Duration::from_millis(servers.plan.jump_ms_max().unsigned_abs());
-    UnixMs::from_raw(EPOCH_MS).plus(elapsed + elapsed / 10 + jump + CLOCKS_APART)
+    UnixMs::from_raw(servers.plan.epoch_ms()).plus(elapsed + elapsed / 10 + jump + CLOCKS_APART)
 }
 
 /// A hash of the whole replicated state.

@@ -2,15 +2,19 @@
 //! disks are simulated, and everything that happens follows from one seed.
 
 mod clients;
+mod counts;
 mod environment;
 mod fail_points;
 mod hosts;
 mod invariants;
+mod kept_replicas;
 mod leases;
 mod many_seeds;
 mod nemesis;
+mod passing_volumes;
 mod plan;
 mod run;
+mod startup;
 mod trace;
 
 use std::io::Write;
@@ -42,6 +46,9 @@ enum Command {
         /// Simulated time in which clients work under faults: 30s, 500ms, 2m.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
         time: Duration,
+        /// Have two volumes, and make and remove others. Odd seeds have a closed cluster.
+        #[arg(long)]
+        volumes: bool,
         /// Keep the trace and the histories even if the run is good.
         #[arg(long)]
         keep: bool,
@@ -60,6 +67,9 @@ enum Command {
         /// Simulated time of each seed, as for run.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
         time: Duration,
+        /// Have volumes, as for run.
+        #[arg(long)]
+        volumes: bool,
         /// Number of concurrent processes.
         #[arg(long, default_value_t = 2)]
         jobs: usize,
@@ -73,6 +83,12 @@ enum Command {
         #[arg(long)]
         record: Option<PathBuf>,
     },
+    /// Count the log entries, syncs and messages of creates, with the same load in each group of masters.
+    Counts {
+        /// Number of groups, with the root group.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
+        groups: u8,
+    },
     /// Add up the reports of several sweeps.
     Sum {
         /// Files that were written with --record.
@@ -85,11 +101,17 @@ fn main() -> Result<ExitCode> {
     let command = Arguments::parse().command;
     run::remove_dead_data()?;
     let good = match command {
-        Command::Run { seed, time, keep, trace, json } => {
-            run_one(&Plan::draw(seed, time), keep, &trace, json)?
+        Command::Run { seed, time, volumes, keep, trace, json } => {
+            let plan = Plan::draw(seed, time);
+            run_one(&if volumes { plan.with_volumes() } else { plan }, keep, &trace, json)?
         }
-        Command::Sweep { seeds, time, jobs, real_time, twice, record } => {
-            many_seeds::sweep(seeds, &Sweep { time, jobs: jobs.max(1), real_time, twice, record })?
+        Command::Sweep { seeds, time, volumes, jobs, real_time, twice, record } => many_seeds::sweep(
+            seeds,
+            &Sweep { time, has_volumes: volumes, jobs: jobs.max(1), real_time, twice, record },
+        )?,
+        Command::Counts { groups } => {
+            print_line(&serde_json::to_string(&run::count(groups.into())?)?)?;
+            true
         }
         Command::Sum { records } => many_seeds::add_up(&records)?,
     };

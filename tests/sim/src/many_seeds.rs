@@ -50,6 +50,7 @@ struct Sum {
     acknowledged: u64,
     unknown: u64,
     snapshots: u64,
+    volumes_removed: u64,
     probes: u64,
     faults: BTreeMap<String, u64>,
     /// How often each fail point was passed, and how often it triggered.
@@ -67,6 +68,7 @@ impl Sum {
         self.acknowledged += report.acknowledged;
         self.unknown += report.unknown;
         self.snapshots += report.snapshots;
+        self.volumes_removed += report.volumes_removed;
         self.probes += report.probes;
         for (fault, count) in &report.faults {
             *self.faults.entry(fault.clone()).or_default() += count;
@@ -100,6 +102,9 @@ impl Sum {
     fn print(&self) -> Result<()> {
         for (commit, (first, last, count)) in &self.commits {
             print_line(&format!("  commit {commit}: {count} seeds of {first} to {last}"))?;
+        }
+        if self.volumes_removed > 0 {
+            print_line(&format!("  {} volumes were made and removed", self.volumes_removed))?;
         }
         for (fault, count) in &self.faults {
             print_line(&format!("  {fault:<10} {count}"))?;
@@ -140,6 +145,7 @@ pub(crate) fn add_up(records: &[PathBuf]) -> Result<bool> {
 /// The parameters of a sweep.
 pub(crate) struct Sweep {
     pub(crate) time: Duration,
+    pub(crate) has_volumes: bool,
     /// Number of concurrent processes.
     pub(crate) jobs: usize,
     /// No further seed starts after this real time.
@@ -198,7 +204,7 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
             writeln!(record, "{}", serde_json::to_string(&report)?)?;
         }
         if !report.good {
-            print_failure(&report, how.time)?;
+            print_failure(&report, how)?;
         }
         if sum.seeds % LINE_SEEDS == 0 {
             print_line(&sum.line())?;
@@ -232,6 +238,9 @@ impl Running {
         let time = format!("{}ms", how.time.as_millis());
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["run", "--json", "--seed", &seed.to_string(), "--time", &time]);
+        if how.has_volumes {
+            command.arg("--volumes");
+        }
         if how.twice {
             command.args(["--trace", COMPARED]);
         }
@@ -321,9 +330,9 @@ fn first_ended(running: &mut [Running], limit: Duration) -> Result<Option<(usize
     }
 }
 
-fn print_failure(report: &Report, time: Duration) -> Result<()> {
+fn print_failure(report: &Report, how: &Sweep) -> Result<()> {
     let seed = report.seed;
-    print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, time)))?;
+    print_line(&format!("seed {seed} FAILED: {}", plan::command(seed, how.time, how.has_volumes)))?;
     let groups = [("finding", &report.findings), ("doubt", &report.doubts), ("note", &report.notes)];
     for (kind, lines) in groups {
         for line in lines.iter().take(FINDINGS_MAX) {

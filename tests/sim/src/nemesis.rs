@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_chunkserver::store::Store;
-use gfs_master::raft::ReadView;
 use gfs_master::state::lookup::read;
 use gfs_master::state::schema::format::Chunk;
 use gfs_proto::fault;
@@ -23,7 +22,7 @@ use turmoil::Sim;
 use crate::clients::Phase;
 use crate::environment;
 use crate::fail_points::Points;
-use crate::hosts::{DISK_BYTES, Role, Server, Servers};
+use crate::hosts::{DISK_BYTES, ROOT_GROUP, Role, Server, Servers};
 use crate::plan::Plan;
 use crate::trace::Trace;
 
@@ -108,8 +107,9 @@ pub(crate) struct Nemesis {
     ill_disk: Option<String>,
     /// Number of faults by kind.
     pub(crate) counts: BTreeMap<String, u64>,
-    /// Servers that ended by themselves, and why.
-    pub(crate) exits: Vec<(Role, String)>,
+    /// Why servers ended by themselves: those that may in this run, and the others.
+    pub(crate) allowed_exits: Vec<String>,
+    pub(crate) wrong_exits: Vec<String>,
     points: Points,
     /// When the next fail points are armed.
     next_points: Option<Duration>,
@@ -137,7 +137,8 @@ impl Nemesis {
             down: BTreeSet::new(),
             ill_disk: None,
             counts: BTreeMap::new(),
-            exits: Vec::new(),
+            allowed_exits: Vec::new(),
+            wrong_exits: Vec::new(),
             points,
             next_points: early.then_some(Duration::ZERO),
             last_lost: plan.last_lost,
@@ -266,7 +267,10 @@ impl Nemesis {
             let Some(ended) = server.ended.take() else { continue };
             let why = format!("{} ended by itself: {ended:?}", server.name);
             self.say(sim, &why);
-            self.exits.push((server.role, why));
+            // The first start of a volume's master fails if the root group does not answer.
+            let is_allowed =
+                self.plan.may_end(server.role) || (server.group != ROOT_GROUP && !server.has_started());
+            if is_allowed { &mut self.allowed_exits } else { &mut self.wrong_exits }.push(why);
             self.crash(sim, &server, false)?;
             let at = sim.elapsed() + Duration::from_millis(500);
             self.later.push((at, Later::Restart(server)));
@@ -313,7 +317,7 @@ impl Nemesis {
                 if let Some(last) = servers.first() {
                     self.say(sim, &format!("{} is lost with its disks", last.name));
                     self.crash(sim, last, false)?;
-                    last.files.empty_directory(Path::new("/"), &[]);
+                    last.lose_disks()?;
                 }
                 for server in servers {
                     let lasts = self.millis(10..2000);
@@ -349,10 +353,30 @@ impl Nemesis {
         Ok(())
     }
 
+    /// The root group or a volume. Draws nothing in a run without volumes.
+    fn some_group(&mut self) -> usize {
+        let groups = self.servers.wanted_groups();
+        let chosen = if groups.len() > 1 { groups.choose(&mut self.dice) } else { None };
+        chosen.copied().unwrap_or(ROOT_GROUP)
+    }
+
     /// Two groups of hosts; some hosts may be in neither.
     fn groups(&mut self) -> (Vec<String>, Vec<String>) {
-        let leader = self.servers.leader();
+        let group = self.some_group();
+        let leader = self.servers.leader(group);
         let mut hosts = self.hosts.clone();
+        hosts.retain(|host| {
+            self.servers.all.get(host).is_none_or(|server| self.servers.is_wanted(server.group))
+        });
+        if self.plan.volumes.is_some() && self.dice.random_ratio(1, 4) {
+            // One group of masters loses the other groups, the chunkservers, or both.
+            let is_member = |host: &String| self.servers.members(group).any(|member| member.name == *host);
+            let (members, mut others): (Vec<_>, Vec<_>) = hosts.into_iter().partition(is_member);
+            let spared =
+                ["master", "chunkserver", "client"].choose(&mut self.dice).copied().unwrap_or_default();
+            others.retain(|host| !host.starts_with(spared) && !host.starts_with("client"));
+            return (members, others);
+        }
         hosts.shuffle(&mut self.dice);
         let is = |prefix: &'static str| move |host: &String| host.starts_with(prefix);
         match self.dice.random_range(0..8) {
@@ -419,8 +443,9 @@ impl Nemesis {
     }
 
     fn up(&self) -> Vec<Rc<Server>> {
-        let mut up: Vec<_> =
-            self.servers.all.values().filter(|server| !self.down.contains(&server.name)).cloned().collect();
+        let is_up =
+            |server: &&Rc<Server>| !self.down.contains(&server.name) && self.servers.is_wanted(server.group);
+        let mut up: Vec<_> = self.servers.all.values().filter(is_up).cloned().collect();
         up.sort_by(|a, b| a.name.cmp(&b.name));
         up
     }
@@ -437,7 +462,8 @@ impl Nemesis {
             up.retain(|server| server.role != Role::Chunkserver);
         }
         up.shuffle(&mut self.dice);
-        let leader = self.servers.leader();
+        let group = self.some_group();
+        let leader = self.servers.leader(group);
         if self.dice.random_range(0..4) == 0 {
             up.sort_by_key(|server| Some(&server.name) != leader.as_ref());
         }
@@ -461,23 +487,29 @@ impl Nemesis {
         Ok(true)
     }
 
-    /// The newest state that a master has.
-    fn newest_view(&self) -> Option<ReadView> {
-        let nodes = self.servers.of(Role::Master).filter_map(|server| server.node.borrow().clone());
-        nodes.map(|node| node.view()).max_by_key(|view| view.applied())
+    /// The first chunks of each group; `None` if no master of some group runs.
+    fn chunks_of_all_groups(&self) -> Option<Vec<Chunk>> {
+        let mut chunks = Vec::new();
+        for group in self.servers.wanted_groups() {
+            let view = self.servers.newest_view(group)?;
+            chunks.extend(read::chunks(&view, ChunkHandle::default(), CHUNKS_MAX).ok()?.items);
+        }
+        Some(chunks)
     }
 
     /// Two of three servers with the same chunks reboot. The third one then serves these chunks alone, until
     /// it is lost for good. The first two have everything that was acknowledged.
     fn reboot_two_of_three(&mut self, sim: &mut Sim<'_>) -> Result<()> {
-        let Some(view) = self.newest_view().filter(|_| self.ill_disk.is_none()) else { return Ok(()) };
+        let Some(view) = self.servers.newest_view(ROOT_GROUP).filter(|_| self.ill_disk.is_none()) else {
+            return Ok(());
+        };
         let up = self.up();
         let at = |id| {
             let address = read::server(&view, id).ok().flatten()?.address;
             up.iter().find(|server| address.split(':').next() == Some(&server.name)).cloned()
         };
-        let Ok(chunks) = read::chunks(&view, ChunkHandle::default(), CHUNKS_MAX) else { return Ok(()) };
-        let mut together = chunks.items.iter().map(|chunk| chunk.members.iter().copied().map(at).collect());
+        let Some(chunks) = self.chunks_of_all_groups() else { return Ok(()) };
+        let mut together = chunks.iter().map(|chunk| chunk.members.iter().copied().map(at).collect());
         let Some(mut servers) = together.find_map(|found: Option<Vec<_>>| found.filter(|all| all.len() == 3))
         else {
             return Ok(());
@@ -488,7 +520,7 @@ impl Nemesis {
             let mut members = chunk.members.iter().filter_map(|id| at(*id));
             chunk.version == chunk.confirmed && members.any(|server| !Rc::ptr_eq(&server, &servers[0]))
         };
-        if !chunks.items.iter().all(has_others) {
+        if !chunks.iter().all(has_others) {
             self.last_lost = self.last_lost.map(|after| after + LOSS_PAUSE);
             return Ok(());
         }
@@ -555,8 +587,9 @@ impl Nemesis {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let handle = name.split('-').next().and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let Some(handle) = handle.map(ChunkHandle::from_raw) else { return false };
-        let Some(view) = self.newest_view() else { return false };
-        read::chunk(&view, handle).is_ok_and(|chunk| {
+        let mut views =
+            self.servers.wanted_groups().into_iter().filter_map(|group| self.servers.newest_view(group));
+        views.find_map(|view| read::chunk(&view, handle).ok()).is_some_and(|chunk| {
             chunk.members.len() > 1 && chunk.pending.is_none_or(|pending| pending.base.len() > 1)
         })
     }

@@ -1,6 +1,7 @@
 //! The parameters of one run, drawn from its seed.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use gfs_proto::fault;
@@ -8,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::hosts::Role;
+use crate::hosts::{ROOT_GROUP, Role};
 use crate::nemesis::Fault;
 
 /// Largest error of a clock's rate, in parts per million. The clocks of two hosts then differ by less than a
@@ -20,6 +21,27 @@ const SNAPSHOTS_PAUSE: Duration = Duration::from_millis(700);
 
 /// Largest offset of the deliberately wrong clock.
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+
+/// Wall time at the start of a run: 2026.
+const EPOCH_MS: u64 = 1_767_225_600_000;
+/// The same in a closed cluster. Clients check certificates by the machine's clock, which starts at 1970 here, and a
+/// certificate is valid from a day before it was signed.
+const CLOSED_EPOCH_MS: u64 = 12 * 3_600_000;
+
+/// The path of the volumes that are made and removed during a run, one after the other.
+const PASSING_PATH: &str = "/passing/volume";
+
+/// The volumes of a run. The root group is group 0, then come the lasting volumes, then the passing ones.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Volumes {
+    /// Number of volumes that exist from the start of the clients to the end.
+    pub(crate) lasting: usize,
+    /// Number of masters of each of them.
+    pub(crate) masters: usize,
+    /// Maximum number of volumes that are made and removed while faults happen. Each has one master.
+    pub(crate) passing: usize,
+    pub(crate) is_closed: bool,
+}
 
 /// The parameters of one run.
 #[derive(Clone, Debug)]
@@ -74,6 +96,7 @@ pub(crate) struct Plan {
     /// Mean pause until further fail points are armed; `None` if that never happens, as in builds without
     /// fail points.
     pub(crate) points: Option<Duration>,
+    pub(crate) volumes: Option<Volumes>,
 }
 
 fn millis(dice: &mut StdRng, range: std::ops::RangeInclusive<u64>) -> Duration {
@@ -158,10 +181,11 @@ fn segments(seed: u64, drawn: u32) -> u32 {
 }
 
 /// The command that runs a seed.
-pub(crate) fn command(seed: u64, time: Duration) -> String {
+pub(crate) fn command(seed: u64, time: Duration, has_volumes: bool) -> String {
+    let volumes = if has_volumes { " --volumes" } else { "" };
     let features = if fault::BUILT { " --features gfs-sim/faults" } else { "" };
     format!(
-        "cargo run --release --bin gfs-sim{features} -- run --seed {seed} --time {}ms --keep",
+        "cargo run --release --bin gfs-sim{features} -- run --seed {seed} --time {}ms{volumes} --keep",
         time.as_millis()
     )
 }
@@ -208,14 +232,81 @@ impl Plan {
             buffer_bytes: pick(dice, &[4, 16, 128]) << 20,
             // Drawn last, so that the rest of the plan is the same in builds without fail points.
             points: (fault::BUILT && dice.random_bool(0.75)).then(|| millis(dice, 200..=2_000)),
+            volumes: None,
         };
         plan.last_lost = last_lost(seed, time, &plan.faults);
         plan
     }
 
+    /// The same plan with two lasting volumes and some passing ones. Odd seeds have a closed cluster.
+    pub(crate) fn with_volumes(self) -> Self {
+        let masters = if StdRng::seed_from_u64(self.seed ^ 0x7015).random_bool(0.25) { 1 } else { 3 };
+        let is_closed = self.seed % 2 == 1;
+        let volumes = Some(Volumes { lasting: 2, masters, passing: 4, is_closed });
+        // A clock can't be a year slow in 1970.
+        let liar = self.liar.filter(|_| !is_closed);
+        Self { volumes, liar, ..self }
+    }
+
+    /// A cluster without faults, in which each group has three masters, and all times are fixed.
+    pub(crate) fn for_counts(groups: usize) -> Self {
+        let millisecond = Duration::from_millis(1);
+        let volumes = Volumes { lasting: groups - 1, masters: 3, passing: 0, is_closed: false };
+        Self {
+            masters: 3,
+            moves: false,
+            shadows: 0,
+            chunkservers: 3,
+            disks: 1,
+            session: gfs_master::SESSION_DEFAULT,
+            faults: BTreeSet::new(),
+            latency: (millisecond, millisecond),
+            tick: millisecond,
+            disk: (millisecond, millisecond),
+            heartbeat: 100 * millisecond,
+            election: (400 * millisecond, 700 * millisecond),
+            checkpoint_every: 2_000,
+            points: None,
+            volumes: (groups > 1).then_some(volumes),
+            ..Self::draw(0, Duration::ZERO)
+        }
+    }
+
     /// The command that repeats the run.
     pub(crate) fn command(&self) -> String {
-        command(self.seed, self.time)
+        command(self.seed, self.time, self.volumes.is_some())
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.volumes.is_some_and(|volumes| volumes.is_closed)
+    }
+
+    pub(crate) fn epoch_ms(&self) -> u64 {
+        if self.is_closed() { CLOSED_EPOCH_MS } else { EPOCH_MS }
+    }
+
+    /// The root group and the lasting volumes.
+    pub(crate) fn lasting_groups(&self) -> Range<usize> {
+        ROOT_GROUP..1 + self.volumes.map_or(0, |volumes| volumes.lasting)
+    }
+
+    pub(crate) fn passing_groups(&self) -> Range<usize> {
+        let first = self.lasting_groups().end;
+        first..first + self.volumes.map_or(0, |volumes| volumes.passing)
+    }
+
+    /// The top directory of a group.
+    pub(crate) fn path_of(&self, group: usize) -> String {
+        if group == ROOT_GROUP { "/".to_owned() } else { self.prefix_of(group) }
+    }
+
+    /// What stands before an absolute path to move it into a group.
+    pub(crate) fn prefix_of(&self, group: usize) -> String {
+        match group {
+            ROOT_GROUP => String::new(),
+            _ if self.passing_groups().contains(&group) => PASSING_PATH.to_owned(),
+            _ => format!("/vol{group}"),
+        }
     }
 
     /// Whether a server may end by itself in this run: fail points cause arbitrary errors, and a chunkserver

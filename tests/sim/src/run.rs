@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use turmoil::{Builder, Sim};
 
 use crate::clients::{Phase, Stage, verdicts};
+use crate::counts::{self, Counts};
 use crate::environment;
 use crate::fail_points;
 use crate::hosts::Servers;
@@ -21,6 +23,7 @@ use crate::invariants::Probe;
 use crate::leases::Leases;
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
+use crate::startup::ClientNet;
 use crate::trace::{Trace, panics};
 
 /// How often all states are checked.
@@ -55,6 +58,8 @@ pub(crate) struct Report {
     pub(crate) failed: u64,
     pub(crate) unknown: u64,
     pub(crate) snapshots: u64,
+    /// Volumes that were made and removed while faults happened.
+    pub(crate) volumes_removed: u64,
     pub(crate) probes: u64,
     pub(crate) faults: BTreeMap<String, u64>,
     /// How often each fail point was passed, and how often it triggered.
@@ -83,17 +88,32 @@ impl Report {
 pub(crate) fn run(plan: Plan, directory: PathBuf, filter: &str) -> Result<Report> {
     let leases = Leases::default();
     let trace = Trace::start(&directory.join("trace.log"), filter, leases.clone())?;
-    let seeded = <rand_seeding::rngs::StdRng as rand_seeding::SeedableRng>::seed_from_u64(plan.seed);
-    mad_turmoil::rand::set_rng(seeded);
-    // Use a new thread, because the thread-local state of this thread may already be seeded.
-    let runner = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
-        let _clocks = SimClocksGuard::init();
-        run_here(plan, &directory, &trace, &leases)
-    })?;
+    let runner = start_seeded_thread(plan.seed, move || run_here(plan, &directory, &trace, &leases))?;
     runner.join().unwrap_or_else(|_| {
         let findings = panics().into_iter().map(|panic| format!("panic: {panic}")).collect();
         Ok(Report { findings, ..Report::default() })
     })
+}
+
+/// Counts the costs of a create with this many groups.
+pub(crate) fn count(groups: usize) -> Result<Counts> {
+    let plan = Plan::for_counts(groups);
+    let runner = start_seeded_thread(plan.seed, move || counts::count(plan, &std::env::temp_dir()))?;
+    runner.join().map_err(|_| anyhow::anyhow!("the simulation panicked"))?
+}
+
+/// Uses a new thread, because the thread-local state of this thread may already be seeded.
+fn start_seeded_thread<T: Send + 'static>(
+    seed: u64,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<JoinHandle<T>> {
+    mad_turmoil::rand::set_rng(<rand_seeding::rngs::StdRng as rand_seeding::SeedableRng>::seed_from_u64(
+        seed,
+    ));
+    Ok(std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
+        let _clocks = SimClocksGuard::init();
+        work()
+    })?)
 }
 
 struct Run<'a> {
@@ -111,7 +131,7 @@ fn run_here(plan: Plan, directory: &Path, trace: &Trace, leases: &Leases) -> Res
     trace.note(&format!("{plan:?}"));
     fail_points::simulate();
     let data = data_directory(directory)?;
-    let mut run = prepare(&plan, data.path(), directory, trace)?;
+    let mut run = prepare(&plan, data.path(), directory, trace);
     let broken = run.go().err().map(|error| format!("the simulation failed: {error:#}"));
     let report = run.report(trace, leases);
     drop(run);
@@ -127,7 +147,7 @@ fn run_here(plan: Plan, directory: &Path, trace: &Trace, leases: &Leases) -> Res
 
 /// Creates the directory for the masters' databases, in memory if possible. The name contains the process id,
 /// so that it is free at the first attempt. A second attempt would change the run's later random choices.
-fn data_directory(beside: &Path) -> Result<tempfile::TempDir> {
+pub(crate) fn data_directory(beside: &Path) -> Result<tempfile::TempDir> {
     let memory = Path::new(MEMORY);
     let parent = if memory.is_dir() { memory } else { beside };
     Ok(tempfile::Builder::new().prefix(&name_of_this_process(DATA)).tempdir_in(parent)?)
@@ -139,7 +159,8 @@ pub(crate) fn remove_dead_data() -> Result<()> {
     if memory.is_dir() { remove_leftovers(memory, DATA) } else { Ok(()) }
 }
 
-fn prepare<'a>(plan: &Rc<Plan>, data: &Path, directory: &Path, trace: &Trace) -> Result<Run<'a>> {
+/// A simulation with the hosts of all servers.
+pub(crate) fn start_hosts<'a>(plan: &Rc<Plan>, data: &Path) -> (Sim<'a>, Servers) {
     let mut sim = Builder::new()
         .rng_seed(plan.seed)
         .tick_duration(plan.tick)
@@ -162,9 +183,13 @@ fn prepare<'a>(plan: &Rc<Plan>, data: &Path, directory: &Path, trace: &Trace) ->
             }
         });
     }
-    let masters = servers.masters();
-    let client = environment::environment(plan.seed ^ 0xC11E, 0, plan.disk, &Default::default());
-    let stage = Stage::new(&client, &masters, directory, plan)?;
+    (sim, servers)
+}
+
+fn prepare<'a>(plan: &Rc<Plan>, data: &Path, directory: &Path, trace: &Trace) -> Run<'a> {
+    let (mut sim, servers) = start_hosts(plan, data);
+    let net = ClientNet::new(environment::environment(plan, plan.seed ^ 0xC11E, 0, &Default::default()));
+    let stage = Stage::new(&net, &servers, directory);
     let hosts = plan.client_hosts as u64;
     let mut names = Vec::new();
     for host in 0..hosts {
@@ -178,20 +203,26 @@ fn prepare<'a>(plan: &Rc<Plan>, data: &Path, directory: &Path, trace: &Trace) ->
         });
     }
     let copier = stage.clone();
-    let environment = client.clone();
     names.push("client-snapshot".to_owned());
     sim.client("client-snapshot", async move {
-        copier.snapshot_client(environment, masters).await;
+        copier.snapshot_client().await;
         Ok(())
     });
+    if plan.volumes.is_some() {
+        let operator = stage.clone();
+        names.push("client-operator".to_owned());
+        sim.client("client-operator", async move {
+            operator.volume_operator().await;
+            Ok(())
+        });
+    }
     let judge = stage.clone();
-    let watched = servers.clone();
     sim.client("judge", async move {
-        judge.judge(watched, client).await;
+        judge.judge().await;
         Ok(())
     });
     let nemesis = Nemesis::new(plan, &servers, &names, trace);
-    Ok(Run { sim, plan: plan.clone(), servers, stage, nemesis, probe: Probe::default() })
+    Run { sim, plan: plan.clone(), servers, stage, nemesis, probe: Probe::default() }
 }
 
 impl Run<'_> {
@@ -234,6 +265,7 @@ impl Run<'_> {
             time_ms: u64::try_from(self.plan.time.as_millis())?,
             simulated_ms: u64::try_from(self.sim.elapsed().as_millis())?,
             snapshots: self.stage.snapshots_made.get(),
+            volumes_removed: self.stage.volumes_removed.get(),
             probes: self.probe.checks,
             faults: self.nemesis.counts.clone(),
             points: fault::counts()
@@ -247,9 +279,10 @@ impl Run<'_> {
         };
         report.findings.extend(panics().into_iter().map(|panic| format!("panic: {panic}")));
         report.findings.append(&mut self.probe.findings);
-        for (role, why) in &self.nemesis.exits {
-            let list = if self.plan.may_end(*role) { &mut report.notes } else { &mut report.findings };
-            list.push(why.clone());
+        report.findings.append(&mut self.nemesis.wrong_exits);
+        report.notes.append(&mut self.nemesis.allowed_exits);
+        for (group, count) in &self.probe.kept_replicas.deleted {
+            report.notes.push(format!("{count} replicas of {group} were deleted when it did not need them"));
         }
         let ended = self.stage.phase.get() == Phase::Done;
         for (name, verdict) in verdicts(&self.stage, leases).context("the histories can't be judged")? {
