@@ -143,7 +143,8 @@ impl Round<'_> {
         let Some(adjustment) = Adjustment::find(self.fs, copy, &original.entry).await? else {
             return Ok(true);
         };
-        self.note_change(&original.path);
+        // The time of a directory differs after each new copy in it. That name says more.
+        self.found.lock().last_change.get_or_insert_with(|| original.path.clone());
         self.top.check_still_ours().await?;
         adjustment.apply(self.fs, copy.id).await?;
         Ok(false)

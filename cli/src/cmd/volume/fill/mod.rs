@@ -9,7 +9,7 @@ mod entries;
 mod round;
 mod top;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use gfs_client::fs::{Attributes, Cause, Gfs};
@@ -28,6 +28,8 @@ use crate::files::remote_path::normalize_path;
 
 /// A source that nobody writes takes three rounds: one copies, one compares, and a quick one finds nothing new.
 const ROUNDS_MAX: u32 = 10;
+/// How long files that were written a moment ago must stay the same. A quick round can fit between two writes.
+const QUIET_TIME: Duration = Duration::from_secs(10);
 
 /// The result, as printed by --json.
 #[derive(Serialize, Default, Debug)]
@@ -107,6 +109,7 @@ fn holds_volume_error(volume: &str) -> anyhow::Error {
 async fn fill(session: &Session, args: &VolumeFill, top: &ClosedTop, source: &Named) -> Result<FillTotals> {
     let equal = EqualEntries::default();
     let (mut totals, mut last_change) = (FillTotals::default(), String::new());
+    let mut has_waited = false;
     for number in 1..=ROUNDS_MAX {
         let template = "round {prefix}: {bytes} read  {binary_bytes_per_sec}  {wide_msg}";
         let bar = progress_bar(args.quiet || session.json, None, template).with_prefix(number.to_string());
@@ -126,7 +129,11 @@ async fn fill(session: &Session, args: &VolumeFill, top: &ClosedTop, source: &Na
         // Guard forgotten_writer: open files follow a rename, so the source may still change. Comparing takes long, so
         // a quick round must follow that finds every file as it was when it was compared.
         match found.last_change {
-            Some(path) => last_change = path,
+            Some(path) => (last_change, has_waited) = (path, false),
+            None if found.may_have_writers && !has_waited => {
+                tokio::time::sleep(QUIET_TIME).await;
+                has_waited = true;
+            }
             None if found.has_compared_new && number < ROUNDS_MAX => {}
             None => {
                 for (directory, quota) in found.quotas {

@@ -36,6 +36,8 @@ pub(super) struct Findings {
     pub(super) last_change: Option<String>,
     /// Whether the round has compared files that the next one need not compare.
     pub(super) has_compared_new: bool,
+    /// Whether a client still has a lease for a file of the source.
+    pub(super) may_have_writers: bool,
     /// The quotas that directories in the volume must get.
     pub(super) quotas: Vec<(EntryId, Quota)>,
 }
@@ -190,6 +192,7 @@ impl<'a> Round<'a> {
             self.mirror_entry(original, parent.copy, present).await?;
             let mut found = self.found.lock();
             found.files += 1;
+            found.may_have_writers |= entry.is_file() && !entry.settled;
             found.bytes += entry.length.filter(|_| entry.is_file()).unwrap_or(0);
             return Ok(());
         }
