@@ -72,7 +72,7 @@ impl Gateway {
         curl.args(["--silent", "--show-error", "--include", "--noproxy", "*", "--request", method]);
         curl.args(["--aws-sigv4", "aws:amz:gfs:s3", "--user", &format!("{}:{}", key.id, key.secret)]);
         curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]).args(flags);
-        if method == "PUT" {
+        if method == "PUT" && !flags.contains(&"--data-binary") {
             curl.args(["--data-binary", ""]);
         }
         printed(&curl.arg(format!("http://{}{path}", self.address)).output().unwrap())

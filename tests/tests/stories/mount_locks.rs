@@ -3,7 +3,7 @@
 mod freshness;
 mod like_tmpfs;
 mod losses;
-mod program;
+pub(crate) mod program;
 mod sqlite;
 
 use anyhow::ensure;
@@ -16,7 +16,7 @@ use self::program::{PATIENCE, Program, has_python, wait_until};
 const KINDS: [&str; 3] = ["flock", "fcntl", "ofd"];
 
 /// Mounts the cluster once for each list of flags. `None` if the story can't run here.
-fn mount<const N: usize>(cluster: &Cluster, flags: [&[&str]; N]) -> Option<[Mounted; N]> {
+pub(crate) fn mount<const N: usize>(cluster: &Cluster, flags: [&[&str]; N]) -> Option<[Mounted; N]> {
     if !has_python() {
         return None;
     }

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Time for an answer. The longest wait is that for a silent holder.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(super) struct Program {
+pub(crate) struct Program {
     process: Child,
     answers: Receiver<String>,
 }
 
 /// Whether the programs can run here. If not, prints the reason.
-pub(super) fn has_python() -> bool {
+pub(crate) fn has_python() -> bool {
     let check = "import fcntl, sqlite3, sys; sys.exit(sys.version_info < (3, 9))";
     let is_there = Command::new("python3").args(["-c", check]).output().is_ok_and(|ran| ran.status.success());
     if !is_there {
@@ -30,7 +30,7 @@ pub(super) fn has_python() -> bool {
 }
 
 #[track_caller]
-pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
         assert!(began.elapsed() < PATIENCE, "timed out waiting until {what}");
@@ -40,19 +40,19 @@ pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 
 impl Program {
     /// Its paths start at this directory.
-    pub(super) fn start(directory: &Path) -> Self {
+    pub(crate) fn start(directory: &Path) -> Self {
         Self::start_script(include_str!("program.py"), directory)
     }
 
     /// Starts a program that has opened a file under the name `f`.
-    pub(super) fn with_file(directory: &Path, path: &str) -> Self {
+    pub(crate) fn with_file(directory: &Path, path: &str) -> Self {
         let mut program = Self::start(directory);
         program.run(&[&format!("open f {path} rw")]);
         program
     }
 
     /// Starts another script that answers lines. It gets the path as its argument.
-    pub(super) fn start_script(script: &str, path: &Path) -> Self {
+    pub(crate) fn start_script(script: &str, path: &Path) -> Self {
         let mut python = Command::new("python3");
         python.args(["-I", "-c", script]).arg(path).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = python.spawn().unwrap();
@@ -62,37 +62,37 @@ impl Program {
         Self { process, answers }
     }
 
-    pub(super) fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.process.id()
     }
 
-    pub(super) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
     }
 
     /// Begins a call, and does not wait for its answer.
-    pub(super) fn send(&mut self, line: &str) {
+    pub(crate) fn send(&mut self, line: &str) {
         self.process.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
     #[track_caller]
-    pub(super) fn answer(&self) -> String {
+    pub(crate) fn answer(&self) -> String {
         self.answers.recv_timeout(PATIENCE).expect("the program does not answer")
     }
 
-    pub(super) fn answer_so_far(&self) -> Option<String> {
+    pub(crate) fn answer_so_far(&self) -> Option<String> {
         self.answers.try_recv().ok()
     }
 
     #[track_caller]
-    pub(super) fn call(&mut self, line: &str) -> String {
+    pub(crate) fn call(&mut self, line: &str) -> String {
         self.send(line);
         self.answer()
     }
 
     /// Makes calls that must succeed.
     #[track_caller]
-    pub(super) fn run(&mut self, lines: &[&str]) {
+    pub(crate) fn run(&mut self, lines: &[&str]) {
         for line in lines {
             assert_eq!(self.call(line), "ok", "{line}");
         }
@@ -100,7 +100,7 @@ impl Program {
 
     /// Makes calls that must give these answers.
     #[track_caller]
-    pub(super) fn check(&mut self, calls: &[(&str, &str)]) {
+    pub(crate) fn check(&mut self, calls: &[(&str, &str)]) {
         for (line, answer) in calls {
             assert_eq!(self.call(line), *answer, "{line}");
         }
@@ -108,21 +108,21 @@ impl Program {
 
     /// Begins to wait for a lock, and returns when the program sleeps.
     #[track_caller]
-    pub(super) fn begin_wait(&mut self, lock: &str) {
+    pub(crate) fn begin_wait(&mut self, lock: &str) {
         assert_eq!(self.call(&format!("wait {lock}")), "waiting");
         let status = format!("/proc/{}/status", self.id());
         wait_until("the program sleeps", || std::fs::read_to_string(&status).unwrap().contains("State:\tS"));
     }
 
     #[track_caller]
-    pub(super) fn wait_for_lock(&mut self, lock: &str) {
+    pub(crate) fn wait_for_lock(&mut self, lock: &str) {
         self.begin_wait(lock);
         assert_eq!(self.answer(), "ok", "{lock}");
     }
 
     /// Kills the program, and waits for its end.
     #[track_caller]
-    pub(super) fn kill(mut self) {
+    pub(crate) fn kill(mut self) {
         self.signal(Signal::KILL);
         wait_until("the killed program ends", || self.process.try_wait().unwrap().is_some());
     }
