@@ -2,6 +2,8 @@
 //!
 //! Each round makes the volume equal to the source, whatever the volume contains. So a run that was killed needs no record
 //! of its progress. The source is only read.
+//!
+//! May use: nothing beside it.
 
 mod attributes;
 mod content;
