@@ -151,7 +151,8 @@ impl Admin {
         /// The same, but a volume that is silent for a few seconds is no error. The counts then lack it, `status.counted`
         /// is false, and [`ClusterDetails::volumes`] says why.
         partial_cluster_details() -> ClusterDetails, fails "`Unavailable` if the root group is silent.";
-        /// The chunkservers with their used and free space. All groups share them, so only one is asked.
+        /// The chunkservers with their used and free space. All groups share them, so only one is asked, and `chunks`
+        /// counts only its replicas.
         disk_free() -> Vec<ServerStatus>, fails "`Unavailable`.";
         /// All chunkservers, with their drains and maintenance. While a volume is silent, the progress of drains is unknown.
         list_servers() -> Vec<ListedServer>, fails "`Unsupported`.";
@@ -281,7 +282,7 @@ impl Admin {
         /// Removes an empty volume with its directory. With `lost`, gives it up with all its files: then it stays among the
         /// [`Admin::volumes`] for about twelve minutes, until none of its masters can serve any more.
         remove_volume(path: &str, lost: bool) -> (),
-            fails "`NotFound`; `NotEmpty` or `InvalidInput` while it has entries, trash or chunks; `Unsupported`.";
+            fails "`NotFound`; `InvalidInput` while it has entries, trash or chunks; `Unsupported`.";
         /// Lists a running volume that the root group does not know, or not at these addresses. Without `masters`, the
         /// addresses are those that the chunkservers know.
         attach_volume(path: &str, masters: &[String]) -> (),

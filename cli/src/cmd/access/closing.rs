@@ -202,14 +202,8 @@ async fn prepare_with_proof(session: &Session, data: &Path, servers: &[ServerId]
         .with_context(|| format!("can't write in {}: run this as the user of the master", data.display()))?;
     let prepared = session.fs.admin().prepare_access(&proof, servers).await;
     std::fs::remove_file(&path).with_context(|| path.display().to_string())?;
-    let step = match session.fs.known_volumes().is_empty() {
-        true => "--data must be the directory of a running master of this cluster",
-        false => {
-            "--data must be the directory of a running master of this cluster's root group, not of a volume"
-        }
-    };
     prepared.map_err(|error| match failed_with!(error, Denied) {
-        true => exit::with_advice(error, step),
+        true => exit::with_advice(error, "--data must be the directory of a running master of this cluster"),
         false => error.into(),
     })
 }

@@ -15,8 +15,7 @@ pub(crate) async fn run(session: &Session, args: &Df) -> Result<()> {
         let print = |path: &String| session.print(&json!({"path": path}), || escape_controls(path));
         return session.fs.admin().full_quotas().await?.iter().try_for_each(print);
     }
-    // All groups share the disks, so the root group knows them.
-    let details = session.fs.admin().of_volume("/").await?.cluster_details().await?;
+    let details = session.fs.admin().partial_cluster_details().await?;
     let servers = &details.status.servers;
     let widths = ColumnWidths::fitting(servers.iter().map(|server| (server.id, server.address.as_str())));
     let ColumnWidths { name, address } = widths;

@@ -25,7 +25,8 @@ pub(crate) async fn print_status(session: &Session, args: &ClusterStatus) -> Res
         return findings::print_changes(session, age).await;
     }
     let details = session.fs.admin().partial_cluster_details().await?;
-    let overview = session.fs.admin().overview().await?;
+    let mut overview = session.fs.admin().overview().await?;
+    volumes::add_unreached_volumes(&mut overview, &details);
     let mode = session.fs.identity().await?.mode;
     let mut value = as_json(&details);
     value["access"] = json!(mode.name());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_client::ClusterDetails;
-use gfs_client::fs::{Admin, Cause, Error};
+use gfs_client::fs::{Admin, Cause, ClusterOverview, Color, Error, Finding, Light};
 use gfs_proto::pb::VolumeOverview;
 use gfs_proto::text::{count_of, escape_controls, show_rough_duration};
 
@@ -42,6 +42,22 @@ pub(crate) fn describe_health(volume: &VolumeOverview) -> String {
 /// The error of the first volume that has not answered.
 pub(crate) fn first_silence(details: &ClusterDetails) -> Option<Cause> {
     details.volumes.iter().find_map(|volume| volume.details.as_ref().err().cloned())
+}
+
+/// Adds a finding for each volume that this command could not reach, if the root group has none. It notices a silence
+/// only after some seconds, and may reach masters that this machine can't.
+pub(crate) fn add_unreached_volumes(overview: &mut ClusterOverview, details: &ClusterDetails) {
+    for volume in details.volumes.iter().filter(|volume| volume.details.is_err()) {
+        let text = format!("The volume {} has not answered this command.", volume.path);
+        let finding = Finding::new(Light::VolumeSilent, Color::Grey, text).about(&volume.path);
+        if !overview.findings.iter().any(|known| known.is_same_fault(&finding)) {
+            let mut finding =
+                finding.advise("Start its masters, or let this machine reach them:", "gfs volume list");
+            (finding.volume, finding.since_ms) = (volume.path.clone(), overview.measured_at_ms);
+            overview.findings.push(finding);
+            overview.chunks_unreadable = overview.chunks_unreadable.filter(|count| *count > 0);
+        }
+    }
 }
 
 /// The line above the masters of a volume in `gfs cluster status`.

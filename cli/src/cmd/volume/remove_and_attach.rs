@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_client::fs::{Admin, Volume, VolumeState};
-use gfs_proto::text::{count_of, escape_controls, shell_quote};
+use gfs_proto::text::{count_of, escape_controls};
 use serde_json::json;
 
 use crate::args::{VolumeAttach, VolumeRemove};
@@ -22,18 +22,16 @@ const LEAVING_PATIENCE: Duration = Duration::from_secs(3600);
 
 pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()> {
     let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
-    let volume = admin.volumes().await?.into_iter().find(|volume| volume.path == path);
+    let mut volumes = admin.volumes().await?;
+    if args.lost {
+        volumes.extend(admin.unlisted_volumes().await?);
+    }
+    let volume = volumes.into_iter().find(|volume| volume.path == path);
     let volume = volume.ok_or_else(|| unknown_volume_error(&path))?;
     if args.lost && !args.yes && volume.state != VolumeState::Leaving {
         confirm_loss(&admin, &volume).await?;
     }
     admin.remove_volume(&path, args.lost).await.map_err(|error| match error {
-        _ if failed_with!(error, NotEmpty) => {
-            let path = shell_quote(&path);
-            let what = format!("the volume {path} is not empty");
-            let step = format!("remove what `gfs ls -a {path}` shows, then run `gfs trash empty {path}`");
-            error_with_advice(exit::OTHER, what, step)
-        }
         _ if failed_with!(error, VolumeUnavailable) => exit::with_advice(
             error,
             "start its masters; if they are gone for good, `gfs restore` its backup, or give it up with --lost",
@@ -63,9 +61,6 @@ async fn confirm_loss(admin: &Admin, volume: &Volume) -> Result<()> {
     let seen = overview.volumes.iter().find(|seen| seen.number == volume.number && seen.silent_ms.is_some());
     let files = seen.map_or_else(|| "all its files".to_owned(), |seen| count_of(seen.files, "file"));
     exit::print_to_stderr(&format!("{} would be lost for good, with {files}.", volume.path));
-    if let Some(seen) = seen.filter(|seen| !seen.leader.is_empty()) {
-        exit::print_to_stderr(&format!("Its masters are not gone: {} leads it.", seen.leader));
-    }
     if std::io::stdin().is_terminal() {
         write!(std::io::stderr(), "Give it up? [yes/no] ").ok();
     }
@@ -94,10 +89,6 @@ pub(super) async fn attach(session: &Session, args: &VolumeAttach) -> Result<()>
     let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
     let masters = if args.at.is_empty() { Vec::new() } else { address::parse_list("--at", &args.at)? };
     admin.attach_volume(&path, &masters).await.map_err(|error| match error {
-        _ if failed_with!(error, NotFound) => exit::with_advice(
-            error,
-            "`gfs volume list` shows the volumes that chunkservers know; for another one, add --at ADDR",
-        ),
         _ if failed_with!(error, NotEmpty | AlreadyExists | NotADirectory) => {
             exit::with_advice(error, "the volume needs this path: `gfs mv` moves away what is there")
         }

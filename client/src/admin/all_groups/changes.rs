@@ -45,6 +45,7 @@ impl Scope {
             |master: Master| async move { master.volumes().await_updates(pb::AwaitUpdatesRequest {}).await };
         match with_last_error(self.root.ask_upgraded_leader(ask)).await {
             Err(Error::VolumeUnavailable { volume, why }) => {
+                let why = why.trim_start_matches("unavailable: ");
                 let why = format!("{why}; the root group has the change, and keeps trying to pass it on");
                 Err(Error::VolumeUnavailable { volume, why })
             }

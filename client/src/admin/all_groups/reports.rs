@@ -45,6 +45,11 @@ impl Scope {
                 Err(error) => add_silent_volume(&mut all, &volume, error),
             }
         }
+        if all.volumes.iter().any(|volume| volume.details.is_err()) {
+            let mut servers = std::mem::take(&mut all.status.servers);
+            servers.iter_mut().for_each(|server| count_on_disks(server, &all));
+            all.status.servers = servers;
+        }
         Ok(all)
     }
 
@@ -52,14 +57,20 @@ impl Scope {
     pub(crate) async fn list_servers(&self) -> Result<Vec<ListedServer>> {
         let ask = |core: Arc<Core>| async move { core.list_servers().await };
         let mut servers = self.ask_first(ask).await?;
-        if servers.iter().all(|server| server.drain.is_none()) {
-            return Ok(servers);
-        }
+        let mut has_silent = false;
         for VolumeAnswer { volume, answer } in self.ask_others(Some(SHORT_PATIENCE), ask).await {
+            has_silent |= answer.is_err();
             match answer {
-                Ok(its) => add_drains(&mut servers, &its),
+                Ok(its) => add_servers(&mut servers, &its),
                 Err(_) => make_drains_unknown(&mut servers, volume.path.as_str()),
             }
+        }
+        if has_silent {
+            let details = self.ask_root(|core| async move { core.cluster_details().await }).await?;
+            servers.iter_mut().for_each(|server| count_on_disks(&mut server.status, &details));
+        }
+        if servers.iter().all(|server| server.drain.is_none()) {
+            return Ok(servers);
         }
         match self.refuse_unlisted_volumes().await {
             Err(Error::VolumeUnavailable { volume, .. }) => make_drains_unknown(&mut servers, &volume),
@@ -100,6 +111,9 @@ fn add_status(all: &mut pb::ClusterStatusReply, volume: &Volume, its: &pb::Clust
     all.chunks_below_goal += its.chunks_below_goal;
     all.chunks_without_replica += its.chunks_without_replica;
     all.counted &= its.counted;
+    for server in &mut all.servers {
+        server.chunks += its.servers.iter().find(|same| same.id == server.id).map_or(0, |same| same.chunks);
+    }
 }
 
 fn add_details(all: &mut ClusterDetails, volume: &Volume, mut its: ClusterDetails) {
@@ -131,6 +145,11 @@ fn add_silent_volume(all: &mut ClusterDetails, volume: &Volume, error: Error) {
     all.volumes.push(VolumeDetails::new(volume, Err(error)));
 }
 
+/// Each group counts only its own replicas on a server. With a silent volume, a full server could look empty.
+fn count_on_disks(server: &mut pb::ServerStatus, details: &ClusterDetails) {
+    server.chunks = server.chunks.max(details.disks_of(server.id).iter().map(|disk| disk.chunks).sum());
+}
+
 /// Adds what `its` says about servers that `all` does not name.
 fn add_other_servers<T: Clone>(all: &mut Vec<(ServerId, T)>, its: &[(ServerId, T)]) {
     for (server, fact) in its {
@@ -149,10 +168,11 @@ fn add_drain(all: &mut Drain, its: Option<Drain>) {
     all.chunks_left = sum_if_known(all.chunks_left, its.and_then(|drain| drain.chunks_left));
 }
 
-fn add_drains(all: &mut [ListedServer], its: &[ListedServer]) {
+fn add_servers(all: &mut [ListedServer], its: &[ListedServer]) {
     for server in all {
-        let Some(drain) = &mut server.drain else { continue };
         let same = its.iter().find(|same| same.status.id == server.status.id);
+        server.status.chunks += same.map_or(0, |same| same.status.chunks);
+        let Some(drain) = &mut server.drain else { continue };
         add_drain(drain, same.and_then(|same| same.drain));
         if server.drain_waits_for.is_none() {
             server.drain_waits_for = same.and_then(|same| same.drain_waits_for.clone());
@@ -226,7 +246,7 @@ mod tests {
             [(Some(Some(0)), Some(0)), (Some(Some(3)), Some(3)), (Some(None), None), (None, None)]
         {
             let mut all = server(Some(Some(0)));
-            add_drains(&mut all, &server(its));
+            add_servers(&mut all, &server(its));
             assert_eq!(all, server(Some(sum)), "{its:?}");
         }
     }

@@ -44,7 +44,11 @@ impl Scope {
 
     #[gfs_proto::boxed]
     pub(crate) async fn remove_volume(&self, path: &str, lost: bool) -> Result<()> {
-        let volume = find_by_path(self.volumes().await?, &parse_path(path)?)?;
+        let mut volumes = self.volumes().await?;
+        if lost {
+            volumes.extend(self.unlisted_volumes().await?);
+        }
+        let volume = find_by_path(volumes, &parse_path(path)?)?;
         let request = pb::RemoveVolumeRequest { volume: volume.group.number(), lost };
         let remove = move |master: Master| async move { master.volumes().remove(request).await };
         with_last_error(self.root.change_setting(remove)).await?;

@@ -178,6 +178,17 @@ async fn check_commands_with_all_groups(cluster: &Cluster) {
     refusal(&run(cluster, &format!("master remove {name} --volume /logs")), 3);
 }
 
+async fn until_replicas_are_counted(cluster: &Cluster, replicas: u64) {
+    let are_counted = async || {
+        for output in run_all(cluster, ["df --json", "server list --json"]) {
+            let counts = json_lines(&output).into_iter().filter_map(|server| server["chunks"].as_u64());
+            ensure!(counts.sum::<u64>() >= replicas, "{output:?}");
+        }
+        Ok(())
+    };
+    eventually("the servers' replicas are counted", PATIENCE, are_counted).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_server_is_needed_by_no_volume() {
     let mut cluster = Cluster::start(Shape { chunkservers: 4, ..Shape::default() }).await.unwrap();
@@ -192,6 +203,7 @@ async fn drained_server_is_needed_by_no_volume() {
     let (server, name) = (lonely.id, cluster.name_at(&lonely.address).unwrap());
 
     // The root group has no chunk, so it would agree to all of this.
+    until_replicas_are_counted(&cluster, 8).await;
     let stop =
         until_refused(&cluster, &format!("ok-to-stop {server} --enough 1"), 5, "could not be read").await;
     assert!(String::from_utf8_lossy(&stop.stdout).contains(&paths[0]), "{stop:?}");
@@ -205,11 +217,13 @@ async fn drained_server_is_needed_by_no_volume() {
     cluster.kill_group(PHOTOS).unwrap();
     for output in run_all(&cluster, ["server list", "cluster status"]) {
         let text = printed(&output);
+        assert!(!text.contains("All files can be read"), "{text}");
         assert!(
             text.contains("waits for the volume /data/photos") && !text.contains("safe to remove"),
             "{text}"
         );
     }
+    until_replicas_are_counted(&cluster, 8).await;
     cluster.restart_group(PHOTOS).unwrap();
     until_printed(&cluster, "server list", &["safe to remove"]).await;
 
