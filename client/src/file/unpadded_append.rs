@@ -20,6 +20,7 @@ use crate::file::open_file::OpenFile;
 use crate::file::read::UNIT_BYTES;
 use crate::file::record_append::AppendOutcome;
 use crate::state::session::DataRequestIdGuard;
+use crate::values::address::At;
 use crate::values::changes::{Condition, New, RemoveOptions};
 use crate::values::unfinished_names::unfinished_name;
 
@@ -57,7 +58,7 @@ impl Appending {
 
 /// The right to write across a chunk border: a lock file in the cluster, which one client at a time can create.
 struct BorderLock {
-    path: String,
+    at: At,
     id: EntryId,
 }
 
@@ -217,8 +218,8 @@ impl OpenFile {
         // Boxed to keep the callers' futures small.
         let crossed = tokio::time::timeout(Duration::from_millis(CROSSING_MS_MAX), Box::pin(crossing)).await;
         let mine = RemoveOptions::new().forever().only_if(Condition::is(turn.id));
-        if let Err(error) = self.core.remove(&turn.path, mine).await {
-            tracing::debug!(path = turn.path, %error, "can't remove the lock: appends wait until it expires");
+        if let Err(error) = self.core.remove(&turn.at, mine).await {
+            tracing::debug!(path = %turn.at, %error, "can't remove the lock: appends wait until it expires");
         }
         crossed.unwrap_or_else(|_| {
             mark_in_doubt();
@@ -229,23 +230,28 @@ impl OpenFile {
 
     /// Creates the file's lock file. Waits while another client has it, and breaks the lock after [`TURN_MAX`].
     async fn take_border_lock(&self) -> Result<BorderLock> {
-        let path = format!("/{}", unfinished_name(self.id().raw()));
+        let (name, group) = (unfinished_name(self.id().raw()), self.core.group);
+        // Guard border_lock_in_volume: a volume takes no names in the root.
+        let at = match group.is_root() {
+            true => At::from(format!("/{name}")),
+            false => At::from((group.top_directory(), name.as_str())),
+        };
         let mut backoff = self.core.backoff();
         let mut holder: Option<(EntryId, Moment)> = None;
         loop {
-            let taken = match self.core.make_entry((&path).into(), New::file()).await {
-                Ok(made) => return Ok(BorderLock { path, id: made.id }),
+            let taken = match self.core.make_entry(at.clone(), New::file()).await {
+                Ok(made) => return Ok(BorderLock { at, id: made.id }),
                 Err(taken @ Error::AlreadyExists { .. }) => taken,
                 Err(error) => return Err(error),
             };
             let now = self.core.now();
-            match self.core.attributes(&path).await {
+            match self.core.attributes(&at).await {
                 Ok(other) => {
                     let since = holder.filter(|(id, _)| *id == other.id).map_or(now, |(_, since)| since);
                     holder = Some((other.id, since));
                     if now.since(since) >= TURN_MAX {
                         let old = RemoveOptions::new().forever().only_if(Condition::is(other.id));
-                        match self.core.remove(&path, old).await {
+                        match self.core.remove(&at, old).await {
                             Ok(()) | Err(Error::NotFound { .. } | Error::Changed { .. }) => continue,
                             Err(error) => return Err(error),
                         }

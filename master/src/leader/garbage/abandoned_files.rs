@@ -93,6 +93,7 @@ impl Search {
             return Ok(abandoned);
         }
         let next_entry = read::counters(view)?.next_entry;
+        let directory_of_locks = append_lock::directory_of_locks(view)?;
         for _ in 0..STEP_ROWS {
             let row = view.scan(Table::Name, &self.from, &[u8::MAX; 9], 1).pop();
             let Some((row, directory)) = row.and_then(|row| {
@@ -104,7 +105,7 @@ impl Search {
                 break;
             };
             let name = format::parse_name_key(&row.0).unwrap_or_default();
-            let prefix = if directory == EntryId::ROOT { UNFINISHED_PREFIX } else { EXPIRING_PREFIX };
+            let prefix = if directory == directory_of_locks { UNFINISHED_PREFIX } else { EXPIRING_PREFIX };
             if name.starts_with(prefix) {
                 self.from = format::key_after_name(directory, name);
                 let is_lock = append_lock::locked_file(name).is_some_and(|file| file < next_entry);

@@ -1,19 +1,26 @@
-//! The locks for appends across the border of a chunk (`client/src/file/unpadded_append.rs`). They are empty files in the root,
-//! where users may add no names. So whoever may write a file makes and removes its lock with full rights. The lock then
+//! The locks for appends across the border of a chunk (`client/src/file/unpadded_append.rs`). They are empty files in the root, or
+//! in the top directory of a volume, where users may add no names.
+//! So whoever may write a file makes and removes its lock with full rights. The lock then
 //! belongs to root, and can't be used to store anything.
 
 use gfs_proto::id::EntryId;
 use gfs_proto::path::UNFINISHED_PREFIX;
 
 use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::read;
+use crate::state::lookup::{read, volumes};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Changes;
 use crate::state::schema::command::{BORDER_LOCKS_LEVEL, Command};
 use crate::state::schema::format::EntryKind;
+use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::View;
 
-/// The file whose lock would have this name in the root.
+/// The directory that has the locks of this group of masters.
+pub(crate) fn directory_of_locks(view: &dyn View) -> Result<EntryId, Rejected> {
+    Ok(volumes::group_with_range(view)?.map_or(EntryId::ROOT, |group| group.top_directory()))
+}
+
+/// The file whose lock would have this name.
 pub(crate) fn locked_file(name: &str) -> Option<EntryId> {
     let id = u64::from_str_radix(name.strip_prefix(UNFINISHED_PREFIX)?, 16).ok()?;
     (name == format!("{UNFINISHED_PREFIX}{id:016x}")).then(|| EntryId::from_raw(id))
@@ -24,7 +31,7 @@ pub(crate) fn is_use_of_own_lock(view: &dyn View, command: &Command) -> bool {
     let is_own_lock = |at: &Address| {
         let file = at.path.as_str().strip_prefix('/').and_then(locked_file);
         file.is_some_and(|file| {
-            at.start_directory() == EntryId::ROOT
+            directory_of_locks(view).is_ok_and(|directory| at.start_directory() == directory)
                 && read::cluster_level(view).is_ok_and(|level| level >= BORDER_LOCKS_LEVEL)
                 && permissions::file_for(view, file, DataUse::Write).is_ok()
         })

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
-use gfs_client::fs::Changes;
+use gfs_client::fs::{Changes, Gfs};
 use gfs_tests::{Cluster, Mounted, ROOT_GROUP, Shape, eventually};
 
-use crate::access::{closed, operate};
+use crate::access::{Person, closed, operate};
 use crate::mount_locks::mount;
 use crate::mount_locks::program::{PATIENCE, Program, wait_until};
 use crate::printed;
@@ -62,6 +62,13 @@ async fn mounts_cross_borders_of_volumes_that_come_and_go() {
     let moved = "mv tree data/photos; mv data/photos/new other; cd data/photos/tree; cat link/file ../../../other/new; ls ../..";
     assert_eq!(shell(point, moved), "one\ntextphotos\n");
     assert_eq!(fs.read("/data/photos/tree/sub/file").await.unwrap(), "one\n");
+
+    // An append across the border of a chunk makes a lock file in the top directory, where this user may add no names.
+    let ann = Person::with_token(&cluster, "ann", &["--uid", "1501"]);
+    let of_ann = Gfs::connect(cluster.masters()).token_file(ann.token_file()).await.unwrap();
+    fs.write("/other/log", vec![1; (1 << 20) - 2]).changes(Changes::new().owner(1501)).await.unwrap();
+    of_ann.open("/other/log").await.unwrap().append("line").await.unwrap();
+    assert_eq!(shell(point, "tail -c 4 other/log; rm other/log; ls -A other"), "linenew\n");
 
     fs.change("/other", Changes::new().bytes_max(4 << 20)).await.unwrap();
     assert_eq!(shell(there.point(), "stat -f -c %b other"), "1024\n");
