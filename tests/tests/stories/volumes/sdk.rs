@@ -5,9 +5,10 @@ use std::io::Cursor;
 use std::time::Duration;
 
 use anyhow::ensure;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{self, At, Cause, Changes, ErrorKind, Find, Gfs, Kind, User, UserKind};
 use gfs_tests::{Cluster, ROOT_GROUP, Shape, eventually};
+use tokio::io::AsyncWriteExt;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// For calls that are expected to wait in vain.
@@ -44,6 +45,7 @@ async fn all_calls_see_one_tree() {
     let connect = Gfs::connect(through_volume).environment(&cluster.environment().unwrap());
     assert_eq!(connect.await.unwrap().read("/home/out/text").await.unwrap(), "outside");
     older_calls_work_only_outside(&fs).await;
+    upload_does_not_start_again_in_the_middle(&fs).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -267,6 +269,21 @@ async fn lock_protects_only_its_group(fs: &Gfs) {
     refused(released.create_dir("/home/a/late").await, ErrorKind::LockLost);
 }
 
+async fn upload_does_not_start_again_in_the_middle(fs: &Gfs) {
+    fs.create_dir("/home/out/first").await.unwrap();
+    fs.symlink("first", "/home/out/turning").await.unwrap();
+    let (mut sink, source) = tokio::io::duplex(1024);
+    let turn_the_link = async move {
+        // The upload has made its hidden file when it has read this much.
+        sink.write_all(&large()).await.unwrap();
+        fs.remove("/home/out/turning").await.unwrap();
+        fs.symlink("/home/b", "/home/out/turning").await.unwrap();
+    };
+    let (stored, ()) = tokio::join!(fs.upload("/home/out/turning/half", source).into_future(), turn_the_link);
+    refused(stored, ErrorKind::Changed);
+    assert!(!fs.exists("/home/b/half").await.unwrap());
+}
+
 async fn older_calls_work_only_outside(fs: &Gfs) {
     let client = fs.client();
     client.mkdir("/home/out/older").await.unwrap();
@@ -294,7 +311,8 @@ async fn silent_group_stops_only_its_own_calls() {
         async { hasty.attributes(&file).await.map(drop) },
         async { hasty.list("/volume").await.map(drop) },
         async { hasty.write("/volume/new", "").await.map(drop) },
-        async { hasty.find("/").await.map(drop) },
+        // The error is the last item: the search does not go on behind the volume.
+        async { hasty.find("/").stream().collect::<Vec<_>>().await.pop().unwrap().map(drop) },
         async { hasty.usage("/").await.map(drop) },
         async { hasty.trash("/").await.map(drop) },
         async { hasty.locks(None).await.map(drop) },
@@ -364,4 +382,51 @@ async fn connections_follow_volumes_that_come_and_go() {
     };
     eventually("the new volume takes files", PATIENCE, again).await.unwrap();
     assert_eq!(older[3].read("/volume/file").await.unwrap(), "second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_call_finds_a_volume_at_its_new_address() {
+    let mut cluster = Cluster::start(Shape::default()).await.unwrap();
+    let master = cluster.add_volume("/volume", 1).await.unwrap().remove(0);
+    let fs = cluster.connect().patience(2 * PATIENCE).await.unwrap();
+    fs.create_dir("/volume/before").await.unwrap();
+
+    cluster.kill(&master).unwrap();
+    let waiting = tokio::spawn(fs.create_dir("/volume/after").into_future());
+    cluster.move_server(&master).unwrap();
+    cluster.restart_group("/volume").unwrap();
+    let addresses = cluster.addresses_of("/volume");
+    let admin = cluster.connect().await.unwrap().admin();
+    let attach = async || {
+        let leader = cluster.status_of("/volume").await?.leader;
+        ensure!(leader == addresses[0], "the volume still has the address {leader}");
+        Ok(admin.attach_volume("/volume", &addresses).await?)
+    };
+    eventually("the root group has the new address", PATIENCE, attach).await.unwrap();
+    waiting.await.unwrap().unwrap();
+    assert_eq!(fs.list("/volume").await.unwrap().len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_without_an_answer_stays_with_its_volume() {
+    let mut cluster = Cluster::prepare(Shape::default()).unwrap();
+    cluster.set_variables(&[("GFS_TUNED", "volume_lease_s=10")]);
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    cluster.add_volume("/volume", 1).await.unwrap();
+    let fs = cluster.connect().patience(2 * PATIENCE).await.unwrap();
+    fs.create_dir("/volume/before").await.unwrap();
+
+    cluster.pause_group("/volume").unwrap();
+    let admin = cluster.connect().await.unwrap().admin();
+    let (changed, looked, given_up) = tokio::join!(
+        fs.create_dir("/volume/after").parents().into_future(),
+        fs.exists("/volume/before"),
+        admin.remove_volume("/volume", true),
+    );
+    given_up.unwrap();
+    let error = changed.unwrap_err();
+    assert_eq!((error.kind(), error.may_have_happened()), (ErrorKind::Unavailable, true), "{error}");
+    assert!(!looked.unwrap() && !fs.exists("/volume").await.unwrap());
+    cluster.retire_volume("/volume").unwrap();
 }
