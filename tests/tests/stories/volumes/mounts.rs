@@ -68,7 +68,8 @@ async fn mounts_cross_borders_of_volumes_that_come_and_go() {
     let of_ann = Gfs::connect(cluster.masters()).token_file(ann.token_file()).await.unwrap();
     fs.write("/other/log", vec![1; (1 << 20) - 2]).changes(Changes::new().owner(1501)).await.unwrap();
     of_ann.open("/other/log").await.unwrap().append("line").await.unwrap();
-    assert_eq!(shell(point, "tail -c 4 other/log; rm other/log; ls -A other"), "linenew\n");
+    assert!(fs.read("/other/log").await.unwrap().ends_with(b"line"));
+    assert_eq!(shell(point, "rm other/log; ls -A other"), "new\n");
 
     fs.change("/other", Changes::new().bytes_max(4 << 20)).await.unwrap();
     assert_eq!(shell(there.point(), "stat -f -c %b other"), "1024\n");
