@@ -39,8 +39,8 @@ const THINK_MS: std::ops::Range<u64> = 0..30;
 /// A round that has this many operations waits for a fault to end. Its clients then pause for longer.
 const ROUND_OPERATIONS: u64 = 1000;
 const LONG_THINK_MS: std::ops::Range<u64> = 100..400;
-/// How long the clients work before a volume is created, while it exists, and after its removal.
-const STAGE_MS: std::ops::Range<u64> = 200..900;
+/// How many operations the clients do before a volume is created, while it exists, and after its removal.
+const STAGE_OPERATIONS: std::ops::Range<u64> = 30..200;
 /// Time limit for creating or removing a volume, with all attempts.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(120);
 /// Numbers of volumes are never reused. Later rounds have no volume of their own.
@@ -218,7 +218,8 @@ fn draw(dice: &mut StdRng, makes_room: bool) -> Names {
         return Names::Delete { path, recursive: true };
     }
     match choice {
-        0..20 => Names::Mkdir { path },
+        0..7 => Names::Mkdir { path: parent_of(&path).to_owned() },
+        7..20 => Names::Mkdir { path },
         20..30 => Names::Create { path },
         30..50 => match draw_path(dice) {
             target if target == path => Names::Stat { path, stale: None },
@@ -238,9 +239,9 @@ async fn change_volumes(scene: Arc<Scene>) -> Result<()> {
     let operator =
         Operator { scene: &scene, client, root: MasterChannel::new(&scene.environment, &scene.masters)? };
     let mut process = scene.recorder.process();
-    while scene.goes_on() {
+    while scene.goes_on_after(process.performed()) {
         let round = rounds.current.load(Ordering::Relaxed);
-        sleep(Duration::from_millis(dice.random_range(STAGE_MS))).await;
+        operator.let_clients_work(&mut dice).await;
         if round < ROUNDS_WITH_VOLUME {
             Box::pin(operator.add_and_remove_volume(round, &mut process, &mut dice)).await?;
         }
@@ -258,6 +259,15 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
+    async fn let_clients_work(&self, dice: &mut StdRng) {
+        let done = || self.client.rounds.operations.load(Ordering::Relaxed);
+        let wanted = done() + dice.random_range(STAGE_OPERATIONS);
+        let until = Instant::now() + PATIENCE;
+        while done() < wanted && self.scene.goes_on() && Instant::now() < until {
+            sleep(AGAIN).await;
+        }
+    }
+
     async fn add_and_remove_volume(
         &self,
         round: u64,
@@ -275,7 +285,7 @@ impl Operator<'_> {
         let add = self.repeat_change(round, &path, &mut master, VolumeState::Serving);
         let added = process.record(call(Action::AddVolume), add.map(outcome).boxed()).await?;
         demand(&added, "creating a volume")?;
-        sleep(Duration::from_millis(dice.random_range(STAGE_MS))).await;
+        self.let_clients_work(dice).await;
         if dice.random_ratio(1, 4) {
             master.kill()?;
         }
@@ -287,7 +297,7 @@ impl Operator<'_> {
         if dice.random() {
             master.kill()?;
         }
-        sleep(Duration::from_millis(dice.random_range(STAGE_MS))).await;
+        self.let_clients_work(dice).await;
         master.kill()
     }
 
