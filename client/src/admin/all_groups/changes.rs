@@ -9,8 +9,9 @@ use gfs_proto::id::{MasterId, ServerId};
 use gfs_proto::leader::Master;
 use gfs_proto::pb::MasterMember;
 use gfs_proto::{Error, Result, pb};
+use parking_lot::Mutex;
 
-use super::{SHORT_PATIENCE, Scope, VolumeAnswer, with_last_error};
+use super::{SHORT_PATIENCE, Scope, VolumeAnswer};
 use crate::admin::access::{AccessChange, User};
 use crate::admin::masters_and_backup::Backup;
 use crate::state::core::Core;
@@ -41,15 +42,21 @@ impl Scope {
         if !self.has_volumes() {
             return Ok(());
         }
-        let ask =
-            |master: Master| async move { master.volumes().await_updates(pb::AwaitUpdatesRequest {}).await };
-        match with_last_error(self.root.ask_upgraded_leader(ask)).await {
-            Err(Error::VolumeUnavailable { volume, why }) => {
+        // The last attempt may fail for another reason, such as an election. Then an earlier one names the volume.
+        let lagging = &Mutex::new(None);
+        let ask = |master: Master| async move {
+            let answer =
+                master.volumes().await_updates(pb::AwaitUpdatesRequest {}).await.map_err(Error::from);
+            if let Err(Error::VolumeUnavailable { volume, why }) = &answer {
                 let why = why.trim_start_matches("unavailable: ");
                 let why = format!("{why}; the root group has the change, and keeps trying to pass it on");
-                Err(Error::VolumeUnavailable { volume, why })
+                *lagging.lock() = Some(Error::VolumeUnavailable { volume: volume.clone(), why });
             }
-            answer => answer.map(drop),
+            answer.map(drop)
+        };
+        match self.root.masters.call(self.root.patience(), ask).await {
+            Err(timeout @ Error::DeadlineExceeded { .. }) => Err(lagging.lock().take().unwrap_or(timeout)),
+            answer => answer,
         }
     }
 

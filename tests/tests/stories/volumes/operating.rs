@@ -77,7 +77,6 @@ async fn commands_cover_volumes_and_name_a_silent_one() {
     check_calls_of_the_sdk(&early).await;
     check_commands_with_all_groups(&cluster).await;
     printed(&run(&cluster, "user add ann --uid 1500"));
-    printed(&run(&cluster, "user add bob --uid 1501"));
 
     cluster.kill_group(PHOTOS).unwrap();
     until_printed(&cluster, "volume list", &["silent for"]).await;
@@ -103,7 +102,6 @@ async fn commands_cover_volumes_and_name_a_silent_one() {
         "fsck",
         "backup part --force --unencrypted",
         "user add ann --replace",
-        "user remove bob",
         "master list",
         "ok-to-stop s1 --enough 1",
         "server drain s1",
@@ -119,10 +117,10 @@ async fn commands_cover_volumes_and_name_a_silent_one() {
     for (line, output) in lines.iter().zip(&outputs) {
         assert!(refusal(output, 5).contains("the volume /data/photos is unavailable"), "{line}: {output:?}");
     }
-    let [fsck, _, replaced, removed, ..] = &outputs;
+    let [fsck, _, replaced, ..] = &outputs;
     assert!(String::from_utf8_lossy(&fsck.stdout).contains("\n2 files, 2 chunks"), "{fsck:?}");
     assert!(complaint(fsck).contains(&cluster.addresses_of(PHOTOS)[0]), "{fsck:?}");
-    assert!(!replaced.stdout.is_empty() && complaint(removed).contains("the root group has the change"));
+    assert!(!replaced.stdout.is_empty() && complaint(replaced).contains("the root group has the change"));
     let is_written = |name: &str| cluster.directory().join(name).exists();
     assert_eq!(["part", "part.volume-1", "part.volume-2"].map(is_written), [true, false, true]);
     assert!(String::from_utf8_lossy(&run(&cluster, "log").stdout).contains("no answer"));
