@@ -183,7 +183,8 @@ pub(crate) fn sweep(seeds: Range<u64>, how: &Sweep) -> Result<bool> {
         let seed = run.seed;
         let mut report = run.report(status)?;
         report.commit.clone_from(&commit);
-        if how.twice && report.good {
+        // A run with a closed cluster does not repeat exactly.
+        if how.twice && report.good && !(how.has_volumes && plan::has_closed_cluster(seed)) {
             match hashes.remove(&seed) {
                 None => {
                     hashes.insert(seed, report.hash);

@@ -180,6 +180,11 @@ fn segments(seed: u64, drawn: u32) -> u32 {
     if segment_bytes(seed, 1) < SEGMENT_OF_TWO_BYTES_MIN { drawn.max(SEGMENTS_SMALL_MIN) } else { drawn }
 }
 
+/// Whether the cluster is closed, if the seed runs with volumes.
+pub(crate) fn has_closed_cluster(seed: u64) -> bool {
+    seed % 2 == 1
+}
+
 /// The command that runs a seed.
 pub(crate) fn command(seed: u64, time: Duration, has_volumes: bool) -> String {
     let volumes = if has_volumes { " --volumes" } else { "" };
@@ -238,10 +243,10 @@ impl Plan {
         plan
     }
 
-    /// The same plan with two lasting volumes and some passing ones. Odd seeds have a closed cluster.
+    /// The same plan with two lasting volumes and some passing ones.
     pub(crate) fn with_volumes(self) -> Self {
         let masters = if StdRng::seed_from_u64(self.seed ^ 0x7015).random_bool(0.25) { 1 } else { 3 };
-        let is_closed = self.seed % 2 == 1;
+        let is_closed = has_closed_cluster(self.seed);
         let volumes = Some(Volumes { lasting: 2, masters, passing: 4, is_closed });
         // A clock can't be a year slow in 1970.
         let liar = self.liar.filter(|_| !is_closed);

@@ -1,4 +1,4 @@
-//! A few seeds of the simulation (`make sim`), and the check that a seed always gives the same run.
+//! A few seeds of the simulation (`make sim`), the check that a seed always gives the same run, and what a create costs.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -41,4 +41,40 @@ fn the_same_seed_gives_the_same_trace() {
 #[test]
 fn simulation_with_two_seeds_finds_no_error() {
     [11, 12].into_iter().for_each(check);
+}
+
+#[test]
+fn simulation_with_volumes_finds_no_error() {
+    // An open cluster, because a run with a closed one does not repeat exactly.
+    let arguments = ["run", "--json", "--seed", "4", "--time", "6s", "--volumes"];
+    let report = report(&Command::new(simulator()).args(arguments).output().unwrap());
+    assert_eq!(report["good"], true, "cargo run -p gfs-sim -- {}: {report:#}", arguments.join(" "));
+    assert!(report["volumes_removed"].as_u64() >= Some(1), "{report:#}");
+}
+
+fn counts(groups: u32) -> serde_json::Value {
+    report(&Command::new(simulator()).args(["counts", "--groups", &groups.to_string()]).output().unwrap())
+}
+
+#[test]
+fn create_costs_the_same_with_one_two_and_four_groups() {
+    let per_create = |counts: &serde_json::Value, cost: &str| {
+        let [loaded, idle] = ["loaded", "idle"].map(|period| counts[period][cost].as_f64().unwrap());
+        (loaded - idle) / counts["creates"].as_f64().unwrap()
+    };
+    let alone = counts(1);
+    for several in [2, 4].map(counts) {
+        for cost in ["log_entries", "syncs", "messages"] {
+            let ratio = per_create(&several, cost) / per_create(&alone, cost);
+            assert!((0.95..=1.05).contains(&ratio), "{cost}: {several} against {alone}");
+        }
+        // The root group's updates differ by a few messages from one period to the next.
+        assert!(per_create(&several, "messages_between_groups") < 0.02, "{several}");
+    }
+}
+
+/// Each new row or periodic message shows here. Those for volumes must not: a cluster without them pays nothing.
+#[test]
+fn cluster_without_volumes_keeps_its_rows_and_messages() {
+    expect_test::expect_file!["simulation_counts.json"].assert_eq(&format!("{:#}\n", counts(1)));
 }
