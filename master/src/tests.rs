@@ -1,6 +1,7 @@
 //! Tests with whole masters in one process.
 
 mod self_checks;
+mod volumes;
 
 use std::time::Duration;
 
@@ -25,6 +26,10 @@ struct Master {
 }
 
 async fn start(origin: StartMode) -> Master {
+    start_in(Environment::real(), origin).await
+}
+
+async fn start_in(environment: Environment, origin: StartMode) -> Master {
     let listener = TcpNet.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_address().unwrap().to_string();
     let directory = tempfile::tempdir().unwrap();
@@ -33,10 +38,22 @@ async fn start(origin: StartMode) -> Master {
     let stopped = stop.clone();
     let running = tokio::spawn(async move {
         let started = |node: &Node| drop(announce.send(node.clone()));
-        crate::run_node(config, &origin, Environment::real(), listener, stopped, started).await
+        crate::run_node(config, &origin, environment, listener, stopped, started).await
     });
     let node = tokio::time::timeout(PATIENCE, announced).await.unwrap().unwrap();
     Master { node, address, stop, running, _directory: directory }
+}
+
+async fn until<T>(what: &str, mut found: impl AsyncFnMut() -> Option<T>) -> T {
+    let waiting = async {
+        loop {
+            match found().await {
+                Some(found) => return found,
+                None => tokio::time::sleep(Duration::from_millis(50)).await,
+            }
+        }
+    };
+    tokio::time::timeout(PATIENCE, waiting).await.expect(what)
 }
 
 fn leads(master: &Master) -> bool {

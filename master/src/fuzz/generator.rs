@@ -5,6 +5,7 @@
 
 mod pick;
 mod recipes;
+mod volumes;
 
 use std::collections::VecDeque;
 
@@ -17,6 +18,7 @@ use crate::state::lookup::read;
 use crate::state::schema::command::LEVEL;
 use crate::state::{Command, Proposal, View};
 use pick::Pick;
+pub(crate) use volumes::empty_volume;
 
 /// Number of recent proposals that may be repeated.
 const RECENT_MAX: usize = 4;
@@ -103,8 +105,10 @@ pub(crate) fn random_cluster(dice: &mut Dice<'_>, view: &dyn View) -> Vec<Comman
     }));
     let level = if pick.coin() { LEVEL } else { pick.count(LEVEL) };
     commands.push(Command::RaiseLevel { level });
-    if !pick.one_in(4) {
-        commands.extend(small_tree());
+    match pick.dice.below(8) {
+        0 => {}
+        1 => commands.extend(empty_volume()),
+        _ => commands.extend(small_tree()),
     }
     commands
 }

@@ -17,6 +17,7 @@ pub(crate) mod fuzz;
 mod id_skip;
 mod membership;
 mod moved_masters;
+mod new_volume;
 mod node;
 pub(crate) mod reports;
 mod service;
@@ -38,10 +39,11 @@ use gfs_proto::size::ChunkBytes;
 pub use crate::startup::config::VolumeStart;
 pub use admin::backup::{backup_read_error, volume_of_backup};
 pub use admin::new_group::{
-    FoundedGroup, RestoredAccess, RestoredVolume, StoppedMaster, inspect_directory, recover_from_directory,
+    FoundedGroup, RestoredAccess, StoppedMaster, inspect_directory, recover_from_directory,
     restore_with_access,
 };
-pub(crate) use admin::new_volume::announce_address;
+pub use new_volume::RestoredVolume;
+pub(crate) use new_volume::announce_address;
 pub use node::Node;
 pub use service::RaftService;
 pub use storage::store::ReadView;

@@ -184,6 +184,11 @@ impl Node {
         self.inner.id
     }
 
+    /// Where this master is reached. The membership has its former address for a moment after a move.
+    pub(crate) fn address(&self) -> &str {
+        &self.inner.members.own_address
+    }
+
     pub fn cluster(&self) -> ClusterId {
         self.inner.cluster
     }

@@ -18,10 +18,10 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::admin::new_volume;
 use super::failover::Succession;
 use super::id_skip;
 use super::membership::{Members, list_members};
+use super::new_volume;
 use super::node::{self, NodeInner, propose};
 use super::reports::clock::{GroupClock, voter_source};
 use super::reports::cluster_version::{BEFORE_FILES, OwnReleaseAndVersionLimit, VersionReports};

@@ -14,6 +14,7 @@ pub(crate) mod namespace;
 mod script;
 mod sessions;
 mod user_sessions;
+mod volumes;
 
 use expect_test::{Expect, expect};
 

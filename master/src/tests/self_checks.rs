@@ -15,18 +15,6 @@ use crate::state::{Command, Proposal, Table, View, alarm, round};
 
 struct Group(Vec<Master>);
 
-async fn until<T>(what: &str, mut found: impl AsyncFnMut() -> Option<T>) -> T {
-    let waiting = async {
-        loop {
-            match found().await {
-                Some(found) => return found,
-                None => tokio::time::sleep(Duration::from_millis(50)).await,
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.expect(what)
-}
-
 impl Group {
     async fn start() -> Self {
         let (chunk_bytes, trash, session) = (ChunkBytes::DEFAULT, PATIENCE, crate::SESSION_DEFAULT);

@@ -10,6 +10,7 @@
 //! variants                 changed rules that must be as safe as the protocol
 //! fence                    the fence, in a small model of its own with a clock
 //! claims                   claimed directories, in a similar model
+//! volumes                  the updates and the removal of a volume, likewise
 //! locks                    a lock that passes to another host, in a similar model
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
 //! ```
@@ -50,6 +51,7 @@ mod search;
 mod small;
 mod state;
 mod step;
+mod volumes;
 
 use std::ops::BitAnd;
 use std::time::Instant;
@@ -147,6 +149,10 @@ fn claimed_directories() -> bool {
     judge(&[&[RIGHT], claims::BUGS].concat(), &["right"], claims::explore)
 }
 
+fn life_of_a_volume() -> bool {
+    judge(&[&[RIGHT], volumes::BUGS].concat(), &["right"], volumes::explore)
+}
+
 fn host_locks() -> bool {
     judge(&[&[RIGHT], locks::BUGS].concat(), &["right"], locks::explore)
 }
@@ -179,6 +185,7 @@ fn main() {
         }
         Some("fence") => fences(),
         Some("claims") => claimed_directories(),
+        Some("volumes") => life_of_a_volume(),
         Some("locks") => host_locks(),
         Some("walk") => {
             let number = |i: usize| word(i).and_then(|w| w.parse().ok());
@@ -190,7 +197,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | locks | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | volumes | locks | walk SECONDS [SEED]"
             );
             false
         }
@@ -237,6 +244,11 @@ mod tests {
     #[test]
     fn claims_are_safe_and_every_seeded_bug_is_caught() {
         assert!(claimed_directories());
+    }
+
+    #[test]
+    fn volumes_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(life_of_a_volume());
     }
 
     #[test]

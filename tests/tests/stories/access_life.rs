@@ -53,7 +53,7 @@ impl Load {
 }
 
 /// The output of `gfs access status`, as soon as it meets a condition.
-async fn wait_for_access(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn wait_for_access(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let met = eventually(what, PATIENCE, async || {
         let status = json_of(cluster, &["access", "status"]);
         ensure!(holds(&status), "{status}");
@@ -62,12 +62,12 @@ async fn wait_for_access(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -
     met.await.unwrap()
 }
 
-fn are_servers_ready(status: &Value) -> bool {
+pub(crate) fn are_servers_ready(status: &Value) -> bool {
     status["servers"].as_array().unwrap().iter().all(|server| server["problem"].is_null())
 }
 
 /// Prepares an open cluster through the directory of a master. Its commands use the token from then on.
-async fn prepare(cluster: &Cluster, master: &str) {
+pub(crate) async fn prepare(cluster: &Cluster, master: &str) {
     let (data, file) = (cluster.data_of(master), cluster.directory().join("token"));
     let arguments =
         ["access", "prepare", "--data", data.to_str().unwrap(), "--token-file", file.to_str().unwrap()];
@@ -208,7 +208,7 @@ async fn servers_that_missed_a_renewal_need_one_invitation() {
 }
 
 /// Passes connections on to `target`. Returns its address, and all bytes that it has passed in that direction.
-async fn start_relay(target: String) -> (String, Arc<Mutex<Vec<u8>>>) {
+pub(crate) async fn start_relay(target: String) -> (String, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, seen) = (listener.local_addr().unwrap().to_string(), Arc::<Mutex<Vec<u8>>>::default());
     let kept = seen.clone();

@@ -20,9 +20,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// No request has this type in its first field, so a call that is let through fails before it has an effect.
 #[derive(Clone, prost::Message)]
-struct Unreadable {
+pub(crate) struct Unreadable {
     #[prost(fixed32, tag = "1")]
-    first: u32,
+    pub(crate) first: u32,
 }
 
 async fn is_let_through(channel: &Channel, method: Method) -> bool {
@@ -34,8 +34,9 @@ async fn is_let_through(channel: &Channel, method: Method) -> bool {
     else {
         return true;
     };
-    // The request for a backup has no fields, so the backup of an earlier caller may still be running.
-    let is_unreadable = status.message().contains("decode") || status.message().contains("the whole state");
+    // Some requests have no fields. The backup of an earlier caller may still be running, and this group is no volume.
+    let signs = ["decode", "the whole state", "another group of masters"];
+    let is_unreadable = signs.iter().any(|sign| status.message().contains(sign));
     let error = Error::from(status);
     let is_refused = matches!(error, Error::NotLoggedIn { .. } | Error::Denied { .. })
         || error.to_string().contains("this cluster is closed");

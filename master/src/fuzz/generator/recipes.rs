@@ -8,6 +8,7 @@ use gfs_proto::time::UnixMs;
 
 use super::Scope;
 use super::pick::Pick;
+use super::volumes;
 use crate::state::lookup::{locks, read};
 use crate::state::schema::actor::{Actor, ActorKind};
 use crate::state::schema::checks::{Fault, Round};
@@ -175,6 +176,8 @@ const OTHERS: &[Recipe] = &[
         let ended = locks::summary(pick.view).map(|all| all.ended).unwrap_or_default();
         Command::FreeLocks { client: pick.usually_one_of(ended).unwrap_or_else(|| pick.client()) }
     }),
+    (1, volumes::change_list),
+    (1, volumes::change_volume),
 ];
 
 pub(super) fn any_command(pick: &mut Pick<'_, '_>, scope: Scope) -> Command {

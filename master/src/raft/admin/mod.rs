@@ -1,9 +1,8 @@
 //! What operators do with the group of masters: change its members, back it up, and found it anew.
 //!
-//! May use: `membership`, `node`, `reports`, `start`, `storage`, `transport`.
+//! May use: `membership`, `new_volume`, `node`, `reports`, `start`, `storage`, `transport`.
 
 pub(crate) mod backup;
 mod examine;
 pub(crate) mod group_changes;
 pub(crate) mod new_group;
-pub(super) mod new_volume;

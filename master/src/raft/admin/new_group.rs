@@ -11,7 +11,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Uuid};
-use gfs_proto::path::FilePath;
 use gfs_proto::time::UnixMs;
 use gfs_proto::work::Workers;
 use gfs_proto::{Environment, Error, Result};
@@ -21,6 +20,7 @@ use openraft::storage::RaftLogReader as _;
 use super::backup::BackupReader;
 use crate::identity::{self, DataDir, MemberIdentity, directory_error};
 use crate::new_keys::prepare_with_new_keys;
+use crate::raft::new_volume::RestoredVolume;
 use crate::raft::reports::cluster_version::BEFORE_FILES;
 use crate::raft::start::{drop_superseded_tail, log_owner};
 use crate::raft::storage::log::{LogReader, LogStore, next_index};
@@ -56,16 +56,6 @@ pub struct FoundedGroup {
     pub date: UnixMs,
     /// Set if the group is a volume.
     pub volume: Option<RestoredVolume>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RestoredVolume {
-    pub path: FilePath,
-    /// The masters of the root group, as the volume last knew them.
-    pub root_masters: Vec<String>,
-    pub(crate) group: gfs_proto::volume::Group,
-    pub(crate) cluster: ClusterId,
-    pub(crate) root_cluster: ClusterId,
 }
 
 fn restored_volume(state: &StateStore, cluster: ClusterId) -> Result<Option<RestoredVolume>> {

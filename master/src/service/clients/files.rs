@@ -13,7 +13,6 @@ use crate::leader::{ClientRequest, Truncation};
 use crate::raft::ReadView;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
-use crate::service::volumes::volumes_serial_of;
 use crate::service::{Answer, CommittedCommand, Service, parse_request_id};
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::find::Search;
@@ -55,7 +54,7 @@ impl pb::files_server::Files for Service {
     }
 
     async fn find(&self, request: Request<pb::FindRequest>) -> Answer<pb::FindReply> {
-        let known_volumes = volumes_serial_of(&request);
+        let known_volumes = convert::volumes_serial_in(request.metadata().as_ref());
         let request = request.into_inner();
         let at = attributes::parse_address(request.at.as_ref())?;
         self.note_lookup("search", || at.clone());

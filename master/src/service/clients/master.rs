@@ -18,7 +18,6 @@ use crate::raft::ReadView;
 use crate::service::admin::fsck::read_chunk_page;
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
-use crate::service::volumes::volumes_serial_of;
 use crate::service::{Answer, CommittedCommand, Service, to_millis};
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::volumes::volume_list;
@@ -181,7 +180,7 @@ impl pb::master_server::Master for Service {
     }
 
     async fn list_trash(&self, request: Request<pb::ListTrashRequest>) -> Answer<pb::ListTrashReply> {
-        let known_volumes = volumes_serial_of(&request);
+        let known_volumes = convert::volumes_serial_in(request.metadata().as_ref());
         let request = request.into_inner();
         let below =
             if request.path.is_empty() { FilePath::root() } else { convert::parse_path(&request.path)? };

@@ -45,6 +45,12 @@ pub(crate) fn trail_of_part(trails: &[u64], at: usize) -> Option<TrailId> {
     trails.get(at).copied().and_then(TrailId::from_raw)
 }
 
+/// The serial of the list of volumes that the sender of a call with this metadata knows; 0 if it knows none.
+pub(crate) fn volumes_serial_in(metadata: &axum::http::HeaderMap) -> u64 {
+    let text = metadata.get(gfs_proto::leader::VOLUMES_KEY).and_then(|value| value.to_str().ok());
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
 pub(crate) fn parse_path(text: &str) -> Result<FilePath> {
     FilePath::parse(text).map_err(|reason| Error::bad_path(text, reason))
 }

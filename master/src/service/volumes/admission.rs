@@ -4,14 +4,14 @@
 use axum::http::HeaderMap;
 use gfs_proto::access::table::Method;
 use gfs_proto::id::MasterId;
-use gfs_proto::leader::{CLUSTER_KEY, VOLUMES_KEY};
+use gfs_proto::leader::CLUSTER_KEY;
 use gfs_proto::path::FilePath;
 use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result};
-use tonic::Request;
 
 use super::serving_time;
 use crate::service::Service;
+use crate::service::messages::convert::volumes_serial_in;
 use crate::state::lookup::read;
 use crate::state::lookup::volumes::{own_volume, volume_list};
 use crate::state::schema::volumes::OwnVolume;
@@ -80,15 +80,6 @@ fn is_always_taken(method: Method) -> bool {
         || (method.is_only_for_servers() && !is_for_root_group(method))
 }
 
-fn parse_serial(text: Option<&str>) -> u64 {
-    text.and_then(|text| text.parse().ok()).unwrap_or(0)
-}
-
-/// The serial of the list of volumes that the sender of a request knows; 0 if it knows none.
-pub(in crate::service) fn volumes_serial_of<T>(request: &Request<T>) -> u64 {
-    parse_serial(request.metadata().get(VOLUMES_KEY).and_then(|value| value.to_str().ok()))
-}
-
 impl OwnVolume {
     pub(in crate::service) fn wrong_group_error(&self) -> Error {
         Error::IsVolume { volume: self.path.to_string(), root_masters: self.root_masters.clone() }
@@ -125,9 +116,7 @@ impl Service {
             if !concerns_all_groups(method) {
                 return Ok(());
             }
-            return self.check_knows_volumes(parse_serial(
-                metadata.get(VOLUMES_KEY).and_then(|value| value.to_str().ok()),
-            ));
+            return self.check_knows_volumes(volumes_serial_in(metadata));
         };
         // Guard volume_taken_for_cluster: only the root group's list tells a caller this cluster id.
         if is_for_root_group(method) || !metadata.contains_key(CLUSTER_KEY) {

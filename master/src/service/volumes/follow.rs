@@ -51,11 +51,20 @@ impl Service {
         Ok(pb::UpdateVolumeReply {
             users_hash: own.hashes.map(|hashes| hashes.users.to_bytes()).unwrap_or_default(),
             settings_hash: own.hashes.map(|hashes| hashes.settings.to_bytes()).unwrap_or_default(),
-            members: self.members_reply().members,
+            members: self.members_for_root_group(),
             is_retired: own.is_retired,
             policy_serial: self.access.gate.policy().serial,
             overview: measured.map(|measured| measured.overview.clone()),
         })
+    }
+
+    /// The root group stores these addresses, and would lose a leader that has just moved if it got the former one.
+    fn members_for_root_group(&self) -> Vec<pb::MasterMember> {
+        let mut members = self.members_reply().members;
+        for own in members.iter_mut().filter(|member| member.id == self.node.id().raw()) {
+            self.node.address().clone_into(&mut own.address);
+        }
+        members
     }
 
     fn needs_command(&self, own: &OwnVolume, position: RootPosition, news: &RootNews) -> Result<bool> {
@@ -108,7 +117,7 @@ impl Service {
             group: own.group,
             path: own.path,
             cluster: self.node.cluster(),
-            masters: self.master_addresses(),
+            masters: self.members_for_root_group().into_iter().map(|member| member.address).collect(),
             state: if own.is_retired { VolumeState::Removed } else { VolumeState::Serving },
         };
         Ok(pb::DescribeVolumeReply {

@@ -113,9 +113,9 @@ impl Service {
     }
 
     async fn commit_volume(&self, volume: VolumeRow) -> Result<u64> {
-        let path = volume.path.clone();
+        let (path, state) = (volume.path.clone(), volume.state.name());
         let rev = self.propose(None, 0, Command::AddVolume { volume }).await?.rev;
-        tracing::info!(volume = %path, "listed a volume");
+        tracing::info!(volume = %path, state, "listed a volume");
         Ok(rev)
     }
 
@@ -204,8 +204,9 @@ impl Service {
 
     pub(super) async fn remove_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
         let list = self.newest_list().await?;
-        let row = Group::from_number(request.volume).and_then(|group| list.find(group));
-        let row = row.ok_or_else(|| Error::NotFound { what: format!("volume {}", request.volume) })?;
+        let Some(row) = Group::from_number(request.volume).and_then(|group| list.find(group)) else {
+            return self.give_up_unlisted_volume(request).await;
+        };
         note_change(format_args!(
             "remove the volume {}{}",
             row.path,
@@ -228,6 +229,20 @@ impl Service {
             }
         };
         self.commit_state(row, state).await
+    }
+
+    /// Such a volume has no stub, and gets no updates. So nothing has to wait.
+    async fn give_up_unlisted_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
+        let unlisted =
+            self.unlisted_volumes()?.into_iter().find(|volume| volume.group.number() == request.volume);
+        let volume = unlisted.filter(|_| request.lost);
+        let Volume { group, path, cluster, masters, .. } =
+            volume.ok_or_else(|| Error::NotFound { what: format!("volume {}", request.volume) })?;
+        note_change(format_args!("give up the unlisted volume {path}"));
+        let masters = masters.into_iter().map(|address| (MasterId::default(), address)).collect();
+        let row = VolumeRow { group, path, cluster, state: VolumeState::Lost, masters };
+        self.check_is_silent(&row, "list it with `gfs volume attach`, or stop its masters first").await?;
+        self.commit_volume(row).await
     }
 
     async fn retire_volume(&self, row: &VolumeRow) -> Result<()> {

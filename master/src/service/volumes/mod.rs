@@ -19,9 +19,6 @@ use tonic::{Request, Response};
 
 use crate::service::{Answer, Service};
 
-pub(super) use admission::volumes_serial_of;
-pub(crate) use updates::VolumeAnswer;
-
 /// How long a volume serves clients without an update. That long, a removed user may still use a volume that is cut off.
 fn serving_time() -> Duration {
     Duration::from_secs(fault::tunable_value("volume_lease_s", 600))

@@ -19,11 +19,12 @@ use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::View;
 use crate::state::schema::volumes::{NewVolume, VolumeList, VolumeRefusal, VolumeRow};
 
-/// Lists a volume and makes its stub. A volume that is listed with this cluster id gets the new addresses.
+/// Lists a volume and makes its stub. A volume that is listed with this cluster id gets the new addresses. One that
+/// is not in the tree gets no stub: an operator gives up a volume that a restored root group has never listed.
 pub(crate) fn add_volume(change: &mut Change<'_>, new: &VolumeRow) -> Result<Applied, Rejected> {
     let mut list = volume_list(change.view())?;
     check_masters(&new.masters)?;
-    if new.group.is_root() || !new.state.is_in_tree() || own_volume(change.view())?.is_some() {
+    if new.group.is_root() || own_volume(change.view())?.is_some() {
         return Err(VolumeRefusal::WrongGroup {}.into());
     }
     let known = list.volumes.iter().find(|row| row.group == new.group || row.cluster == new.cluster);
@@ -32,11 +33,11 @@ pub(crate) fn add_volume(change: &mut Change<'_>, new: &VolumeRow) -> Result<App
             return Err(VolumeRefusal::NumberTaken { volume: known.path.clone() }.into());
         }
         // Guard volume_made_twice: an empty group would give out the ids of the one that has served again.
-        if new.state == VolumeState::New && known.state != VolumeState::New {
+        if !new.state.is_in_tree() || (new.state == VolumeState::New && known.state != VolumeState::New) {
             return Err(VolumeRefusal::Listed { path: new.path.clone() }.into());
         }
     }
-    if !known.is_some_and(|known| known.state.is_in_tree()) {
+    if new.state.is_in_tree() && !known.is_some_and(|known| known.state.is_in_tree()) {
         check_path_is_free(&list, &new.path)?;
         check_ids_are_in_range(change)?;
         make_stub(change, new.group, &new.path)?;

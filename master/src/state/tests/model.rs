@@ -241,6 +241,11 @@ impl Model {
             | Command::Lock { .. }
             | Command::Unlock { .. }
             | Command::FreeLocks { .. }
+            | Command::AddVolume { .. }
+            | Command::ChangeVolume { .. }
+            | Command::BecomeVolume { .. }
+            | Command::FollowRoot { .. }
+            | Command::RetireVolume { .. }
             | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }

@@ -16,6 +16,7 @@ use crate::state::schema::format::{self, system};
 use crate::state::schema::locks::{self, HolderInfo, LastGrant, LockHolder, LockSummary};
 use crate::state::schema::reply::{Limit, Quota};
 use crate::state::tests::script::path;
+use crate::state::tests::volumes;
 use crate::state::{
     Address, Applied, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed, KindFilter, Place,
     Point, Rejected, Server, ServerPlans, SmallFile, Sums, TruncatedCopy, UncountedEntries, WatchedChunk,
@@ -150,6 +151,9 @@ fn locks() -> Vec<Command> {
         },
         Command::FreeLocks { client: CLIENT },
     ]
+    .into_iter()
+    .chain(volumes::golden::commands())
+    .collect()
 }
 fn ranges() -> Vec<LockRange> {
     vec![
@@ -278,6 +282,9 @@ fn rejected() -> Vec<Rejected> {
         Rejected::Denied { what: "/a".to_owned(), why: crate::state::schema::reply::Denial::Read {} },
         Rejected::DeletionsStopped {},
     ]
+    .into_iter()
+    .chain(volumes::golden::rejected())
+    .collect()
 }
 
 #[test]
@@ -323,6 +330,11 @@ fn newer_commands_keep_their_golden_bytes() {
         Lock                 015d06040101ac02010101610162016301
         Unlock               015e060204010201ac0201ac02808080808080808080010004000001
         FreeLocks            015f06
+        AddVolume            016001022f7601010101010101010101010101010101000101036d3a31
+        ChangeVolume         016101022f7601010101010101010101010101010101000101036d3a31040101036d3a31
+        BecomeVolume         016201042f612f76010101010101010101010101010101010103723a318080802003ac0204010501c003
+        FollowRoot           016302ac020300
+        RetireVolume         0164
     "#]]
     .assert_eq(&encoded);
 }
@@ -379,6 +391,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Access               012801
         Denied               012a022f6104
         DeletionsStopped     012b
+        Elsewhere            012c00022f6c0001022f76
+        HoldsVolume          012d022f61042f612f76
+        Volume               012e09
         Names                0109
         Target               010a
         ExtendedName         010b
@@ -538,5 +553,8 @@ fn rejections_new_in_level_2_become_client_errors() {
         bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
         permission denied: /a: this needs the right r; Never: permission denied: /a: this needs the right r
         deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on; Never: deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on
+        /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later; Never: /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later
+        /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`; Never: /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`
+        the list of volumes, which has just changed, is busy: try again later; Later: the list of volumes, which has just changed, is busy: try again later
     "#]].assert_eq(&encoded);
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use gfs_fuzz::Dice;
 use proptest::prelude::*;
 
-use crate::fuzz::generator::{Generator, Scope, small_tree};
+use crate::fuzz::generator::{Generator, Scope, empty_volume, small_tree};
 use crate::state::schema::command::LEVEL;
 use crate::state::tests::compatibility::first_release::Numbers;
 use crate::state::tests::script::{self, World};
@@ -19,8 +19,17 @@ pub(in crate::state::tests) fn apply_random_commands(
     bytes: &[u8],
     is_wanted: impl Fn(&Proposal) -> bool,
 ) -> Vec<(u8, Result<Applied, Rejected>)> {
+    apply_after_opening(small_tree(), world, bytes, is_wanted)
+}
+
+fn apply_after_opening(
+    opening: Vec<Command>,
+    world: &mut World,
+    bytes: &[u8],
+    is_wanted: impl Fn(&Proposal) -> bool,
+) -> Vec<(u8, Result<Applied, Rejected>)> {
     let mut dice = Dice::new(bytes);
-    let mut generator = Generator::new(Scope::AllCommands, small_tree());
+    let mut generator = Generator::new(Scope::AllCommands, opening);
     let mut answers = Vec::new();
     while let Some(proposal) = generator.next_proposal(&mut dice, &world.memory) {
         world.now = world.now.max(proposal.now.raw());
@@ -51,9 +60,10 @@ pub(in crate::state::tests) fn world_at_level(level: u64) -> World {
 fn generator_makes_every_command_succeed() {
     let mut commands = BTreeSet::new();
     let mut results = BTreeSet::new();
-    for seed in 0..240 {
+    for seed in 0..270 {
         let mut world = world_at_level(LEVEL.into());
-        for (command, answer) in apply_random_commands(&mut world, &bytes_of_seed(seed), |_| true) {
+        let opening = if seed < 240 { small_tree() } else { empty_volume() };
+        for (command, answer) in apply_after_opening(opening, &mut world, &bytes_of_seed(seed), |_| true) {
             if let Ok(applied) = answer {
                 commands.insert(command);
                 results.insert(applied.tag());

@@ -46,7 +46,14 @@ fn names(view: &dyn View, directory: &Address) -> Result<Vec<String>, Rejected> 
 }
 fn found(view: &dyn View, pattern: Option<&str>, after: Option<&str>) -> Vec<String> {
     let pattern = pattern.map(|pattern| PathPattern::parse(pattern).unwrap());
-    let search = Search { at: at("/"), name: None, path: pattern, depth_max: u32::MAX, matches: &|_| true };
+    let search = Search {
+        at: at("/"),
+        name: None,
+        path: pattern,
+        depth_max: u32::MAX,
+        is_from_above: false,
+        matches: &|_| true,
+    };
     let page = search.page(view, after.map(path).as_ref(), 100).unwrap();
     page.items.into_iter().map(|(path, _)| path).collect()
 }
@@ -157,7 +164,14 @@ fn listings_and_searches_need_both_r_and_x() {
     assert_eq!(denial(names(&view, &at("/alice/r"))), Some(Denial::List {}));
     let all = ["/", "/alice", "/alice/r", "/alice/rx", "/alice/rx/f", "/alice/x", "/bob", "/tmp"];
     assert_eq!(found(&view, None, None), all);
-    let search = Search { at: at("/"), name: None, path: None, depth_max: 9, matches: &|_| false };
+    let search = Search {
+        at: at("/"),
+        name: None,
+        path: None,
+        depth_max: 9,
+        is_from_above: false,
+        matches: &|_| false,
+    };
     let closed = search.page(&view, None, 100).unwrap().closed;
     assert_eq!(closed.iter().map(|closed| &*closed.path).collect::<Vec<_>>(), ["/alice/r", "/alice/x"]);
     assert_eq!(found(&view, None, Some("/alice/x/a")), ["/bob", "/tmp"]);

@@ -13,6 +13,7 @@ fn search(world: &World, from: &str, patterns: [&str; 2], depth_max: u32, limit:
         name: (!name.is_empty()).then(|| Pattern::parse(name).unwrap()),
         path: (!whole.is_empty()).then(|| PathPattern::parse(whole).unwrap()),
         depth_max,
+        is_from_above: false,
         matches: &|entry| !entry.is_directory() || whole == "/",
     };
     let (mut found, mut after): (Vec<String>, _) = (Vec::new(), None);
@@ -62,6 +63,7 @@ fn search_visits_a_tree_in_order() {
         name: None,
         path: None,
         depth_max: 9,
+        is_from_above: false,
         matches: &|entry| entry.is_file(),
     };
     world.line("rm -r /s/b/c");

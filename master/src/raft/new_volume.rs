@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use gfs_proto::id::ClusterId;
 use gfs_proto::leader::{Master, MasterChannel};
+use gfs_proto::path::FilePath;
 use gfs_proto::retry::Backoff;
 use gfs_proto::text::shell_quote;
-use gfs_proto::volume::Volume;
+use gfs_proto::volume::{Group, Volume};
 use gfs_proto::{Environment, Error, Result, pb};
 use tonic::{Code, Status};
 
-use super::new_group::RestoredVolume;
 use crate::raft::VolumeStart;
 use crate::state::schema::codec::decode;
 use crate::state::schema::volumes::NewVolume;
@@ -19,6 +19,17 @@ use crate::state::schema::volumes::NewVolume;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a further master waits for its volume, whose first master may be starting, too.
 const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+
+/// What the state of a restored group says about its volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RestoredVolume {
+    pub path: FilePath,
+    /// The masters of the root group, as the volume last knew them.
+    pub root_masters: Vec<String>,
+    pub(super) group: Group,
+    pub(super) cluster: ClusterId,
+    pub(super) root_cluster: ClusterId,
+}
 
 fn explain(status: Status) -> Error {
     if status.code() == Code::Unimplemented && status.details().is_empty() {
@@ -52,7 +63,7 @@ async fn add(
 }
 
 /// Lets the root group list a new volume and make its stub. A repeat with the same cluster id gets the same volume.
-pub(in crate::raft) async fn ask_for_new_volume(
+pub(super) async fn ask_for_new_volume(
     volume: &VolumeStart,
     cluster: ClusterId,
     address: &str,
@@ -85,10 +96,7 @@ pub(crate) async fn announce_address(
 }
 
 /// The addresses of a volume's masters, for one that wants to join them.
-pub(in crate::raft) async fn find_masters(
-    volume: &VolumeStart,
-    environment: &Environment,
-) -> Result<Vec<String>> {
+pub(super) async fn find_masters(volume: &VolumeStart, environment: &Environment) -> Result<Vec<String>> {
     let root = MasterChannel::new(environment, &volume.root_masters)?;
     let list = |master: Master| async move {
         Ok(master.volumes().list(pb::ListVolumesRequest {}).await.map_err(explain)?.into_inner())
