@@ -10,14 +10,12 @@ use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt, TryFutureExt};
 use gfs_proto::volume::Volume;
 
-use super::{Scene, Workload, mixed, volumes};
+use super::{STANDING_VOLUMES_MAX, Scene, Workload, mixed, volumes};
 use crate::recorder::{lines_of_part, part_of};
 use crate::verdict::Verdict;
 
 /// The names of the groups in a history, and of the volumes in the tree.
-const GROUPS: [&str; 5] = ["root", "vol1", "vol2", "vol3", "vol4"];
-/// Maximum number of volumes that last for a whole run. Each has three processes on this machine.
-pub const STANDING_VOLUMES_MAX: usize = GROUPS.len() - 1;
+const GROUPS: [&str; STANDING_VOLUMES_MAX + 1] = ["root", "vol1", "vol2", "vol3", "vol4"];
 
 /// A volume that lasts for the whole run.
 #[derive(Clone)]

@@ -46,7 +46,6 @@ use crate::recorder::Recorder;
 use crate::timeline::Minimum;
 use crate::verdict::Verdict;
 
-pub use groups::STANDING_VOLUMES_MAX;
 pub(crate) use groups::{Home, Spread};
 pub(crate) use volumes::Rounds;
 
@@ -63,6 +62,9 @@ const LAYOUTS_MAX: u32 = 5;
 
 /// Each client has a range of this many tags, so that no two writes have the same tag.
 const TAGS_PER_CLIENT: u64 = 1 << 32;
+
+/// Maximum number of volumes that last for a whole run. Each has three processes on this machine.
+pub const STANDING_VOLUMES_MAX: usize = 4;
 
 /// Pause between two attempts after the faults.
 const AGAIN: Duration = Duration::from_millis(100);

@@ -21,8 +21,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 
-use super::groups::STANDING_VOLUMES_MAX;
-use super::{AGAIN, LAST_PATIENCE, Minimum, PATIENCE, Scene, Workload, demand, patiently};
+use super::{
+    AGAIN, LAST_PATIENCE, Minimum, PATIENCE, STANDING_VOLUMES_MAX, Scene, Workload, demand, patiently,
+};
 use crate::check::namespace_model::{Call as Names, Entry, Reply};
 use crate::check::volumes::{Action, Call, FAR, NEAR, SPOT, check};
 use crate::outcome::{Outcome, Refusal};
