@@ -132,7 +132,7 @@ pub enum Error {
     HoldsVolume { path: String, volume: String },
     /// Another group of masters has the entry. Nothing was done: the SDK asks that group.
     #[error(
-        "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later",
+        "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`",
         if path.is_empty() { asked_base.to_string() } else { path.clone() }
     )]
     Elsewhere {

@@ -186,6 +186,7 @@ impl Files for FakeMaster {
             let next = if rest.next().is_some() { page.last().unwrap().0.clone() } else { String::new() };
             let found = page.into_iter().map(|(path, id)| (path, Spot { id: *id, path: path.clone() }));
             let found = found.map(|(path, spot)| pb::Found {
+                enters_volume: false,
                 path: path[start.len()..].to_owned(),
                 file: Some(cluster.describe(&spot)),
                 closed: false,

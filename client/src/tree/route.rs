@@ -81,13 +81,13 @@ impl<'a> Route<'a> {
 
     /// Prepares the next attempt after a group's refusal, or returns the error.
     async fn follow(&mut self, core: &Core, refusal: Error) -> Result<()> {
-        let path = match refusal {
-            Error::Elsewhere { path, .. } => path,
+        let path = if let Error::Elsewhere { path, .. } = refusal {
+            path
+        } else {
             // A link may lead to the group of the lock.
-            unfenced => match core.look_up(&self.at().clone().itself(), 0, Duration::ZERO).await {
-                Err(Error::Elsewhere { path, .. }) => path,
-                Ok(_) | Err(_) => return Err(unfenced),
-            },
+            let found = core.look_up(&self.at().clone().itself(), 0, Duration::ZERO).await;
+            let Err(Error::Elsewhere { path, .. }) = found else { return Err(refusal) };
+            path
         };
         if !path.is_empty() {
             self.resolved.get_or_insert_with(|| self.asked.clone()).continue_at(path);

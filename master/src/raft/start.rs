@@ -152,19 +152,18 @@ pub(super) async fn start(
     let open =
         move || DataDir::open(&dir, &*random).inspect(|_| crate::identity::save_address(&dir, &address));
     let mut data_dir = environment.workers.run(open).await??;
-    let start_mode = &match start_mode {
-        StartMode::JoinVolume { volume, shadow } if !data_dir.has_started() => {
+    let start_mode =
+        &if let (StartMode::JoinVolume { volume, shadow }, false) = (start_mode, data_dir.has_started()) {
             StartMode::Join { masters: new_volume::find_masters(volume, environment).await?, shadow: *shadow }
-        }
-        other => other.clone(),
-    };
+        } else {
+            start_mode.clone()
+        };
     // A volume's cluster id comes from the directory, so that an interrupted start asks for the same volume again.
     let own_cluster = ClusterId::from_bytes(data_dir.uuid().bytes());
-    let new_volume = match start_mode {
-        StartMode::Volume(volume) if !data_dir.has_started() => {
-            Some(new_volume::ask_for_new_volume(volume, own_cluster, &config.address, environment).await?)
-        }
-        _ => None,
+    let new_volume = if let (StartMode::Volume(volume), false) = (start_mode, data_dir.has_started()) {
+        Some(new_volume::ask_for_new_volume(volume, own_cluster, &config.address, environment).await?)
+    } else {
+        None
     };
     let member = match (data_dir.member(), &new_volume, start_mode) {
         (_, Some(new), _) => MemberIdentity { cluster: own_cluster, id: first_master_of(new.group) },

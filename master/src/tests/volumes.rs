@@ -18,7 +18,6 @@ use crate::state::lookup::volumes::volume_list;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-#[derive(Default)]
 struct ClockAhead {
     real: SystemClock,
     ahead: Mutex<Duration>,
@@ -41,7 +40,7 @@ struct Lone {
 
 impl Lone {
     async fn start(mode: StartMode) -> Self {
-        let clock = Arc::<ClockAhead>::default();
+        let clock = Arc::new(ClockAhead { real: SystemClock::new(), ahead: Mutex::default() });
         Self {
             master: start_in(Environment { clock: clock.clone(), ..Environment::real() }, mode).await,
             clock,

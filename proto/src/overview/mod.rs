@@ -118,6 +118,13 @@ impl ClusterOverview {
     pub fn headline(&self) -> String {
         let data = match self.chunks_unreadable {
             _ if self.has(Light::NoLeader) => "The cluster does not answer.",
+            _ if self
+                .findings
+                .iter()
+                .any(|found| found.is(Light::VolumeSilent) && found.color() == Color::Red) =>
+            {
+                "The files of a volume may be unavailable."
+            }
             None => "It is not known yet whether all files can be read.",
             Some(0) => "All files can be read.",
             Some(_) => "Some files can't be read.",

@@ -265,9 +265,9 @@ mod tests {
 
     #[test]
     fn cluster_has_no_backup_while_a_volume_has_none() {
-        let mut all = pb::CheckStatus { last_backup_ms: Some(5), ..Default::default() };
-        let its =
-            pb::CheckStatus { deletions_stopped_ms: Some(7), faults: vec!["x".into()], ..Default::default() };
+        let (mut all, mut its) = (pb::CheckStatus::default(), pb::CheckStatus::default());
+        all.last_backup_ms = Some(5);
+        (its.deletions_stopped_ms, its.faults) = (Some(7), vec!["x".into()]);
         add_check_status(&mut all, &volume(), its);
         assert_eq!((all.last_backup_ms, all.deletions_stopped_ms), (None, Some(7)));
         assert_eq!(all.faults, ["volume /a/b: x"]);

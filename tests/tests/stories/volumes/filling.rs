@@ -97,7 +97,10 @@ async fn fill_makes_an_equal_tree_despite_kills_and_a_writer() {
     let writing = tokio::spawn(async move { while log.append("line\n").await.is_ok() {} });
     for files in [1, 25] {
         let mut fill = start_fill(&cluster);
-        let has_copied = async || Ok(ensure!(fs.usage("/photos").await?.files >= files));
+        let has_copied = async || {
+            ensure!(fs.usage("/photos").await?.files >= files);
+            Ok(())
+        };
         eventually("files are copied", PATIENCE, has_copied).await.unwrap();
         fill.kill().unwrap();
         fill.wait().unwrap();

@@ -99,7 +99,10 @@ async fn mounts_cross_borders_of_volumes_that_come_and_go() {
 
     program.run(&["remove other/new"]);
     operate(&cluster, &["trash", "empty", "/other"]);
-    let remove = async || Ok(ensure!(cluster.run_gfs(&["volume", "remove", "/other"])?.status.success()));
+    let remove = async || {
+        ensure!(cluster.run_gfs(&["volume", "remove", "/other"])?.status.success());
+        Ok(())
+    };
     eventually("the volume is removed", PATIENCE, remove).await.unwrap();
     cluster.retire_volume("/other").unwrap();
     wait_until("the volume's name is gone", || program.call("size other") == "ENOENT");

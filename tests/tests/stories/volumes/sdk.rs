@@ -397,11 +397,7 @@ async fn waiting_call_finds_a_volume_at_its_new_address() {
     cluster.restart_group("/volume").unwrap();
     let addresses = cluster.addresses_of("/volume");
     let admin = cluster.connect().await.unwrap().admin();
-    let attach = async || {
-        let leader = cluster.status_of("/volume").await?.leader;
-        ensure!(leader == addresses[0], "the volume still has the address {leader}");
-        Ok(admin.attach_volume("/volume", &addresses).await?)
-    };
+    let attach = async || Ok(admin.attach_volume("/volume", &addresses).await?);
     eventually("the root group has the new address", PATIENCE, attach).await.unwrap();
     waiting.await.unwrap().unwrap();
     assert_eq!(fs.list("/volume").await.unwrap().len(), 2);

@@ -553,7 +553,7 @@ fn rejections_new_in_level_2_become_client_errors() {
         bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master; Never: bad argument: this cluster is open and has no keys: run `gfs access prepare --data DIRECTORY` on the machine of a master
         permission denied: /a: this needs the right r; Never: permission denied: /a: this needs the right r
         deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on; Never: deletions are stopped in this cluster: `gfs cluster status` says why, and how an administrator lets them go on
-        /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later; Never: /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later
+        /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`; Never: /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`
         /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`; Never: /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`
         the list of volumes, which has just changed, is busy: try again later; Later: the list of volumes, which has just changed, is busy: try again later
     "#]].assert_eq(&encoded);
