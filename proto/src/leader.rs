@@ -400,8 +400,10 @@ impl MasterChannel {
             | Error::SnapshotRuns { .. }
             | Error::DiskFull { .. }
             | Error::MastersFull { .. } => false,
-            // A deposed leader may also be busy: after a few attempts, ask the other masters for the leader.
-            Error::Busy { .. } if shared.leader.as_deref() == Some(address) && shared.busy < BUSY_MAX => {
+            // A deposed leader may also say this: after a few attempts, ask the other masters for the leader.
+            Error::Busy { .. } | Error::VolumeUnavailable { .. }
+                if shared.leader.as_deref() == Some(address) && shared.busy < BUSY_MAX =>
+            {
                 shared.busy += 1;
                 false
             }

@@ -69,6 +69,18 @@ pub struct Volume {
     /// Addresses of its masters and shadows.
     pub masters: Vec<String>,
     pub state: VolumeState,
+    /// The root group's change counter when it last changed this entry; 0 if the root group is not the source.
+    pub serial: u64,
+}
+
+impl Volume {
+    /// Whether `later` has put other masters in the place of all of these. A root group that was restored from an older
+    /// backup can list such masters, and they may run again, with old files.
+    pub fn is_replaced_by(&self, later: &Self) -> bool {
+        self.cluster == later.cluster
+            && self.serial < later.serial
+            && !self.masters.iter().any(|address| later.masters.contains(address))
+    }
 }
 
 impl VolumeState {
@@ -105,6 +117,7 @@ impl TryFrom<&pb::Volume> for Volume {
             masters: volume.masters.clone(),
             // A state of a later release must not make the volume look removed.
             state: VolumeState::try_from(volume.state).unwrap_or(VolumeState::Serving),
+            serial: volume.serial,
         })
     }
 }
@@ -117,6 +130,7 @@ impl From<&Volume> for pb::Volume {
             cluster: volume.cluster.to_string(),
             masters: volume.masters.clone(),
             state: volume.state.into(),
+            serial: volume.serial,
         }
     }
 }

@@ -94,6 +94,10 @@ impl VolumeKeeper {
             // This server has never had a replica of it.
             return;
         }
+        if known.is_some_and(|known| listed.is_replaced_by(known)) {
+            // Guard replaced_masters_listed: they would serve old files, and lock out their successors by a higher term.
+            return;
+        }
         match known.filter(|_| !is_same).cloned() {
             // Guard volume_number_reused: the new volume's masters would delete the old volume's replicas as garbage.
             Some(stored) if self.is_log_due(listed.group) => tracing::error!(

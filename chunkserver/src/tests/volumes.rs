@@ -25,6 +25,7 @@ fn volume(number: u32, cluster: u8, masters: Vec<String>) -> Volume {
         cluster: ClusterId::from_bytes([cluster; 16]),
         masters,
         state: VolumeState::Serving,
+        serial: 1,
     }
 }
 
@@ -306,6 +307,29 @@ async fn lost_volume_is_left_at_once_and_removed_one_when_swept() {
     assert_eq!((root.reported().len(), cluster.chunk_file_count()), (0, 1));
     cluster.list([&lost.listed]);
     cluster.wait_for_content(&lost, 1, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replaced_masters_are_not_followed_again() {
+    let (mut cluster, [root, replaced, _]) = Cluster::with_volumes(1).await;
+    let mut restored = FakeGroup::start(1, 11).await;
+    restored.listed.serial = 2;
+    cluster.list([&restored.listed]);
+    restored.wait_for_heartbeats(3).await;
+    replaced.wait_for_silence(&restored).await;
+
+    // The root group is restored from a backup with the former masters.
+    cluster.list([&replaced.listed]);
+    let before = replaced.said().beats(1);
+    root.wait_for_heartbeats(3).await;
+    cluster.stop_cleanly().await;
+    cluster.restart(0).await;
+    restored.wait_for_heartbeats(6).await;
+    assert_eq!(replaced.said().beats(1), before);
+
+    // An operator attaches them.
+    cluster.list([&Volume { serial: 3, ..replaced.listed.clone() }]);
+    replaced.wait_for_heartbeats(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,7 +24,7 @@ pub struct Volume {
 
 impl From<volume::Volume> for Volume {
     fn from(volume: volume::Volume) -> Self {
-        let volume::Volume { group, path, cluster, masters, state } = volume;
+        let volume::Volume { group, path, cluster, masters, state, .. } = volume;
         Self { number: group.number(), path: path.to_string(), cluster, masters, state }
     }
 }

@@ -137,6 +137,7 @@ mod tests {
             cluster: ClusterId::from_hex(&"1".repeat(32)).unwrap(),
             masters: vec!["m:1".to_owned()],
             state,
+            serial: 1,
         }
     }
 

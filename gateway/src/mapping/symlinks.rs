@@ -54,10 +54,13 @@ pub(crate) async fn select_symlinks(fs: &Gfs, directories: BTreeSet<String>) -> 
     found.try_filter_map(|link| std::future::ready(Ok(link))).try_collect().await
 }
 
-/// `None` if the path of a lookup leads to nothing that the caller may see. Other errors leave open what is there.
+/// `None` if the path of a lookup leads to nothing that the caller may see. Links that form a loop
+/// give `BadArgument`. Other errors leave open what is there.
 fn if_reachable<T>(found: Result<T>) -> Result<Option<T>> {
     match found {
-        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => Ok(None),
+        Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | BadArgument | Denied) => {
+            Ok(None)
+        }
         found => found.map(Some),
     }
 }
@@ -85,5 +88,6 @@ mod tests {
         let after = |cause: Cause| if_reachable::<()>(Err(cause.into()));
         assert!(after(Cause::unavailable("no leader")).is_err());
         assert_eq!(after(Cause::NotFound { what: "/a".to_owned() }).unwrap(), None);
+        assert_eq!(after(Cause::bad_argument("/a: too many symbolic links")).unwrap(), None);
     }
 }

@@ -192,6 +192,7 @@ async fn number_that_a_chunkserver_knows_is_not_given_out() {
         cluster: ClusterId::from_bytes([4; 16]),
         masters: vec!["127.0.0.1:1".to_owned()],
         state: VolumeState::Serving,
+        serial: 1,
     };
     let report = async || {
         let volumes = vec![(&unlisted).into()];

@@ -145,6 +145,7 @@ impl Stage {
                     cluster: listed.cluster,
                     masters: self.servers.members(group).map(|master| master.first_address()).collect(),
                     state: listed.state,
+                    serial: 0,
                 };
                 Scene::in_volume(environment, masters, &history, load, volume)?
             };

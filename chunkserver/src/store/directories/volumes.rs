@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use gfs_proto::volume::{Group, Volume};
 
 use crate::store::Store;
-use crate::store::formats::identity::{IdentityFile, VOLUME_MASTERS_MAX};
+use crate::store::formats::identity::IdentityFile;
 use crate::store::types::error::{Error, Result};
 
-/// The volumes of several directories together. Their lists differ if a disk has missed a change, or was detached.
+/// The volumes of several directories together. If a disk has missed a change, or was detached, the later entry counts.
 #[derive(Debug, Default)]
 pub(super) struct MergedVolumes(BTreeMap<Group, Volume>);
 
@@ -21,12 +21,8 @@ impl MergedVolumes {
             if known.cluster != volume.cluster {
                 return Err(volume);
             }
-            // Which list is newer is unknown: keep all addresses until the root group names the right ones.
-            known.state = known.state.max(volume.state);
-            for address in &volume.masters {
-                if known.masters.len() < VOLUME_MASTERS_MAX && !known.masters.contains(address) {
-                    known.masters.push(address.clone());
-                }
+            if volume.serial > known.serial {
+                known.clone_from(volume);
             }
         }
         Ok(())

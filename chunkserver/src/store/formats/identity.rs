@@ -60,18 +60,19 @@ struct VolumeEntry {
     masters: Vec<String>,
     /// `VolumeState` of `proto/proto/common.proto`.
     state: i32,
+    serial: u64,
 }
 
 fn write_volumes<S: serde::Serializer>(volumes: &[Volume], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(volumes.iter().map(|volume| {
-        let pb::Volume { number, path, cluster, masters, state } = volume.into();
-        VolumeEntry { number, cluster, path, masters, state }
+        let pb::Volume { number, path, cluster, masters, state, serial } = volume.into();
+        VolumeEntry { number, cluster, path, masters, state, serial }
     }))
 }
 
 fn read_volumes<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Volume>, D::Error> {
-    let parse = |VolumeEntry { number, cluster, path, masters, state }| {
-        Volume::try_from(&pb::Volume { number, path, cluster, masters, state }).ok()
+    let parse = |VolumeEntry { number, cluster, path, masters, state, serial }| {
+        Volume::try_from(&pb::Volume { number, path, cluster, masters, state, serial }).ok()
     };
     let volumes: Option<Vec<Volume>> = Vec::deserialize(deserializer)?.into_iter().map(parse).collect();
     let volumes = volumes.filter(|volumes| volumes.is_sorted_by(|one, next| one.group < next.group));

@@ -14,6 +14,7 @@ fn volume(number: u32, cluster: u8) -> Volume {
         cluster: ClusterId::from_bytes([cluster; 16]),
         masters: vec!["m:7000".to_owned()],
         state: VolumeState::Serving,
+        serial: 1,
     }
 }
 fn open(files: &Arc<dyn Files>, directories: &[&str], seed: u64) -> Result<Store> {
@@ -94,13 +95,12 @@ fn longest_list_of_volumes_is_read_back() {
 fn added_and_returning_disks_get_all_volumes() {
     let (_, files) = memory();
     make_server(&files, &["/a", "/away"], 1).store_volumes(&[volume(1, 5)]).unwrap();
-    let moved = Volume { masters: vec!["new:7000".to_owned()], ..volume(1, 5) };
-    open(&files, &["/a"], 2).unwrap().store_volumes(&[moved, volume(2, 6)]).unwrap();
+    let moved = Volume { masters: vec!["new:7000".to_owned()], serial: 2, ..volume(1, 5) };
+    open(&files, &["/a"], 2).unwrap().store_volumes(&[moved.clone(), volume(2, 6)]).unwrap();
     drop(open(&files, &["/away", "/new", "/a"], 3).unwrap());
-    let merged = Volume { masters: vec!["m:7000".to_owned(), "new:7000".to_owned()], ..volume(1, 5) };
     for (seed, alone) in (4..).zip(["/a", "/away", "/new"]) {
         let store = open(&files, &[alone], seed).unwrap();
-        assert_eq!(store.volumes(), [merged.clone(), volume(2, 6)], "{alone}");
+        assert_eq!(store.volumes(), [moved.clone(), volume(2, 6)], "{alone}");
         packs::put(&store, 1, &pattern(100, 1)).unwrap();
     }
 }

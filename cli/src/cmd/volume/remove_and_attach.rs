@@ -39,7 +39,8 @@ pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()>
         _ => explain_unknown_volume(error),
     })?;
     if args.lost {
-        if !session.json {
+        let is_leaving = admin.volumes().await?.iter().any(|listed| listed.number == volume.number);
+        if is_leaving && !session.json {
             exit::print_to_stderr(&format!(
                 "{path} is given up; waiting about twelve minutes, until none of its masters can serve any more. The \
                  masters go on if you stop this command"
@@ -51,7 +52,7 @@ pub(super) async fn remove(session: &Session, args: &VolumeRemove) -> Result<()>
     session.print(&value, || {
         let masters = volume.masters.join(", ");
         escape_controls(&format!(
-            "{path} is removed; stop its masters at {masters}, and delete their directories"
+            "{path} is removed; in some minutes, stop its masters at {masters}, and delete their directories"
         ))
     })
 }
@@ -89,7 +90,7 @@ pub(super) async fn attach(session: &Session, args: &VolumeAttach) -> Result<()>
     let (admin, path) = (session.fs.admin(), normalize_path(&args.path));
     let masters = if args.at.is_empty() { Vec::new() } else { address::parse_list("--at", &args.at)? };
     admin.attach_volume(&path, &masters).await.map_err(|error| match error {
-        _ if failed_with!(error, NotEmpty | AlreadyExists | NotADirectory) => {
+        _ if failed_with!(error, NotADirectory) => {
             exit::with_advice(error, "the volume needs this path: `gfs mv` moves away what is there")
         }
         _ => error.into(),

@@ -44,7 +44,7 @@ pub(super) fn change_list(pick: &mut Pick<'_, '_>) -> Command {
     let group = Group::from_number(number.into()).unwrap_or_default();
     let cluster = ClusterId::from_bytes([number; 16]);
     Command::AddVolume {
-        volume: VolumeRow { group, path: pick.target_path(), cluster, state, masters: Vec::new() },
+        volume: VolumeRow { group, path: pick.target_path(), cluster, state, masters: Vec::new(), serial: 0 },
     }
 }
 

@@ -119,6 +119,7 @@ impl Service {
             cluster: self.node.cluster(),
             masters: self.members_for_root_group().into_iter().map(|member| member.address).collect(),
             state: if own.is_retired { VolumeState::Removed } else { VolumeState::Serving },
+            serial: 0,
         };
         Ok(pb::DescribeVolumeReply {
             volume: Some((&volume).into()),
@@ -132,7 +133,7 @@ impl Service {
         if !own.is_retired {
             tracing::info!(
                 volume = %own.path,
-                "this volume was removed: stop its masters in a minute, when they have deleted the last replicas"
+                "this volume was removed: stop its masters in some minutes, when they have deleted the last replicas"
             );
         }
         Ok(rev)

@@ -73,7 +73,7 @@ impl Service {
             self.check_is_silent(row, advice).await?;
         }
         let masters = vec![(MasterId::from_raw(group.top_directory().raw()), request.address)];
-        self.commit_volume(VolumeRow { group, path, cluster, state, masters }).await?;
+        self.commit_volume(VolumeRow { group, path, cluster, state, masters, serial: 0 }).await?;
         let new = describe_new_volume(&self.node.view(), cluster, self.master_addresses())?;
         let new = new.ok_or_else(|| Error::from(&VolumeRefusal::Changed {}))?;
         Ok(pb::AddVolumeReply { beginning: encode(&new).into() })
@@ -162,8 +162,9 @@ impl Service {
         note_change(format_args!("attach the volume {path}"));
         let mut masters = request.masters;
         if masters.is_empty() {
-            let known =
-                self.unlisted_volumes()?.into_iter().chain(list.volumes.iter().rev().map(Volume::from));
+            let listed =
+                list.volumes.iter().rev().map(|row| self.successor_of(row).unwrap_or_else(|| row.into()));
+            let known = self.unlisted_volumes()?.into_iter().chain(listed);
             masters = known
                 .into_iter()
                 .find(|volume| volume.path == path)
@@ -190,7 +191,8 @@ impl Service {
                 "have removed the volume {path}: make a new one with `gfs master create`"
             ));
         }
-        let listed = list.in_tree().find(|row| row.cluster == found.cluster);
+        let listed =
+            list.in_tree().find(|row| row.cluster == found.cluster && self.successor_of(row).is_none());
         if let Some(row) = listed.filter(|row| row.masters.iter().all(|(_, at)| !found.masters.contains(at)))
         {
             self.check_is_silent(row, "stop them first, if the others are to replace them").await?;
@@ -198,8 +200,15 @@ impl Service {
         // The next update brings the ids of the masters.
         let masters = found.masters.into_iter().map(|address| (MasterId::default(), address)).collect();
         let state = VolumeState::Serving;
-        self.commit_volume(VolumeRow { group: found.group, path, cluster: found.cluster, state, masters })
-            .await
+        self.commit_volume(VolumeRow {
+            group: found.group,
+            path,
+            cluster: found.cluster,
+            state,
+            masters,
+            serial: 0,
+        })
+        .await
     }
 
     pub(super) async fn remove_volume(&self, request: pb::RemoveVolumeRequest) -> Result<u64> {
@@ -240,7 +249,7 @@ impl Service {
             volume.ok_or_else(|| Error::NotFound { what: format!("volume {}", request.volume) })?;
         note_change(format_args!("give up the unlisted volume {path}"));
         let masters = masters.into_iter().map(|address| (MasterId::default(), address)).collect();
-        let row = VolumeRow { group, path, cluster, state: VolumeState::Lost, masters };
+        let row = VolumeRow { group, path, cluster, state: VolumeState::Lost, masters, serial: 0 };
         self.check_is_silent(&row, "list it with `gfs volume attach`, or stop its masters first").await?;
         self.commit_volume(row).await
     }

@@ -1,16 +1,20 @@
 //! The volumes that chunkservers have stored. A root group that was restored from an older backup learns from them which
-//! numbers are taken.
+//! numbers are taken, and which masters were replaced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gfs_proto::id::ClusterId;
+use gfs_proto::text::shell_quote;
 use gfs_proto::time::Moment;
 use gfs_proto::volume::{Group, VOLUMES_MAX, Volume};
-use gfs_proto::{Result, pb};
+use gfs_proto::{Error, Result, pb};
 
+use crate::leader::busy_error;
 use crate::service::Service;
+use crate::state::lookup::read;
 use crate::state::lookup::volumes::volume_list;
+use crate::state::schema::volumes::VolumeRow;
 
 /// Maximum number of volumes that are remembered. Only after several restores can two have the same number.
 const REPORTED_MAX: usize = 4 * VOLUMES_MAX as usize;
@@ -33,7 +37,9 @@ impl Service {
         for mut volume in volumes.iter().filter_map(|volume| Volume::try_from(volume).ok()) {
             volume.masters.truncate(MASTERS_MAX);
             let key = (volume.group, volume.cluster);
-            if reported.len() < REPORTED_MAX || reported.contains_key(&key) {
+            let is_news =
+                |(known, at): &(Volume, Moment)| volume.serial >= known.serial || now.since(*at) >= SHOWN_FOR;
+            if reported.get(&key).map_or(reported.len() < REPORTED_MAX, is_news) {
                 reported.insert(key, (volume, now));
             }
         }
@@ -41,6 +47,32 @@ impl Service {
 
     pub(super) fn highest_reported_group(&self) -> Group {
         self.volumes.reported.lock().0.keys().next_back().map_or(Group::ROOT, |(group, _)| *group)
+    }
+
+    /// What the chunkservers know in place of this row, if its masters were replaced after the root group's backup.
+    pub(super) fn successor_of(&self, row: &VolumeRow) -> Option<Volume> {
+        // A row that has changed since the restore is the operator's choice.
+        let is_from_backup =
+            read::first_id_after_skip(&self.node.view()).is_ok_and(|first| row.serial < first);
+        let reported = self.volumes.reported.lock();
+        let (later, _) = reported.0.get(&(row.group, row.cluster))?;
+        (is_from_backup && Volume::from(row).is_replaced_by(later)).then(|| later.clone())
+    }
+
+    /// Guard replaced_masters_updated: masters that were replaced have old files, and an update would let them serve.
+    pub(super) fn check_not_replaced(&self, row: &VolumeRow, has_servers: bool) -> Result<()> {
+        if let Some(later) = self.successor_of(row) {
+            return Err(Error::unavailable(format!(
+                "after the root group's backup, its masters were replaced by {}: run `gfs volume attach {}`",
+                later.masters.join(","),
+                shell_quote(row.path.as_str())
+            )));
+        }
+        let is_reported = self.volumes.reported.lock().0.contains_key(&(row.group, row.cluster));
+        if has_servers && !is_reported && !self.soft.servers_had_time_to_register() {
+            return Err(busy_error("the leader", "chunkservers are still reporting"));
+        }
+        Ok(())
     }
 
     /// The volumes that chunkservers serve, and that the root group does not know.

@@ -206,6 +206,7 @@ impl Service {
             }
             return Ok(());
         }
+        self.check_not_replaced(row, !rows.servers.is_empty())?;
         let mut reply = self.send_contact(row, &rows).await?;
         if reply.is_retired {
             return self.commit_state(row, VolumeState::Removed).await.map(drop);

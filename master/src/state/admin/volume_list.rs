@@ -44,7 +44,7 @@ pub(crate) fn add_volume(change: &mut Change<'_>, new: &VolumeRow) -> Result<App
         list.serial = change.change_counter();
     }
     list.volumes.retain(|row| row.group != new.group);
-    list.volumes.push(new.clone());
+    list.volumes.push(VolumeRow { serial: change.change_counter(), ..new.clone() });
     list.volumes.sort_by_key(|row| row.group);
     change.put_system_row(system::VOLUMES.to_vec(), &list);
     Ok(Applied::Done {})
@@ -61,7 +61,7 @@ pub(crate) fn change_volume(
     let mut list = volume_list(change.view())?;
     let row = list.volumes.iter_mut().find(|row| *row == before && row.state.is_in_tree());
     let row = row.ok_or(VolumeRefusal::Changed {})?;
-    (row.state, row.masters) = (state, masters.to_vec());
+    (row.state, row.masters, row.serial) = (state, masters.to_vec(), change.change_counter());
     if !state.is_in_tree() {
         remove_stub(change, before.group)?;
         list.serial = change.change_counter();

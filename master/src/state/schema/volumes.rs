@@ -66,13 +66,16 @@ record! {
         state: VolumeState,
         /// Id and address of its masters and shadows.
         masters: Vec<(MasterId, String)>,
+        /// The change counter of the last command that changed this row. The state sets it.
+        serial: u64,
     }
 }
 
 impl From<&VolumeRow> for Volume {
     fn from(row: &VolumeRow) -> Self {
         let masters = row.masters.iter().map(|(_, address)| address.clone()).collect();
-        Self { group: row.group, path: row.path.clone(), cluster: row.cluster, masters, state: row.state }
+        let VolumeRow { group, cluster, state, serial, .. } = *row;
+        Self { group, path: row.path.clone(), cluster, masters, state, serial }
     }
 }
 
@@ -230,7 +233,8 @@ impl fmt::Display for VolumeRefusal {
             }
             Self::DirectoryInUse { path } => write!(
                 f,
-                "{path} is not an empty directory: rename it, make the volume, and copy the files with `gfs volume fill`"
+                "{path} is not an empty directory: rename it with `gfs mv`, and try again. `gfs volume fill` can then \
+                 copy its files into a volume that is new"
             ),
             Self::ClosedAbove { directory } => write!(
                 f,

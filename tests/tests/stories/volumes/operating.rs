@@ -289,6 +289,36 @@ async fn each_group_of_a_closed_cluster_is_restored_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restored_root_group_does_not_go_back_to_replaced_masters() {
+    let mut cluster = Cluster::start(Shape { closed: true, ..Shape::default() }).await.unwrap();
+    let former = cluster.add_volume(PHOTOS, 1).await.unwrap().remove(0);
+    let key = printed(&run(&cluster, "backup-key key"));
+    printed(&run(&cluster, &format!("backup all --encrypt-to {}", key.trim())));
+    cluster.kill_group(PHOTOS).unwrap();
+    let successor = cluster.prepare_volume_master(PHOTOS, Role::Master).unwrap();
+    let invited = format!("--invited {}", cluster.invitation_file(Role::Master).display());
+    printed(&run(&cluster, &format!("{} {invited}", restore_line(&cluster, "all.volume-1", &successor))));
+    cluster.restart(&successor).unwrap();
+    store(&cluster.connect().await.unwrap(), "/data/photos/new", 3).await;
+
+    cluster.restart(&former).unwrap();
+    cluster.lose_group(ROOT_GROUP).unwrap();
+    printed(&run(&cluster, &restore_line(&cluster, "all", "master-1")));
+    cluster.restart_group(ROOT_GROUP).unwrap();
+    let status = async || {
+        let status = String::from_utf8(run(&cluster, "cluster status").stdout)?;
+        ensure!(status.contains("gfs volume attach /data/photos"), "{status}");
+        Ok(())
+    };
+    eventually("the status names the step", PATIENCE, status).await.unwrap();
+    // Unavailable, not missing.
+    refusal(&run(&cluster, "stat /data/photos/new --timeout 3s"), 5);
+    until_printed(&cluster, "volume attach /data/photos", &["is attached"]).await;
+    until_readable(&cluster, "/data/photos/new").await;
+    store(&cluster.connect().await.unwrap(), "/data/photos/newer", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn volume_is_removed_when_empty_or_given_up() {
     if !gfs_has_faults().unwrap() {
         return eprintln!("skipped: giving up a volume takes twelve minutes without the feature `faults`");

@@ -322,6 +322,7 @@ async fn silent_group_stops_only_its_own_calls() {
         assert!(error.to_string().contains("the volume /volume"), "{error}");
     }
     let listed = fs.list("/").await.unwrap();
+    assert_eq!(listed[0].mode, 0o700, "the real mode is unknown");
     let listed: Vec<_> = listed.iter().map(|entry| (&*entry.name, entry.is_stub)).collect();
     assert_eq!(listed, [("volume", true), ("zoo", false)]);
     assert_eq!(fs.own_usage("/").await.unwrap().files, 1);

@@ -22,6 +22,7 @@ fn answering(number: u32, path: &str, mut facts: Facts) -> HeardVolume {
         cluster: ClusterId::from_hex(&"ab".repeat(16)).unwrap(),
         masters: vec!["v:1".to_owned(), "v:2".to_owned()],
         state: VolumeState::Serving,
+        serial: 1,
     };
     let (silence, overview) = (Some(Duration::ZERO), Some(Arc::new(overview)));
     HeardVolume { volume, silence, known_for: LONG, overview, problem: String::new() }

@@ -189,8 +189,8 @@ fn top_directory_takes_over_attributes_and_settings() {
 fn volume_that_has_served_is_not_made_again() {
     let mut root = root_group();
     root.add_volume(1, "/v");
-    let before = row(1, "/v");
-    root.run(Command::AddVolume { volume: before.clone() }).unwrap();
+    root.run(Command::AddVolume { volume: row(1, "/v") }).unwrap();
+    let before = volumes::volume_list(&root.memory).unwrap().volumes.remove(0);
     let serve =
         Command::ChangeVolume { masters: before.masters.clone(), before, state: VolumeState::Serving };
     root.run(serve.clone()).unwrap();
@@ -216,7 +216,7 @@ fn volume_refuses_all_names_before_its_stub_is_freed() {
     assert_eq!(leads_to(volume.run(create("/a/v/f"))), "/a/v/f");
 
     let serial = volumes::volume_list(&root.memory).unwrap().serial;
-    let before = row(1, "/a/v");
+    let before = volumes::volume_list(&root.memory).unwrap().volumes.remove(0);
     root.run(Command::ChangeVolume { before, state: VolumeState::Removed, masters: Vec::new() }).unwrap();
     assert!(volumes::volume_list(&root.memory).unwrap().serial > serial);
     assert!(matches!(read::stat(&root.memory, &path("/a/v")), Err(Rejected::NotFound { .. })));

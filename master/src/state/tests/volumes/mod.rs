@@ -27,6 +27,7 @@ fn row(number: u8, text: &str) -> VolumeRow {
         cluster: ClusterId::from_bytes([number; 16]),
         state: VolumeState::New,
         masters: vec![(MasterId::from_raw(1), "m:1".to_owned())],
+        serial: 0,
     }
 }
 
