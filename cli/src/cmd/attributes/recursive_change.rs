@@ -6,7 +6,7 @@ use futures::future::ready;
 use gfs_client::fs::{At, Attributes, Changes, Error, Found};
 
 use crate::connection::session::Session;
-use crate::exit::{failed_with, usage_error};
+use crate::exit::{failed_with, usage_error, with_advice};
 use crate::files::entry_json::print_if_json;
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME};
 use crate::files::remote_path::full_path;
@@ -116,6 +116,11 @@ impl TreeChange<'_> {
             match steps.try_next().await {
                 Ok(Some((path, step))) => self.record(path, step).await?,
                 Ok(None) => break,
+                Err(error) if failed_with!(error, VolumeUnavailable) => {
+                    let step = "the entries after it are unchanged, too: repeat the command when it is back";
+                    self.outcome.report_and_check_given_up(&session.fs, top, &with_advice(error, step)).await;
+                    break;
+                }
                 Err(error) => return self.record(top.to_owned(), Step::Tried(Box::new(Err(error)))).await,
             }
         }

@@ -259,7 +259,7 @@ impl fmt::Display for VolumeRefusal {
                 quoted(path)
             ),
             Self::HasTrash { path } => {
-                write!(f, "the volume {path} has deleted files: run `gfs trash empty {}`", quoted(path))
+                write!(f, "the volume {path} has deleted files: close them, and run `gfs trash empty {}`", quoted(path))
             }
             Self::StillCollecting { path } => {
                 write!(f, "the volume {path}, whose deleted files are still open or being collected,")

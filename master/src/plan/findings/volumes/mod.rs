@@ -118,8 +118,8 @@ fn silent(heard: &HeardVolume) -> Finding {
             let why = if heard.problem.is_empty() { String::new() } else { format!(" The last error: {}.", heard.problem) };
             red(format!("The volume {path} has not answered {time}, so its files may be unavailable.{why}")).advise(
                 format!(
-                    "Start its masters at {masters}, until more than half of them run. If they are lost, use `gfs restore` \
-                     with its backup. This shows the volumes:"
+                    "Start its masters at {masters}, until more than half of them run. If others have replaced them, use \
+                     `gfs volume attach`; if they are lost, `gfs restore` with its backup. This shows the volumes:"
                 ),
                 "gfs volume list",
             )
