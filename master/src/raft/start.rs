@@ -203,9 +203,10 @@ pub(super) async fn start(
             }
         };
         tokio::select! {
-            made = make_cluster(&inner, &config, &bootstrap, new_volume, environment) => made?,
-            // The node has failed, for example because of a disk error: a retry is pointless.
+            biased;
+            // The node has failed, for example because of a disk error: a retry is pointless, and this names the cause.
             error = inner.until_failed() => return Err(error),
+            made = make_cluster(&inner, &config, &bootstrap, new_volume, environment) => made?,
         }
         inner.data_dir.mark_started()?;
     }
