@@ -116,18 +116,13 @@ impl ClusterOverview {
 
     /// Whether all data is there and how much there is to do, as in `All files can be read. 1 thing to do.`
     pub fn headline(&self) -> String {
+        let is_volume_down = |found: &Finding| found.is(Light::VolumeSilent) && found.color() == Color::Red;
         let data = match self.chunks_unreadable {
             _ if self.has(Light::NoLeader) => "The cluster does not answer.",
-            _ if self
-                .findings
-                .iter()
-                .any(|found| found.is(Light::VolumeSilent) && found.color() == Color::Red) =>
-            {
-                "The files of a volume may be unavailable."
-            }
+            Some(1..) => "Some files can't be read.",
+            _ if self.findings.iter().any(is_volume_down) => "The files of a volume may be unavailable.",
             None => "It is not known yet whether all files can be read.",
             Some(0) => "All files can be read.",
-            Some(_) => "Some files can't be read.",
         };
         match self.findings.iter().filter(|finding| finding.color() >= Color::Yellow).count() {
             0 if self.color() == Color::Green => format!("{data} Nothing to do."),
