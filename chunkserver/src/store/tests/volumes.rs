@@ -39,8 +39,8 @@ fn identity_has_golden_bytes_with_and_without_volumes() {
     expect_test::expect![[r#"
         gfs-chunkserver 3 e2be6ddc
         {"uuid":"02020202020202020202020202020202","directory":"03030303030303030303030303030303","cluster":"01010101010101010101010101010101","server":4,"number":0}
-        gfs-chunkserver 4 fcdc958e
-        {"uuid":"02020202020202020202020202020202","directory":"03030303030303030303030303030303","cluster":"01010101010101010101010101010101","server":4,"number":0,"volumes":[{"number":1,"cluster":"05050505050505050505050505050505","path":"/vol1","masters":["m:7000"],"state":1},{"number":63,"cluster":"06060606060606060606060606060606","path":"/vol63","masters":["m:7000"],"state":4}]}
+        gfs-chunkserver 4 97eb3879
+        {"uuid":"02020202020202020202020202020202","directory":"03030303030303030303030303030303","cluster":"01010101010101010101010101010101","server":4,"number":0,"volumes":[{"number":1,"cluster":"05050505050505050505050505050505","path":"/vol1","masters":["m:7000"],"state":1,"serial":1},{"number":63,"cluster":"06060606060606060606060606060606","path":"/vol63","masters":["m:7000"],"state":4,"serial":1}]}
     "#]]
     .assert_eq(&format!("{without}{with}"));
     let parse = |text: &str| IdentityFile::parse(&directory(), text.as_bytes());
