@@ -13,7 +13,6 @@ use super::{invitation, parse_listen_and_advertise, read_server_settings};
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::exit::usage_error;
-use crate::files::remote_path::normalize_path;
 use crate::values::units::{
     parse_bytes, parse_call_log_size, parse_number, parse_switch, parse_unambiguous_duration,
     suggest_binary_size,
@@ -185,8 +184,8 @@ fn begin_volume(
     file: StartInFile,
     data: &Path,
 ) -> Result<Beginning> {
-    let path = FilePath::parse(&normalize_path(path))
-        .map_err(|reason| usage_error(format!("--volume {path:?}: {reason}")))?;
+    let name = path.strip_suffix('/').filter(|name| !name.is_empty()).unwrap_or(path);
+    let path = FilePath::parse(name).map_err(|reason| usage_error(format!("--volume {path:?}: {reason}")))?;
     let (directories, has_started) = ([data.to_owned()], identity::has_started(data));
     let invitation = invitation::source(flags.invited.as_deref(), &directories)?;
     let invited_by = match invitation::masters(&invitation, &directories) {
