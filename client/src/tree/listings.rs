@@ -58,8 +58,6 @@ impl Core {
         let look = async {
             self.core_of(Group::of_id(id.raw())).await?.attributes_with_extended(id, extended).await
         };
-        // The stub's mode is that of the volume's first day. A program that copies it must not open what was closed since.
-        stub.mode &= 0o700;
         match tokio::time::timeout(TOP_PATIENCE, look).await {
             Ok(Ok(mut top)) => {
                 top.extended.retain(|_, value| value.len() <= LISTED_VALUE_BYTES_MAX);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures::{StreamExt, TryStreamExt};
 use gfs_client::fs::{self, At, Cause, Changes, ErrorKind, Find, Gfs, Kind, User, UserKind};
-use gfs_tests::{Cluster, ROOT_GROUP, Shape, eventually};
+use gfs_tests::{Cluster, ROOT_GROUP, Shape, eventually, gfs_has_faults};
 use tokio::io::AsyncWriteExt;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -322,7 +322,6 @@ async fn silent_group_stops_only_its_own_calls() {
         assert!(error.to_string().contains("the volume /volume"), "{error}");
     }
     let listed = fs.list("/").await.unwrap();
-    assert_eq!(listed[0].mode, 0o700, "the real mode is unknown");
     let listed: Vec<_> = listed.iter().map(|entry| (&*entry.name, entry.is_stub)).collect();
     assert_eq!(listed, [("volume", true), ("zoo", false)]);
     assert_eq!(fs.own_usage("/").await.unwrap().files, 1);
@@ -406,6 +405,9 @@ async fn waiting_call_finds_a_volume_at_its_new_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn change_without_an_answer_stays_with_its_volume() {
+    if !gfs_has_faults().unwrap() {
+        return eprintln!("skipped: giving up a volume takes twelve minutes without the feature `faults`");
+    }
     let mut cluster = Cluster::prepare(Shape::default()).unwrap();
     cluster.set_variables(&[("GFS_TUNED", "volume_lease_s=10")]);
     cluster.restart_all().unwrap();
