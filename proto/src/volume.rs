@@ -74,8 +74,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Whether `later` has put other masters in the place of all of these. A root group that was restored from an older
-    /// backup can list such masters, and they may run again, with old files.
+    /// Whether `later` is a newer entry for this volume that has none of these masters. A root group that was restored
+    /// from an older backup can list such replaced masters, and they may run again, with old files.
     pub fn is_replaced_by(&self, later: &Self) -> bool {
         self.cluster == later.cluster
             && self.serial < later.serial

@@ -27,7 +27,7 @@ impl Core {
         self.known_core_of(group)
     }
 
-    /// As [`Core::core_of`], without a message.
+    /// Like [`Core::core_of`], but asks no master: it uses the list of volumes that this client has.
     pub(crate) fn known_core_of(self: &Arc<Self>, group: Group) -> Result<Arc<Self>> {
         if group == self.group {
             return Ok(self.clone());

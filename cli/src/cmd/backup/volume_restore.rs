@@ -18,7 +18,7 @@ use crate::output::print_value;
 use crate::values::address;
 use crate::values::date::show_date_from_ms;
 
-/// So much of a backup says whose it is, even with the longest path.
+/// How many bytes of a backup are read to learn which volume it belongs to. Enough for the longest path.
 const HEAD_BYTES: u64 = 1 << 20;
 
 type Source = Box<dyn Read + Send>;

@@ -46,7 +46,7 @@ pub struct NewFile {
     fs: Gfs,
     file: File,
     unfinished: UnfinishedFile,
-    /// The address in the group of the file.
+    /// The file's address, as it is sent to the group of masters that has the file.
     at: At,
     options: UploadOptions,
 }

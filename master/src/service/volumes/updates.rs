@@ -232,7 +232,7 @@ impl Service {
         self.propose(None, 0, command).await?;
         if row.state == VolumeState::New {
             tracing::info!(volume = %row.path, "a new volume serves");
-            // Read the rows anew: changes of access did not wait for the volume until now.
+            // Read the shared rows again: a user may have been removed meanwhile, and that does not wait for a new volume.
             self.send_contact(&serving, &self.confirmed_shared_rows().await?).await?;
         }
         Ok(())

@@ -311,7 +311,7 @@ async fn silent_group_stops_only_its_own_calls() {
         async { hasty.attributes(&file).await.map(drop) },
         async { hasty.list("/volume").await.map(drop) },
         async { hasty.write("/volume/new", "").await.map(drop) },
-        // The error is the last item: the search does not go on behind the volume.
+        // The error is the last item: the search ends at the silent volume.
         async { hasty.find("/").stream().collect::<Vec<_>>().await.pop().unwrap().map(drop) },
         async { hasty.usage("/").await.map(drop) },
         async { hasty.trash("/").await.map(drop) },
