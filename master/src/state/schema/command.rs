@@ -40,7 +40,10 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 10: tags 87 to 92. While deletions are stopped, the commands that delete for good are refused
 /// - 11: tags 93 to 95. The end of a session that has locks changes their rows
 /// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
-pub const LEVEL: u32 = 12;
+/// - 13: tags 101 to 119. Directories can have versions, object locks and events
+pub const LEVEL: u32 = 13;
+/// From this level on, changes below a directory can leave events.
+pub const EVENTS_LEVEL: u32 = 13;
 /// From this level on, a cluster can have volumes.
 pub const VOLUMES_LEVEL: u32 = 12;
 /// From this level on, sessions can lock files.
