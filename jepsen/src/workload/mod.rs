@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use gfs_client::Chunk;
@@ -339,9 +339,15 @@ impl Scene {
         self.connect_over(&self.environment, patience).await
     }
 
-    /// Connects over a given network.
+    /// Connects over a given network. A fault that outlasts the patience only delays the client.
     async fn connect_over(&self, environment: &Environment, patience: Duration) -> Result<Gfs> {
-        Ok(Gfs::connect(&self.masters).environment(environment).patience(patience).await?)
+        let until = Instant::now() + LAST_PATIENCE;
+        loop {
+            match Gfs::connect(&self.masters).environment(environment).patience(patience).await {
+                Err(error) if error.is_timeout() && Instant::now() < until => {}
+                connected => return connected.context("a client can't connect"),
+            }
+        }
     }
 }
 
