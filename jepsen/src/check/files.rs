@@ -268,18 +268,8 @@ fn count_grouped(operations: &[Op], verdict: &mut Verdict) {
 
 /// An operation for the search; `None` if it has changed nothing and tells nothing.
 fn item(operation: &Op) -> Option<Item<'_, Directory>> {
-    let response = match &operation.outcome {
-        Outcome::Ok { value } => Response::Answer(value),
-        Outcome::Fail { refusal, .. } => refusal.map(|_| Response::Refusal)?,
-        Outcome::Info { .. } if matches!(operation.call.action, Action::Read { .. }) => return None,
-        Outcome::Info { .. } => Response::Unknown,
-    };
-    Some(Item {
-        call: operation,
-        response,
-        called: operation.called_at_ns,
-        returned: operation.returned_at_ns,
-    })
+    let is_read = matches!(operation.call.action, Action::Read { .. });
+    Item::of(operation).filter(|item| !(is_read && item.response == Response::Unknown))
 }
 
 fn judge(operations: &[Op], verdict: &mut Verdict) {

@@ -8,6 +8,9 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
+use crate::history::Operation;
+use crate::outcome::Outcome;
+
 /// What the caller knows about the outcome.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Response<'a, R> {
@@ -56,6 +59,23 @@ pub(crate) struct Item<'a, M: Model> {
     pub(crate) called: u64,
     /// Time of the return; `None` for an unknown outcome.
     pub(crate) returned: Option<u64>,
+}
+
+impl<'a, C, R, M: Model<Call = Operation<C, R>, Reply = R>> Item<'a, M> {
+    /// `None` for an operation that failed without a refusal: it says nothing about the state.
+    pub(crate) fn of(operation: &'a Operation<C, R>) -> Option<Self> {
+        let response = match &operation.outcome {
+            Outcome::Ok { value } => Response::Answer(value),
+            Outcome::Fail { refusal, .. } => refusal.map(|_| Response::Refusal)?,
+            Outcome::Info { .. } => Response::Unknown,
+        };
+        Some(Self {
+            call: operation,
+            response,
+            called: operation.called_at_ns,
+            returned: operation.returned_at_ns,
+        })
+    }
 }
 
 /// Limits of a search.

@@ -186,24 +186,9 @@ pub(crate) fn check(text: &str) -> Result<Verdict> {
     Ok(verdict)
 }
 
-/// What the search needs of an operation; `None` if it has changed nothing and says nothing about the tree.
-fn item(operation: &Op) -> Option<Item<'_, OneTree>> {
-    let response = match &operation.outcome {
-        Outcome::Ok { value } => Response::Answer(value),
-        Outcome::Fail { refusal, .. } => refusal.map(|_| Response::Refusal)?,
-        Outcome::Info { .. } => Response::Unknown,
-    };
-    Some(Item {
-        call: operation,
-        response,
-        called: operation.called_at_ns,
-        returned: operation.returned_at_ns,
-    })
-}
-
 fn judge(operations: &[Op], verdict: &mut Verdict) {
     let mut rounds: BTreeMap<u64, Vec<Item<'_, OneTree>>> = BTreeMap::new();
-    for item in operations.iter().filter_map(item) {
+    for item in operations.iter().filter_map(Item::<OneTree>::of) {
         rounds.entry(item.call.call.round).or_default().push(item);
     }
     let mut steps = 0;
