@@ -10,7 +10,8 @@ use gfs_fuzz::{Dice, Target};
 use http_body_util::BodyExt;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Uri};
-use s3s::dto::TimestampFormat;
+use s3s::dto::{BucketLifecycleConfiguration, TimestampFormat};
+use s3s::xml::Deserialize as _;
 use s3s::{S3Error, S3ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,13 +19,16 @@ use serde::de::DeserializeOwned;
 use crate::access_keys::{Key, KeyRecord};
 use crate::auth::signed_headers::{SignedHeaders, parameters_of};
 use crate::http::server;
+use crate::lifecycle::{Rule, s3_form};
 use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
 use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
 use crate::operations::multipart::part_files::{PartRecord, UploadRecord, upload_directory};
 use crate::operations::multipart::uploads;
 use crate::operations::{get_object, list_objects, object_attributes, tagging};
 use crate::s3s_fixes::aws_chunked::ChunkSplitter;
+use crate::s3s_fixes::xml_bodies::BODIES;
 use crate::s3s_fixes::{requests, responses};
+use crate::settings::fields::{LIMITS, Settings};
 use crate::storage::object_store::WriteCondition;
 use crate::storage::staging;
 use crate::transfer::checksums::{BodyHasher, S3Checksum};
@@ -35,6 +39,8 @@ const TARGETS: &[Target] = &[
     Target::new("s3_requests", requests),
     Target::new("s3_records", records),
     Target::new("s3_answers", answers),
+    Target::new("s3_settings", stored_settings),
+    Target::new("s3_xml", xml_of_settings),
 ];
 
 /// Converts a body in pieces of this size, and joins the chunks that this has split.
@@ -169,6 +175,30 @@ fn answers(data: &[u8]) {
         let text = String::from_utf8(body.now_or_never().unwrap().unwrap().to_bytes().to_vec()).unwrap();
         let is_allowed = |letter| matches!(letter, '\t' | '\n' | ' '..='\u{fdcf}' | '\u{fdd1}'..='\u{fffd}' | '\u{10000}'..);
         assert!(text.chars().all(is_allowed) && text.matches("<RequestId>").count() == 1, "{text:?}");
+    }
+}
+
+/// Any stored setting is refused, or is the same after it was stored again.
+fn stored_settings(data: &[u8]) {
+    for (index, (name, _)) in LIMITS.iter().enumerate() {
+        let (mut read, mut again) = (Settings::default(), Settings::default());
+        if read.decode_field(name, data).is_some() {
+            again.decode_field(name, &read.encode_fields()[index]).unwrap();
+            assert_eq!(again.encode_fields(), read.encode_fields());
+        }
+    }
+}
+
+/// Any XML is refused, or has only supported elements. A lifecycle that is accepted is the same after a client has
+/// read it and sent it again.
+fn xml_of_settings(data: &[u8]) {
+    let is_accepted = BODIES.iter().filter(|body| body.check(data).is_ok()).count() > 0;
+    let sent = BucketLifecycleConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
+    let Some(sent) = sent.ok().filter(|_| is_accepted) else { return };
+    assert!(sent.rules.iter().all(|rule| rule.transitions.is_none()));
+    if let Ok(lifecycle) = s3_form::parse(sent.rules, None) {
+        let shown = lifecycle.rules.iter().map(Rule::to_s3_form).collect();
+        assert_eq!(s3_form::parse(shown, None).unwrap(), lifecycle);
     }
 }
 

@@ -12,10 +12,12 @@ mod error;
 #[cfg(test)]
 mod fuzz;
 mod http;
+pub mod lifecycle;
 mod mapping;
 mod metrics;
 mod operations;
 mod s3s_fixes;
+pub mod settings;
 mod storage;
 mod transfer;
 mod unsupported_headers;
@@ -49,6 +51,7 @@ use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
 use crate::operations::dispatch::S3Api;
 use crate::s3s_fixes::requests::{CorrectingRoute, XML_BYTES_MAX};
+use crate::settings::cache::SettingsCache;
 use crate::storage::object_store::ObjectStore;
 use crate::transfer::memory_pool::MemoryPool;
 
@@ -118,7 +121,8 @@ pub async fn run(
         acting: None,
         new_objects_in_a_row: 0.into(),
     };
-    let gateway = Arc::new(Gateway { store, metrics: metrics.clone() });
+    let settings = SettingsCache::new(&fs, &root);
+    let gateway = Arc::new(Gateway { store, metrics: metrics.clone(), settings });
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
     let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));
     let door = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
@@ -178,6 +182,9 @@ async fn sweep_abandoned_uploads(gateway: Arc<Gateway>, after: Duration) {
         tokio::time::sleep(pause).await;
         if let Err(error) = gateway.store.remove_abandoned_uploads(after, &gateway.metrics).await {
             tracing::debug!(%error, "can't look for abandoned uploads");
+        }
+        if let Err(error) = settings::files::remove_orphans(&gateway.store.fs).await {
+            tracing::debug!(%error, "can't look for the settings of deleted buckets");
         }
         pause = SWEEP_EVERY;
     }

@@ -110,6 +110,7 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-tagging-directive", Served),
     ("x-amz-te", Harmless),
     ("x-amz-trailer", Served),
+    ("x-amz-transition-default-minimum-object-size", Served),
     ("x-amz-user-agent", Harmless),
     ("x-amz-website-redirect-location", Served),
     ("x-amz-write-offset-bytes", Refused(Part, &[])),

@@ -1,7 +1,7 @@
 //! Who sends a request, and what it may do: its access key and signature, and the connection that acts for its
 //! user.
 //!
-//! May use: `access_keys`, `config`, `error`, `mapping`, `metrics`, `storage`, `unsupported_headers`.
+//! May use: `access_keys`, `config`, `error`, `mapping`, `metrics`, `settings`, `storage`, `unsupported_headers`.
 
 pub(crate) mod access_check;
 pub(crate) mod request_context;

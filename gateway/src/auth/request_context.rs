@@ -9,12 +9,14 @@ use crate::access_keys::Key;
 use crate::auth::signed_headers::SignedHeaders;
 use crate::mapping::stored_metadata::RequestId;
 use crate::metrics::Metrics;
+use crate::settings::cache::SettingsCache;
 use crate::storage::object_store::{ObjectStore, WriteCondition};
 
 /// Serves the requests of one user, or those of all access keys that have no user.
 pub(crate) struct Gateway {
     pub(crate) store: ObjectStore,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) settings: SettingsCache,
 }
 
 /// The rights and headers of a request, without its parameters.

@@ -111,7 +111,11 @@ impl UserConnections {
             acting,
             new_objects_in_a_row: 0.into(),
         };
-        Ok(Arc::new(Gateway { store, metrics: self.own.metrics.clone() }))
+        Ok(Arc::new(Gateway {
+            store,
+            metrics: self.own.metrics.clone(),
+            settings: self.own.settings.clone(),
+        }))
     }
 
     /// Takes one of the `USERS_MAX` connection slots. If none is free, closes the connection that was idle longest.

@@ -256,7 +256,7 @@ fn strip_aws_chunked(encoding: String) -> Option<String> {
     (!kept.is_empty()).then(|| kept.join(","))
 }
 
-fn to_unix_seconds(time: Timestamp) -> i64 {
+pub(crate) fn to_unix_seconds(time: Timestamp) -> i64 {
     let mut text = Vec::new();
     // Writing to memory never fails.
     drop(time.format(TimestampFormat::EpochSeconds, &mut text));

@@ -56,7 +56,10 @@ impl Gateway {
     }
 
     pub(crate) async fn create_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
-        match self.store.fs.create_dir(self.store.root.bucket_path(&input.bucket)).await {
+        let made = self.store.fs.create_dir(self.store.root.bucket_path(&input.bucket)).await;
+        // An earlier bucket of this name may have had settings.
+        self.settings.forget(&input.bucket);
+        match made {
             Ok(_) => Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }),
             Err(error) if failed_with!(error, AlreadyExists) => Err(s3_error!(
                 BucketAlreadyOwnedByYou,

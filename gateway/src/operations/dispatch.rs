@@ -170,6 +170,26 @@ impl S3 for S3Api {
         ok_response(gateway_of(&request)?.list_uploads(&*context_of(&request)?, request.input).await?)
     }
 
+    async fn get_bucket_lifecycle_configuration(
+        &self,
+        request: S3Request<GetBucketLifecycleConfigurationInput>,
+    ) -> Answer<GetBucketLifecycleConfigurationOutput> {
+        ok_response(gateway_of(&request)?.get_lifecycle(&request.input.bucket).await?)
+    }
+    async fn put_bucket_lifecycle_configuration(
+        &self,
+        request: S3Request<PutBucketLifecycleConfigurationInput>,
+    ) -> Answer<PutBucketLifecycleConfigurationOutput> {
+        ok_response(gateway_of(&request)?.put_lifecycle(request.input).await?)
+    }
+    async fn delete_bucket_lifecycle(
+        &self,
+        request: S3Request<DeleteBucketLifecycleInput>,
+    ) -> Answer<DeleteBucketLifecycleOutput> {
+        gateway_of(&request)?.replace_lifecycle(&request.input.bucket, None).await?;
+        ok_response(DeleteBucketLifecycleOutput::default())
+    }
+
     // Buckets have none of the following features. Clients ask for them, and expect these answers.
 
     async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {
@@ -215,13 +235,6 @@ impl S3 for S3Api {
     ) -> Answer<GetBucketTaggingOutput> {
         check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchTagSet, "The TagSet does not exist"))
-    }
-    async fn get_bucket_lifecycle_configuration(
-        &self,
-        request: S3Request<GetBucketLifecycleConfigurationInput>,
-    ) -> Answer<GetBucketLifecycleConfigurationOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(NoSuchLifecycleConfiguration, "The lifecycle configuration does not exist"))
     }
     async fn get_bucket_encryption(
         &self,

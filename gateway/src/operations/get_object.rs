@@ -275,6 +275,7 @@ impl Gateway {
         let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
         let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
         let mut answer = response_with_headers!(GetObjectOutput, object, part, sum);
+        answer.output.expiration = self.expiration_of_opened(&input.bucket, &input.key, &object).await;
         answer.output.tag_count = object.tag_count();
         answer.output.body = Some(match object.file {
             Some(file) => {
@@ -306,6 +307,7 @@ impl Gateway {
         let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
         let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
         let mut answer = response_with_headers!(HeadObjectOutput, object, part, sum);
+        answer.output.expiration = self.expiration_of_opened(&input.bucket, &input.key, &object).await;
         if let Some(count) = object.tag_count() {
             answer.headers.insert("x-amz-tagging-count", count.into());
         }

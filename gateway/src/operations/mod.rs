@@ -1,13 +1,15 @@
 //! The operations of the S3 API. Each checks its parameters, uses the storage, and builds the answer. `dispatch`
 //! lists them all.
 //!
-//! May use: `auth`, `config`, `error`, `mapping`, `s3s_fixes`, `storage`, `transfer`.
+//! May use: `auth`, `config`, `error`, `lifecycle`, `mapping`, `s3s_fixes`, `settings`, `storage`, `transfer`.
 
+mod bucket_settings;
 mod buckets;
 mod copy_object;
 mod delete_objects;
 pub(crate) mod dispatch;
 pub(crate) mod get_object;
+mod lifecycle;
 pub(crate) mod list_objects;
 pub(crate) mod multipart;
 pub(crate) mod object_attributes;

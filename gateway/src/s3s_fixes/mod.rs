@@ -5,3 +5,4 @@
 pub(crate) mod aws_chunked;
 pub(crate) mod requests;
 pub(crate) mod responses;
+pub(crate) mod xml_bodies;

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use hyper::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE,
     CONTENT_TYPE, EXPIRES, HOST, HeaderName, HeaderValue, RANGE,
@@ -25,6 +26,7 @@ use crate::auth::request_context::{Gateway, RequestContext};
 use crate::auth::signed_headers::{SignedHeaders, parameters_of};
 use crate::auth::user_connections::UserConnections;
 use crate::mapping::stored_metadata::RequestId;
+use crate::s3s_fixes::xml_bodies::{SETTING_XML_BYTES_MAX, expected_bodies};
 use crate::transfer::checksums::BodyHasher;
 use crate::transfer::upload::to_body_error;
 
@@ -82,7 +84,12 @@ impl S3Route for CorrectingRoute {
         headers.remove(AUTHORIZATION);
         let uri = move_parameters_to_headers(&uri, &mut headers)?;
         if needs_xml_checksum_check(&method, &uri) {
-            verify_xml_checksums(&mut body, &headers, trailing_headers.clone()).await?;
+            verify_xml_checksums(&mut body, &headers, trailing_headers.clone(), XML_BYTES_MAX).await?;
+        }
+        for expected in expected_bodies(&method, &uri) {
+            let trailers = trailing_headers.clone();
+            expected
+                .check(&verify_xml_checksums(&mut body, &headers, trailers, SETTING_XML_BYTES_MAX).await?)?;
         }
         let context = RequestContext {
             rights,
@@ -200,15 +207,17 @@ fn needs_xml_checksum_check(method: &Method, uri: &Uri) -> bool {
     (*method == Method::POST && is("delete")) || (*method == Method::PUT && is("tagging"))
 }
 
+/// Returns the body, which can be read again.
 async fn verify_xml_checksums(
     body: &mut Body,
     headers: &HeaderMap,
     trailers: Option<TrailingHeaders>,
-) -> S3Result<()> {
-    let bytes = body.store_all_limited(XML_BYTES_MAX).await.map_err(|error| to_body_error(&*error))?;
+    bytes_max: usize,
+) -> S3Result<Bytes> {
+    let bytes = body.store_all_limited(bytes_max).await.map_err(|error| to_body_error(&*error))?;
     let mut hasher = BodyHasher::for_request(headers, trailers, None)?;
     hasher.update(&bytes);
-    hasher.finish_and_verify().map(drop)
+    hasher.finish_and_verify().map(|_| bytes)
 }
 
 #[cfg(test)]

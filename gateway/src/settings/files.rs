@@ -1,0 +1,127 @@
+//! Reads, changes and removes the files that hold the settings of buckets.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs, New};
+
+use crate::error::failed_with;
+use crate::settings::fields::{Settings, SettingsError};
+
+/// The reserved directory with a file for each bucket that has settings.
+const DIRECTORY: &str = "/.gfs/buckets";
+/// How many times a change is tried while other programs change the same bucket's settings.
+const ATTEMPTS: u32 = 64;
+
+fn file_of(bucket: EntryId) -> String {
+    format!("{DIRECTORY}/{}", bucket.raw())
+}
+
+/// `None` for an entry that is not there. All other failures stay failures.
+pub(crate) fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if failed_with!(error, NotFound) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The settings of the bucket whose directory has this id.
+pub async fn read(fs: &Gfs, bucket: EntryId) -> Result<Settings, SettingsError> {
+    let file = file_of(bucket);
+    Settings::decode(&file, &if_present(fs.extended(&file).await)?.unwrap_or_default())
+}
+
+/// Changes the settings of a bucket, and returns the new ones. `edit` runs again if another program was faster.
+/// Gateways notice the change within five seconds.
+pub async fn change<E: From<SettingsError>>(
+    fs: &Gfs,
+    bucket: EntryId,
+    mut edit: impl FnMut(&mut Settings) -> Result<(), E>,
+) -> Result<Settings, E> {
+    for _ in 0..ATTEMPTS {
+        let stored = StoredFile::read(fs, bucket).await.map_err(SettingsError::from)?;
+        let mut settings = Settings::decode(&stored.path, &stored.extended)?;
+        edit(&mut settings)?;
+        if stored.replace(fs, &settings).await? {
+            return Ok(settings);
+        }
+    }
+    Err(SettingsError::Contended.into())
+}
+
+struct StoredFile {
+    path: String,
+    /// `None` if the bucket has no settings.
+    attributes: Option<Attributes>,
+    extended: BTreeMap<String, Bytes>,
+}
+
+impl StoredFile {
+    async fn read(fs: &Gfs, bucket: EntryId) -> Result<Self, Error> {
+        let path = file_of(bucket);
+        // The version first: if the file changes between the two calls, the condition of the write fails.
+        let attributes = if_present(fs.attributes(&path).await)?;
+        let extended = match &attributes {
+            Some(_) => if_present(fs.extended(&path).await)?.unwrap_or_default(),
+            None => BTreeMap::new(),
+        };
+        Ok(Self { path, attributes, extended })
+    }
+
+    /// Returns false if the file has changed since it was read.
+    async fn replace(&self, fs: &Gfs, settings: &Settings) -> Result<bool, SettingsError> {
+        let differences = settings.differences(&self.extended)?;
+        if differences.is_empty() {
+            return Ok(true);
+        }
+        let changes = differences
+            .into_iter()
+            .fold(Changes::new(), |changes, (name, value)| changes.extended(name, value));
+        let written = match &self.attributes {
+            None => make_private_file(fs, &self.path, changes).await.map(drop),
+            Some(seen) if settings.is_empty() => fs.remove(&self.path).forever().if_unchanged(seen).await,
+            Some(seen) => fs.change(&self.path, changes).if_unchanged(seen).await.map(drop),
+        };
+        match written {
+            Err(error) if failed_with!(error, Changed | AlreadyExists | NotFound) => Ok(false),
+            written => Ok(written.map(|()| true)?),
+        }
+    }
+}
+
+/// Makes an empty file in a reserved directory, and the directory if it is missing.
+pub(crate) async fn make_private_file(fs: &Gfs, path: &str, changes: Changes) -> Result<Attributes, Error> {
+    let directory = path.rsplit_once('/').map_or("/", |(directory, _)| directory);
+    fs.make(directory, New::directory().parents().changes(Changes::new().mode(0o700))).await?;
+    fs.make(path, New::file().changes(changes.mode(0o600))).await
+}
+
+/// The ids of all directories that have settings, also of those in the trash.
+pub async fn bucket_ids(fs: &Gfs) -> Result<Vec<EntryId>, Error> {
+    ids_in(fs, DIRECTORY).await
+}
+
+/// The ids after which the files of a reserved directory are named.
+pub(crate) async fn ids_in(fs: &Gfs, directory: &str) -> Result<Vec<EntryId>, Error> {
+    let id_of = |file: Attributes| async move { Ok(file.name.parse().ok().map(EntryId::from_raw)) };
+    let ids = fs.list(directory).stream().try_filter_map(id_of).try_collect().await;
+    Ok(if_present(ids)?.unwrap_or_default())
+}
+
+pub(super) async fn has_any_bucket_settings(fs: &Gfs) -> Result<bool, Error> {
+    Ok(if_present(fs.list(DIRECTORY).page_size(1).stream().try_next().await)?.flatten().is_some())
+}
+
+/// Removes the settings of directories that have left the trash. Until then `gfs undelete` must find them.
+pub(crate) async fn remove_orphans(fs: &Gfs) -> Result<(), Error> {
+    let mut outcome = Ok(());
+    for bucket in bucket_ids(fs).await? {
+        // A volume that does not answer is no reason to remove settings, nor to skip the other buckets.
+        outcome = outcome.and(match if_present(fs.attributes(At::from(bucket)).await) {
+            Ok(None) => if_present(fs.remove(file_of(bucket)).forever().await).map(drop),
+            found => found.map(drop),
+        });
+    }
+    outcome
+}
