@@ -38,6 +38,7 @@ pub fn main(commit: &str) -> ExitCode {
             | Command::Chunkserver(_)
             | Command::Gateway(_)
             | Command::Dev(_)
+            | Command::Single(_)
     );
     let verbosity = if server { Verbosity::Server } else { Verbosity::Command };
     if cli.command.lacks_target() {

@@ -134,6 +134,14 @@ pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result
     store_new_key(fs, grants, Some(KeyUser { name: user.name, uid: user.uid })).await
 }
 
+/// Makes a key whose id and secret the caller has chosen.
+pub(crate) async fn create_with_secret(fs: &Gfs, id: &str, secret: &str, grants: Vec<Grant>) -> Result<Key> {
+    if !is_valid_key_id(id) {
+        return Err(Cause::bad_argument(format!("{id:?} can't be the id of a key")).into());
+    }
+    store_key(fs, id.to_owned(), KeyRecord { secret: secret.to_owned(), grants, user: None }).await
+}
+
 async fn store_new_key(fs: &Gfs, grants: Vec<Grant>, user: Option<KeyUser>) -> Result<Key> {
     if grants.is_empty() || grants.len() > GRANTS_MAX {
         return Err(Cause::bad_argument(format!("a key needs 1 to {GRANTS_MAX} rights")).into());
@@ -141,9 +149,11 @@ async fn store_new_key(fs: &Gfs, grants: Vec<Grant>, user: Option<KeyUser>) -> R
     for grant in &grants {
         FilePath::parse(&grant.path).map_err(|reason| Cause::bad_path(&grant.path, reason))?;
     }
-    let id = format!("{ID_PREFIX}{}", random_letters(ID_LETTERS));
-    let attribute = if user.is_some() { USER_RECORD } else { RECORD };
-    let record = KeyRecord { secret: random_letters(SECRET_LETTERS), grants, user };
+    store_key(fs, random_id(), KeyRecord { secret: random_secret(), grants, user }).await
+}
+
+async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<Key> {
+    let attribute = if record.user.is_some() { USER_RECORD } else { RECORD };
     let private = Changes::new().mode(0o700);
     fs.make(DIRECTORY, New::directory().parents().changes(private)).await?;
     let changes = Changes::new().mode(0o600).extended(attribute, encode_record(&record));
@@ -215,8 +225,18 @@ fn key_path(id: &str) -> String {
 }
 
 /// Whether this text is a valid key id, which can be used safely in a path.
-fn is_valid_key_id(text: &str) -> bool {
-    (3..=128).contains(&text.len()) && text.bytes().all(|letter| letter.is_ascii_alphanumeric())
+pub fn is_valid_key_id(text: &str) -> bool {
+    (3..=128).contains(&text.len())
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_.@".contains(&letter))
+}
+
+pub fn random_id() -> String {
+    format!("{ID_PREFIX}{}", random_letters(ID_LETTERS))
+}
+
+pub fn random_secret() -> String {
+    random_letters(SECRET_LETTERS)
 }
 
 fn random_letters(count: usize) -> String {
@@ -269,8 +289,8 @@ mod tests {
 
     #[test]
     fn ids_are_checked_and_secrets_are_not_printed() {
-        assert!(is_valid_key_id(&format!("{ID_PREFIX}{}", random_letters(ID_LETTERS))));
-        assert!(["", "a/b", "..", "ab\n"].iter().all(|bad| !is_valid_key_id(bad)));
+        assert!([&random_id(), "minio-admin", "a_b.c@d"].into_iter().all(is_valid_key_id));
+        assert!(["", "a/b", "..", "...", "-ab", "ab\n"].iter().all(|bad| !is_valid_key_id(bad)));
         assert!(!format!("{:?}", key(&[("/", true)])).contains("hidden"));
     }
 

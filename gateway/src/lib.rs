@@ -16,6 +16,7 @@ pub mod lifecycle;
 mod mapping;
 mod metrics;
 mod operations;
+pub mod root_key;
 mod s3s_fixes;
 pub mod settings;
 mod storage;
@@ -44,6 +45,7 @@ use crate::auth::access_check::KeyCache;
 use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::{IDLE_MAX, UserConnections};
 use crate::config::{LONG_PATIENCE, PATIENCE, connect};
+use crate::http::health_paths::HealthChecks;
 use crate::http::https::Https;
 pub use crate::http::monitoring_port::Pages;
 use crate::http::server::Server;
@@ -126,13 +128,14 @@ pub async fn run(
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
     let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));
     let door = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
+    let checks = HealthChecks::new(fs.clone());
     if let Some(listener) = health {
         let shown = metrics.clone();
         let pages = Arc::new(Pages::new(move || shown.to_prometheus_text(), fs, identity, https.clone()));
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));
-    let server = Arc::new(Server { service, metrics, door: door.clone(), connections, https });
+    let server = Arc::new(Server { service, metrics, door: door.clone(), checks, connections, https });
 
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
     let closing = tokio::spawn(close_idle_connections(users.clone()));

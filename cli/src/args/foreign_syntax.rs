@@ -1,5 +1,5 @@
 //! Accepts arguments that people and programs use from habit: `gfs find -name`, with one dash as in `find`,
-//! and the flags that `mount` adds to `gfs mount`.
+//! the flags that `mount` adds to `gfs mount`, and MinIO's `server /data`.
 
 use std::ffi::{OsStr, OsString};
 
@@ -11,7 +11,7 @@ const WORDS: [&str; 6] = ["-name", "-type", "-size", "-newer", "-maxdepth", "-pr
 /// Returns the arguments in the form that clap expects: with two dashes for `gfs find`, and without the flags
 /// that `mount` adds.
 pub(crate) fn normalize_arguments(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut args = strip_mount_helper_flags(args.collect());
+    let mut args = translate_minio_server(strip_mount_helper_flags(args.collect()));
     let mut command = 1;
     while let Some(arg) = args.get(command).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
         command += if WITH_VALUE.contains(&arg) { 2 } else { 1 };
@@ -46,6 +46,20 @@ fn translate_age_flag(word: &OsStr, value: &OsStr) -> Option<(&'static str, Stri
         "+" => Some(("--older", format!("{}{unit}", count.checked_add(rounded)?))),
         _ => None,
     }
+}
+
+/// Turns `[minio] server DIR ..` into `single DIR ..`. The commands of `gfs server` have a plain word in that place.
+fn translate_minio_server(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    let is_at = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
+    let is_path_or_flag = |word: &str| word.contains('/') || (word.starts_with("--") && word != "--help");
+    if is_at(1, "minio") && is_at(2, "server") {
+        arguments.splice(1..3, ["single".into()]);
+    } else if is_at(1, "server")
+        && arguments.get(2).and_then(|word| word.to_str()).is_some_and(is_path_or_flag)
+    {
+        arguments[1] = "single".into();
+    }
+    arguments
 }
 
 /// Removes the flags that `mount` adds when it runs `gfs mount --background` through `mount.gfs`.

@@ -33,7 +33,9 @@ pub(super) const GROUPS: [Group; 6] = [
     },
     Group {
         heading: "Servers",
-        commands: &["dev", "master", "chunkserver", "gateway", "server", "ok-to-stop", "detach-disk"],
+        commands: &[
+            "dev", "single", "master", "chunkserver", "gateway", "health", "server", "ok-to-stop", "detach-disk",
+        ],
     },
     Group { heading: "Other", commands: &["completions", HELP] },
 ];

@@ -56,6 +56,7 @@ pub(crate) use serve::gateway::Gateway;
 pub(crate) use serve::master_and_chunkserver::{Chunkserver, DetachDisk, Master, WatchChunkserver};
 pub(crate) use serve::mount::Mount;
 pub(crate) use serve::page::Page;
+pub(crate) use serve::single::{Health, Single};
 pub(crate) use trails::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
@@ -140,6 +141,10 @@ impl Cli {
 pub(crate) enum Command {
     /// Run a whole cluster on this machine, one process per server
     Dev(Dev),
+    /// Serve S3 from one directory: a master, a chunkserver and a gateway together
+    Single(Box<Single>),
+    /// Ask whether `gfs single` or a gateway can serve objects
+    Health(Health),
     /// Run a master or a shadow master; list, add and remove masters
     Master(Master),
     /// Run a chunkserver

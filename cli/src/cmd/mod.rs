@@ -29,7 +29,7 @@ use self::diagnose::{bundle, calls, explain, log};
 use self::listing::{du, find, ls, stat};
 use self::locks::{command_watcher, list_and_end, lock};
 use self::namespace::{ln, mkdir, mv, rm, snapshot, trash};
-use self::serve::{dev, gateway, master_and_chunkserver, mount};
+use self::serve::{dev, gateway, master_and_chunkserver, mount, single};
 use self::trails::{slow, stats};
 use self::transfer::{append, cat, get, put};
 use crate::args::{self, Cli, Command};
@@ -39,6 +39,8 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
     let top = cli.settings;
     match cli.command {
         Command::Dev(args) => dev::run(args::Dev { json: args.json || top.json, ..args }).await,
+        Command::Single(args) => Box::pin(single::run(&top, *args)).await,
+        Command::Health(args) => single::health::run(args).await,
         Command::Master(args::Master { command: Some(command), .. }) => masters::run(&top, command).await,
         Command::Master(args) => master_and_chunkserver::run_master(&top, args).await,
         Command::Chunkserver(args) => master_and_chunkserver::run_chunkserver(&top, args).await,

@@ -64,8 +64,8 @@ pub(crate) fn gateway_settings(
     )?)?;
     let masters = first_master_list([&flags.masters, &top.masters, &file.masters])?
         .ok_or_else(|| usage_error("--masters HOST:PORT,.. is missing"))?;
-    let listen =
-        flags.s3.or(file.s3).ok_or_else(|| usage_error("--s3 ADDR is missing, for example --s3 :9000"))?;
+    let listen = flags.s3.or(file.s3).or(flags.s3_default.map(str::to_owned));
+    let listen = listen.ok_or_else(|| usage_error("--s3 ADDR is missing, for example --s3 :9000"))?;
     let listen = parse_bind_address("--s3", &listen)?;
     let metrics = flags.metrics.or(file.metrics);
     let metrics = metrics.map(|address| parse_bind_address("--metrics", &address)).transpose()?;

@@ -8,6 +8,7 @@ mod for_bundles;
 mod gateway;
 pub(crate) mod invitation;
 mod master;
+pub(crate) mod single;
 #[cfg(test)]
 mod tests;
 pub(crate) mod toml_file;

@@ -8,6 +8,7 @@ pub(crate) mod logging;
 pub(crate) mod open_file_limit;
 mod process_metrics;
 pub(crate) mod secret_input;
+pub(crate) mod shared_directory;
 pub(crate) mod stop_signal;
 pub(crate) mod syslog;
 pub(crate) mod telemetry;

@@ -2,6 +2,7 @@
 //!
 //! May use: `auth`, `config`, `error`, `metrics`, `s3s_fixes`.
 
+pub(crate) mod health_paths;
 pub(crate) mod https;
 mod incoming_body;
 pub(crate) mod monitoring_port;

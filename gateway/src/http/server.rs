@@ -25,6 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::auth::access_check::OperationName;
 use crate::auth::signed_headers::parameters_of;
+use crate::http::health_paths::{Health, HealthChecks};
 use crate::http::https::{Accepted, Https};
 use crate::http::incoming_body;
 use crate::http::trails::{self, TrailedBody};
@@ -54,6 +55,7 @@ pub(crate) struct Server {
     pub(crate) service: S3Service,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) door: Door,
+    pub(crate) checks: HealthChecks,
     /// A permit for each connection.
     pub(crate) connections: Arc<Semaphore>,
     /// `None` if the gateway speaks plain HTTP.
@@ -139,6 +141,12 @@ impl Server {
     }
 
     async fn handle_request(&self, request: Request<Incoming>, protocol: Protocol) -> Response<Body> {
+        // Also without TLS on a port that has it: the answer reveals nothing, and a probe needs no certificate.
+        if let Some(asked) = Health::asked_by(&request) {
+            let mut response = Response::new(s3s::Body::empty().boxed_unsync());
+            *response.status_mut() = self.checks.status_of(asked).await;
+            return response;
+        }
         let began = Instant::now();
         let timing = trails::begin_request(&self.door, request.headers());
         let active = GaugeGuard::new(&self.metrics.active);

@@ -50,6 +50,7 @@ mod rot;
 mod sdk;
 mod self_checks;
 mod simulation;
+mod single;
 mod slow_requests;
 mod snapshots;
 mod status;

@@ -23,6 +23,9 @@ pub(crate) struct Gateway {
     /// Address for S3: HOST:PORT, or :PORT for every address of this machine
     #[arg(long, value_name = "ADDR")]
     pub(crate) s3: Option<String>,
+    /// The address for S3 if no flag or settings file gives one. Only `gfs single` has one.
+    #[arg(skip)]
+    pub(crate) s3_default: Option<&'static str>,
     /// Address for /metrics and /healthz [default: none]
     #[arg(long, value_name = "ADDR")]
     pub(crate) metrics: Option<String>,

@@ -7,3 +7,4 @@ pub(crate) mod gateway;
 pub(crate) mod master_and_chunkserver;
 pub(crate) mod mount;
 pub(crate) mod page;
+pub(crate) mod single;

@@ -24,6 +24,7 @@ use crate::exit::{self, ErrorWithAdvice, failed_with};
 use crate::files::remote_path::normalize_path;
 use crate::listeners::listen_as_server;
 use crate::output::{print_json, print_line};
+use crate::process::shared_directory::make_private_if_unused;
 use crate::values::date::show_date_from_ms;
 use crate::values::local_path;
 
@@ -49,6 +50,7 @@ async fn create(top: &TopSettings, args: MasterCreate) -> Result<()> {
     let flags = Master { bootstrap: true, ..flags };
     let (config, listen) = config::master_settings(top, flags)?;
     let (data, is_closed, volume) = (config.data.clone(), config.access.closed, config.volume.clone());
+    make_private_if_unused(&data);
     let environment = Environment::real();
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     let cluster = gfs_master::create(config, environment, listener).await?;

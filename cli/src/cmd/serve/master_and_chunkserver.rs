@@ -15,6 +15,7 @@ use crate::exit::usage_error;
 use crate::listeners::listen_as_server;
 use crate::output::{print_json, print_line};
 use crate::process::logging::answer_operators;
+use crate::process::shared_directory::make_private_if_unused;
 use crate::process::stop_signal::StopSignal;
 use crate::process::telemetry::publish_metrics;
 use crate::values::local_path;
@@ -25,6 +26,7 @@ pub(crate) async fn run_master(top: &args::TopSettings, flags: args::Master) -> 
     let (config, listen) = config::master_settings(top, flags)?;
     create_data_directory(&config.data)?;
     check_directory_access(&config.data)?;
+    make_private_if_unused(&config.data);
     let environment = Environment::real();
     let listener = listen_as_server(&environment, &listen, config.advertise.as_deref()).await?;
     publish_metrics()?;
@@ -40,6 +42,7 @@ pub(crate) async fn run_chunkserver(top: &args::TopSettings, flags: args::Chunks
     // Don't create the data directories here: the chunkserver does, and starts without a directory whose disk is
     // broken.
     let (mut config, listen) = config::chunkserver_settings(top, flags)?;
+    config.data.iter().for_each(|directory| make_private_if_unused(directory));
     let program = std::env::current_exe().unwrap_or_else(|_| "/proc/self/exe".into());
     config.watcher = vec![program.into(), "watch-chunkserver".into(), "--".into()];
     config.watcher.extend(config.data.iter().map(Into::into));

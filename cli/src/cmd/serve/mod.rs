@@ -1,5 +1,5 @@
 //! The commands that run until they are stopped: servers, the S3 gateway, a mount, and a whole cluster for
-//! development.
+//! development or for one container.
 //!
 //! May use: `access`, `page`.
 
@@ -7,3 +7,4 @@ pub(crate) mod dev;
 pub(crate) mod gateway;
 pub(crate) mod master_and_chunkserver;
 pub(crate) mod mount;
+pub(crate) mod single;

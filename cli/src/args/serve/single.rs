@@ -1,0 +1,97 @@
+//! The arguments of `gfs single` and `gfs health`.
+
+use std::path::PathBuf;
+
+use clap::{Arg, Args};
+
+use super::gateway::Gateway;
+use crate::values::units::parse_number;
+
+const SINGLE_HELP: &str = "\
+The cluster is closed, keeps one replica of each file, and can grow later: see docs/run/single.md. The command also takes the \
+flags of `gfs gateway`, such as --domain and --tls-cert. Without a secret it makes one, and prints it once.
+
+Environment:
+  GFS_S3_KEY      id of the key that may do everything; or MINIO_ROOT_USER
+  GFS_S3_SECRET   its secret; or MINIO_ROOT_PASSWORD. With _FILE, these four name a file
+  GFS_S3_BUCKETS  buckets to make, with commas between them; or MINIO_DEFAULT_BUCKETS
+
+Examples:
+  GFS_S3_BUCKETS=photos,logs gfs single --data ~/s3
+  gfs single --data /srv/gfs --s3 :9443 --tls-cert /etc/ssl/s3.pem
+  gfs single --data /srv/gfs --advertise 10.0.0.1";
+
+#[derive(Args, Debug)]
+#[command(after_help = SINGLE_HELP, mut_args = hide_flag_of_gateway)]
+pub(crate) struct Single {
+    /// Directory for everything that is stored [default: /data]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Let other machines reach the master and the chunkserver, by this name or address [default: 127.0.0.1]
+    #[arg(long, value_name = "HOST")]
+    pub(crate) advertise: Option<String>,
+    /// Port of the master
+    #[arg(long, value_name = "PORT", default_value = "7000", value_parser = parse_number::<u16>)]
+    pub(crate) master_port: u16,
+    /// Port of the chunkserver
+    #[arg(long, value_name = "PORT", default_value = "7100", value_parser = parse_number::<u16>)]
+    pub(crate) chunkserver_port: u16,
+    #[command(flatten)]
+    pub(crate) gateway: Gateway,
+    #[command(flatten)]
+    pub(crate) minio: MinioServer,
+}
+
+/// The arguments of `minio server`, so that its command line works.
+#[derive(Args, Debug)]
+pub(crate) struct MinioServer {
+    #[arg(conflicts_with = "data")]
+    pub(crate) directories: Vec<PathBuf>,
+    #[arg(long, conflicts_with = "s3")]
+    pub(crate) address: Option<String>,
+    #[arg(long)]
+    pub(crate) console_address: Option<String>,
+    #[arg(long, short = 'S', conflicts_with_all = ["tls_cert", "tls_key", "tls_names"])]
+    pub(crate) certs_dir: Option<PathBuf>,
+    #[arg(long, conflicts_with = "log")]
+    pub(crate) json: bool,
+    /// gfs prints no banner anyway.
+    #[arg(long = "quiet")]
+    _quiet: bool,
+}
+
+/// Keeps the help short: it points to that of `gfs gateway` instead.
+fn hide_flag_of_gateway(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "data" | "advertise" | "master_port" | "chunkserver_port" | "log" => flag,
+        "s3" => flag
+            .help("Address for S3: HOST:PORT, or :PORT for every address of this machine [default: :9000]"),
+        "config" => {
+            flag.help("TOML file with the sections [gateway], [master] and [chunkserver] [env: GFS_CONFIG]")
+        }
+        _ => flag.hide(true),
+    }
+}
+
+const HEALTH_HELP: &str = "\
+The exit code is 0 if the gateway, a leading master and a chunkserver work, and else 1, as HEALTHCHECK expects. No key or token \
+is needed.
+
+Examples:
+  gfs health                  in the container of `gfs single`
+  gfs health --data ~/s3
+  gfs health 10.0.0.7:9000    any gateway, also one with TLS";
+
+#[derive(Args, Debug)]
+#[command(after_help = HEALTH_HELP)]
+pub(crate) struct Health {
+    /// The S3 address of a gateway [default: that of `gfs single`]
+    #[arg(value_name = "HOST:PORT", conflicts_with_all = ["data", "if_single"])]
+    pub(crate) address: Option<String>,
+    /// The directory of `gfs single` [default: /data]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Succeed if `gfs single` has never run in this directory, as in a container with another server
+    #[arg(long)]
+    pub(crate) if_single: bool,
+}

@@ -1,0 +1,67 @@
+//! `gfs health`: asks a gateway whether it can serve objects.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use super::directory::{S3_ADDRESS, link_of_image};
+use crate::args;
+use crate::config::single::DATA_DEFAULT;
+use crate::exit::{self, error_with_advice, message_of};
+use crate::output::print_line;
+use crate::values::{address, local_path};
+
+/// Longer than the gateway waits for the masters, and shorter than the image's HEALTHCHECK waits for this command.
+const PATIENCE: Duration = Duration::from_secs(4);
+const STATUS_LINE_BYTES_MAX: u64 = 256;
+
+/// Every failure has the code 1: Docker reserves the others.
+pub(crate) async fn run(flags: args::Health) -> Result<()> {
+    let step = "the log of the gateway and `gfs cluster status` say more";
+    print_line(check(flags).await.map_err(|error| error_with_advice(exit::OTHER, message_of(&error), step))?)
+}
+
+async fn check(flags: args::Health) -> Result<&'static str> {
+    let address = match flags.address {
+        Some(given) => given,
+        None => {
+            let data = local_path::resolve(
+                &flags.data.or_else(link_of_image).unwrap_or_else(|| DATA_DEFAULT.into()),
+            )?;
+            match std::fs::read_to_string(data.join(S3_ADDRESS)) {
+                Err(error) if error.kind() == ErrorKind::NotFound && flags.if_single => {
+                    return Ok("nothing to check: `gfs single` does not run here");
+                }
+                read => read.with_context(|| {
+                    format!("can't find `gfs single` in {}: add --data DIR, or HOST:PORT", data.display())
+                })?,
+            }
+        }
+    };
+    let address = address::parse("gfs health", &address)?;
+    let line = tokio::time::timeout(PATIENCE, ask(&address))
+        .await
+        .map_err(|_| anyhow!("{address} does not answer: it may still be starting"))?
+        .with_context(|| format!("can't ask {address}"))?;
+    match line.split(' ').nth(1) {
+        Some("200") => Ok("healthy"),
+        Some("503") => {
+            bail!("the gateway at {address} has no leading master, no chunkserver, or too many connections")
+        }
+        _ => bail!("{address} is no gateway of release 0.7.0 or later: it answers {:?}", line.trim()),
+    }
+}
+
+/// The status line of the answer. A port with TLS answers this request without TLS, too.
+async fn ask(address: &str) -> std::io::Result<String> {
+    let mut socket = TcpStream::connect(address).await?;
+    let request =
+        format!("GET /minio/health/cluster HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).await?;
+    let mut line = String::new();
+    BufReader::new(socket.take(STATUS_LINE_BYTES_MAX)).read_line(&mut line).await?;
+    Ok(line)
+}

@@ -1,0 +1,119 @@
+//! `gfs single`: a closed cluster on one machine, for S3 (decision 0059). The master and the chunkserver are child
+//! processes, and the gateway runs in this one. `gfs health` checks it.
+//!
+//! May use: `gateway`.
+
+mod children;
+mod directory;
+pub(crate) mod health;
+mod setup;
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use self::children::{Children, Role, ServerPlan};
+use self::directory::DataDirectory;
+use self::setup::Setup;
+use super::gateway::BoundGateway;
+use crate::args;
+use crate::config::single::{ServerAddress, SingleSettings, Variables, single_settings};
+use crate::process::stop_signal::StopSignal;
+
+/// When each server must have ended, counted from the stop signal. Docker kills a container after ten seconds.
+const GATEWAY_STOPPED_AFTER: Duration = Duration::from_secs(5);
+const CHUNKSERVER_STOPPED_AFTER: Duration = Duration::from_secs(7);
+const MASTER_STOPPED_AFTER: Duration = Duration::from_secs(9);
+/// How long the servers of a killed `gfs single` may still hold their ports.
+const PORT_PATIENCE: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(50);
+
+pub(crate) async fn run(top: &args::TopSettings, flags: args::Single) -> Result<()> {
+    // First of all: process 1 gets no signal for which it has no handler.
+    let mut signal = StopSignal::listen()?;
+    let SingleSettings { data, master, chunkserver, gateway, key, buckets, ignored } =
+        single_settings(flags, Variables::new(std::env::vars_os()))?;
+    let directory = DataDirectory::open(data)?;
+    let (log, settings_file) = (gateway.log, settings_file(top, &gateway));
+    let own_cluster = args::Gateway {
+        masters: vec![master.advertise.clone()],
+        token_file: Some(directory.gateway_token()),
+        ..gateway
+    };
+    // Clients that come early wait in the port's queue, instead of being refused.
+    let gateway = BoundGateway::bind(top, own_cluster).await?;
+    let s3 = gateway.address()?;
+    directory.announce(s3)?;
+    directory.warn_of_other_files();
+    for setting in ignored {
+        tracing::warn!(name = setting.name, "ignoring a setting: {}", setting.advice);
+    }
+    wait_for_free_port("--master-port", &master).await?;
+    wait_for_free_port("--chunkserver-port", &chunkserver).await?;
+
+    let plan =
+        ServerPlan { directory: &directory, master: &master, chunkserver: &chunkserver, log, settings_file };
+    let mut children = Children::new(plan)?;
+    let setup = Setup { directory: &directory, master: &master, chunkserver: &chunkserver };
+    let root = gateway.root().to_owned();
+    let stop = CancellationToken::new();
+    let start = async {
+        children.start(Role::Master)?;
+        let fs = children.watch_during(setup.log_in()).await?;
+        children.start(Role::Chunkserver)?;
+        children.watch_during(setup.prepare(fs, &key, &root, &buckets)).await
+    };
+    let started = tokio::select! {
+        started = Box::pin(start) => Some(started),
+        () = signal.wait() => None,
+    };
+    let mut serving = Box::pin(gateway.serve(stop.clone()));
+    let mut is_serving = matches!(started, Some(Ok(())));
+    let mut outcome = started.unwrap_or(Ok(()));
+    if is_serving {
+        tracing::info!(%s3, data = %directory.path().display(), "ready");
+        outcome = tokio::select! {
+            served = &mut serving => {
+                is_serving = false;
+                served.context("the gateway has failed")
+            }
+            error = children.watch() => Err(error),
+            () = signal.wait() => Ok(()),
+        };
+    }
+
+    tracing::info!("stopping all servers");
+    let began = Instant::now();
+    stop.cancel();
+    if is_serving && timeout_at(began + GATEWAY_STOPPED_AFTER, serving).await.is_err() {
+        tracing::info!("aborting requests that did not end in time");
+    }
+    children.stop(Role::Chunkserver, began + CHUNKSERVER_STOPPED_AFTER).await;
+    children.stop(Role::Master, began + MASTER_STOPPED_AFTER).await;
+    outcome
+}
+
+fn settings_file(top: &args::TopSettings, flags: &args::Gateway) -> Option<PathBuf> {
+    flags.config.clone().or_else(|| top.config.clone())
+}
+
+/// Checks the port here, so that the error can name the flag of this command.
+async fn wait_for_free_port(flag: &str, address: &ServerAddress) -> Result<()> {
+    let (listen, deadline) = (&address.listen, Instant::now() + PORT_PATIENCE);
+    loop {
+        match tokio::net::TcpListener::bind(listen).await {
+            Ok(_) => return Ok(()),
+            Err(error) if error.kind() != ErrorKind::AddrInUse => {
+                return Err(error).with_context(|| format!("can't listen on {listen}"));
+            }
+            Err(_) if Instant::now() >= deadline => {
+                return Err(anyhow!("another program uses {listen}: choose another port with {flag}"));
+            }
+            Err(_) => sleep(POLL).await,
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The settings of `gfs single`, from its flags and variables, or from those of MinIO.
+//!
+//! May use: nothing beside it.
+
+#[cfg(test)]
+mod tests;
+mod variables;
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+
+pub(crate) use self::variables::{Variables, WantedBucket, WantedKey, is_variable_of_single};
+use crate::args::{self, LogFormat};
+use crate::exit::usage_error;
+use crate::values::{address, local_path};
+
+pub(crate) const DATA_DEFAULT: &str = "/data";
+const S3_DEFAULT: &str = ":9000";
+/// Where compose files for Bitnami's image of MinIO mount their volume. They have no command that names it.
+const BITNAMI_DATA: &str = "/bitnami/minio/data";
+
+#[derive(Debug)]
+pub(crate) struct SingleSettings {
+    pub(crate) data: PathBuf,
+    pub(crate) master: ServerAddress,
+    pub(crate) chunkserver: ServerAddress,
+    pub(crate) gateway: args::Gateway,
+    pub(crate) key: WantedKey,
+    pub(crate) buckets: Vec<WantedBucket>,
+    pub(crate) ignored: Vec<IgnoredSetting>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ServerAddress {
+    pub(crate) listen: String,
+    pub(crate) advertise: String,
+}
+
+/// A flag or variable that has no effect. Its value may be a secret, so it is not kept.
+#[derive(Debug)]
+pub(crate) struct IgnoredSetting {
+    pub(crate) name: String,
+    pub(crate) advice: &'static str,
+}
+
+pub(crate) fn single_settings(flags: args::Single, mut variables: Variables) -> Result<SingleSettings> {
+    let args::Single { data, advertise, master_port, chunkserver_port, mut gateway, minio } = flags;
+    if !gateway.masters.is_empty() || gateway.token_file.is_some() {
+        return Err(usage_error(
+            "`gfs single` runs its own cluster: leave out --masters and --token-file, or run `gfs gateway`",
+        ));
+    }
+    if master_port == chunkserver_port {
+        return Err(usage_error("--master-port and --chunkserver-port must differ"));
+    }
+    let data = choose_data_directory(data.map_or(minio.directories, |data| vec![data]), &mut variables)?;
+    gateway.s3 = gateway.s3.or(minio.address).or_else(|| variables.take_s3_address());
+    gateway.s3_default = Some(S3_DEFAULT);
+    if gateway.domain.is_empty() {
+        gateway.domain.extend(variables.take("MINIO_DOMAIN"));
+    }
+    if let Some(directory) = minio.certs_dir {
+        gateway.tls_cert = Some(directory.join("public.crt"));
+        gateway.tls_key = Some(directory.join("private.key"));
+    }
+    gateway.log = gateway.log.or(minio.json.then_some(LogFormat::Json));
+    let (key, buckets) = (variables.take_key()?, variables.take_buckets()?);
+    let mut ignored = variables.into_ignored();
+    if minio.console_address.is_some() {
+        ignored.push(IgnoredSetting { name: "--console-address".to_owned(), advice: variables::NO_CONSOLE });
+    }
+    let host = advertise.as_deref().map_or("127.0.0.1", str::trim);
+    let (master, chunkserver) = (server_address(host, master_port)?, server_address(host, chunkserver_port)?);
+    Ok(SingleSettings { data, master, chunkserver, gateway, key, buckets, ignored })
+}
+
+fn choose_data_directory(mut given: Vec<PathBuf>, variables: &mut Variables) -> Result<PathBuf> {
+    if given.is_empty() {
+        let named = variables.take("MINIO_VOLUMES").or_else(|| variables.take("MINIO_DATA_DIR"));
+        given.extend(named.iter().flat_map(|text| text.split_whitespace()).map(PathBuf::from));
+    }
+    let means_several = |path: &Path| ["...", "://"].iter().any(|sign| path.to_string_lossy().contains(sign));
+    match given.as_slice() {
+        [] if Path::new(BITNAMI_DATA).is_dir() => Ok(BITNAMI_DATA.into()),
+        [] => Ok(DATA_DEFAULT.into()),
+        [one] if one.as_os_str().is_empty() => Err(usage_error("--data DIR is empty")),
+        [one] if !means_several(one) => Ok(std::path::absolute(local_path::resolve_directory(one)?)?),
+        _ => Err(usage_error(
+            "gfs has no erasure sets of several drives or hosts: write `single --data /data` with one directory, and add \
+             servers later (docs/run/single.md)",
+        )),
+    }
+}
+
+/// A server listens on all addresses, unless it announces one of loopback.
+fn server_address(host: &str, port: u16) -> Result<ServerAddress> {
+    let bare = host.trim_matches(['[', ']']);
+    let is_version_6 = bare.parse::<Ipv6Addr>().is_ok();
+    if bare.contains([':', '/']) && !is_version_6 {
+        return Err(usage_error(format!(
+            "--advertise {host}: write only the name or address; --master-port and --chunkserver-port choose the ports"
+        )));
+    }
+    let whole = if is_version_6 { format!("[{bare}]:{port}") } else { format!("{bare}:{port}") };
+    let advertise = address::parse_reachable("--advertise", &whole)?;
+    if bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+        return Ok(ServerAddress { listen: advertise.clone(), advertise });
+    }
+    let all = if is_version_6 { "[::]" } else { "0.0.0.0" };
+    Ok(ServerAddress { listen: format!("{all}:{port}"), advertise })
+}

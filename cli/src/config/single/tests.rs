@@ -1,0 +1,125 @@
+//! Tests of the settings of `gfs single`.
+
+use clap::Parser;
+
+use super::*;
+use crate::args::{Cli, Command};
+
+fn settings(line: &str, variables: &[(&str, &str)]) -> Result<SingleSettings> {
+    let words = args::normalize_arguments(["gfs"].into_iter().chain(line.split(' ')).map(Into::into));
+    let Command::Single(flags) = Cli::try_parse_from(words)?.command else { panic!("{line}") };
+    single_settings(*flags, Variables::new(variables.iter().map(|(name, value)| (name.into(), value.into()))))
+}
+
+fn refusal(line: &str, variables: &[(&str, &str)]) -> String {
+    format!("{:#}", settings(line, variables).unwrap_err())
+}
+
+fn ignored(settings: &SingleSettings) -> Vec<&str> {
+    settings.ignored.iter().map(|setting| setting.name.as_str()).collect()
+}
+
+#[test]
+fn command_lines_of_minio_are_understood() {
+    for line in [
+        "server /export --console-address :9001 --address :9002",
+        "server --address=:9002 --console-address :9001 --quiet /export",
+        "minio server /export --address :9002 --console-address=:9001",
+    ] {
+        let found = settings(line, &[]).unwrap();
+        assert_eq!(
+            (found.data.to_str(), found.gateway.s3.as_deref()),
+            (Some("/export"), Some(":9002")),
+            "{line}"
+        );
+        assert_eq!(ignored(&found), ["--console-address"]);
+    }
+    let found = settings("server /data --certs-dir /certs --json", &[]).unwrap().gateway;
+    assert_eq!((found.tls_key, found.log), (Some("/certs/private.key".into()), Some(LogFormat::Json)));
+    for line in ["server /data{1...4}", "server /a /b", "server http://minio1/data"] {
+        assert!(refusal(line, &[]).contains("`single --data /data`"), "{line}");
+    }
+}
+
+#[test]
+fn commands_for_chunkservers_start_no_cluster() {
+    for line in ["server list", "server lst", "server", "server --help", "server -h", "server drain /x"] {
+        let words = args::normalize_arguments(["gfs"].into_iter().chain(line.split(' ')).map(Into::into));
+        assert_eq!(words[1], "server", "{line}");
+    }
+}
+
+#[test]
+fn variables_without_effect_are_named() {
+    let variables = [
+        ("GFS_S3_KEY", "minio-admin\r"),
+        ("MINIO_ROOT_USER", "other"),
+        ("MINIO_ROOT_PASSWORD", " pass word\r"),
+        ("MINIO_DOMAIN", "s3.example.com"),
+        ("MINIO_API_PORT_NUMBER", "9100"),
+        ("MINIO_VOLUMES", "/export"),
+        ("MINIO_KMS_SECRET_KEY", "hidden"),
+        ("GFS_S3_BUCKET", "photos"),
+        ("MINIO_BROWSER", "off"),
+        ("MINIO_REGION", ""),
+        ("MINIO_PORT", "tcp://10.0.0.1:9000"),
+        ("PATH", "/bin"),
+    ];
+    let found = settings("single", &variables).unwrap();
+    assert_eq!(found.key, WantedKey { id: Some("minio-admin".into()), secret: Some(" pass word".into()) });
+    assert_eq!((found.data.to_str(), found.gateway.s3.as_deref()), (Some("/export"), Some(":9100")));
+    assert_eq!(found.gateway.domain, ["s3.example.com"]);
+    assert_eq!(ignored(&found), ["MINIO_ROOT_USER", "GFS_S3_BUCKET", "MINIO_KMS_SECRET_KEY"]);
+    let shown = format!("{found:?}");
+    assert!(!shown.contains("hidden") && !shown.contains("pass word"), "{shown}");
+}
+
+#[test]
+fn files_of_windows_give_the_same_secret() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let variables = [("GFS_S3_KEY", "admin"), ("MINIO_ROOT_PASSWORD_FILE", file.path().to_str().unwrap())];
+    let text = "\u{feff}pass#word\r\n";
+    for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        std::fs::write(&file, bytes).unwrap();
+        assert_eq!(settings("single", &variables).unwrap().key.secret.unwrap(), "pass#word");
+    }
+    for wrong in ["", "two lines\nof text"] {
+        std::fs::write(&file, wrong).unwrap();
+        assert!(refusal("single", &variables).contains("MINIO_ROOT_PASSWORD_FILE: a secret is one line"));
+    }
+}
+
+#[test]
+fn refusal_of_a_key_names_the_variable_and_hides_its_value() {
+    for (variables, named) in [
+        (&[("GFS_S3_KEY", "admin"), ("GFS_S3_SECRET", "hush")][..], "GFS_S3_SECRET: "),
+        (&[("MINIO_ROOT_PASSWORD", "hush-hush")], "MINIO_ROOT_PASSWORD needs"),
+        (&[("MINIO_ACCESS_KEY", "../hush")], "MINIO_ACCESS_KEY: "),
+        (&[("GFS_S3_KEY", "admin"), ("GFS_S3_SECRET_FILE", "hush-hush")], "GFS_S3_SECRET_FILE names"),
+    ] {
+        let error = refusal("single", variables);
+        assert!(error.contains(named) && !error.contains("hush"), "{error}");
+    }
+}
+
+#[test]
+fn buckets_are_listed_as_for_bitnami() {
+    let found = settings("single", &[("MINIO_DEFAULT_BUCKETS", "\"one, two:none;three\"")]).unwrap();
+    assert_eq!(found.buckets.iter().map(|bucket| &*bucket.name).collect::<Vec<_>>(), ["one", "two", "three"]);
+    for wrong in ["My_Photos", "a/b", "photos:everybody"] {
+        assert!(refusal("single", &[("GFS_S3_BUCKETS", wrong)]).contains(wrong));
+    }
+}
+
+#[test]
+fn servers_stay_on_loopback_unless_a_host_is_advertised() {
+    let master =
+        |line| settings(line, &[]).map(|found| [found.master.listen, found.master.advertise]).unwrap();
+    assert_eq!(master("single"), ["127.0.0.1:7000"; 2]);
+    assert_eq!(master("single --advertise gfs-1"), ["0.0.0.0:7000", "gfs-1:7000"]);
+    assert_eq!(master("single --advertise fd00::1 --master-port 7"), ["[::]:7", "[fd00::1]:7"]);
+    for wrong in ["--advertise gfs-1:7000", "--advertise 0.0.0.0", "--master-port 7100", "--masters a:1"] {
+        let flag = wrong.split(' ').next().unwrap();
+        assert!(refusal(&format!("single {wrong}"), &[]).contains(flag), "{wrong}");
+    }
+}

@@ -1,0 +1,19 @@
+# S3 on port 9000, from one container (docs/run/single.md).
+#
+#   docker build -f deploy/Containerfile -t gfs .
+#   GFS_S3_SECRET=choose-a-secret docker compose -f deploy/compose.single.yaml up --wait
+
+services:
+  s3:
+    image: gfs
+    restart: unless-stopped
+    environment:
+      GFS_S3_KEY: admin
+      # Without a value, gfs makes a secret, and prints it once in the log.
+      GFS_S3_SECRET: ${GFS_S3_SECRET:-}
+      GFS_S3_BUCKETS: photos,backups
+    ports: ["9000:9000"]
+    volumes: ["s3:/data"]
+
+volumes:
+  s3:

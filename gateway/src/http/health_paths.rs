@@ -1,0 +1,113 @@
+//! Answers MinIO's health checks on the S3 port, so that the probes written for MinIO work.
+
+use std::time::Duration;
+
+use gfs_client::fs::Gfs;
+use hyper::header::AUTHORIZATION;
+use hyper::{Method, Request, StatusCode};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long the masters may take to answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How long their answer is reused. Anybody can send a check, and must not be able to keep the masters busy.
+const KNOWN_FOR: Duration = Duration::from_millis(500);
+
+/// What works. Each value includes the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Health {
+    GatewayRuns,
+    LeaderAnswers,
+    ChunkserverRuns,
+}
+
+impl Health {
+    /// What a request asks for, if it is a health check. A signed request is meant for a bucket named `minio`.
+    pub(crate) fn asked_by<B>(request: &Request<B>) -> Option<Self> {
+        let asked = match request.uri().path().strip_prefix("/minio/health/")? {
+            "live" => Self::GatewayRuns,
+            "ready" => Self::LeaderAnswers,
+            "cluster" | "cluster/read" => Self::ChunkserverRuns,
+            _ => return None,
+        };
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let has_query = request.uri().query().is_some_and(|query| !query.is_empty());
+        (is_read && !has_query && !request.headers().contains_key(AUTHORIZATION)).then_some(asked)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Measurement {
+    health: Health,
+    at: Instant,
+}
+
+pub(crate) struct HealthChecks {
+    fs: Gfs,
+    /// The last measurement, or the one in progress, for which all checks wait together.
+    last: parking_lot::Mutex<Option<watch::Receiver<Option<Measurement>>>>,
+}
+
+impl HealthChecks {
+    pub(crate) fn new(fs: Gfs) -> Self {
+        Self { fs, last: None.into() }
+    }
+
+    pub(crate) async fn status_of(&self, asked: Health) -> StatusCode {
+        if asked == Health::GatewayRuns {
+            return StatusCode::OK;
+        }
+        let found = self.recent_measurement().wait_for(Option::is_some).await.ok().and_then(|found| *found);
+        if found.is_some_and(|found| found.health >= asked) {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+    }
+
+    fn recent_measurement(&self) -> watch::Receiver<Option<Measurement>> {
+        let mut last = self.last.lock();
+        let recent =
+            last.as_ref().filter(|last| last.borrow().is_none_or(|done| done.at.elapsed() < KNOWN_FOR));
+        if let Some(recent) = recent {
+            return recent.clone();
+        }
+        let (sender, receiver) = watch::channel(None);
+        let fs = self.fs.clone();
+        tokio::spawn(async move {
+            let health = measure(&fs).await;
+            sender.send_replace(Some(Measurement { health, at: Instant::now() }));
+        });
+        last.insert(receiver).clone()
+    }
+}
+
+async fn measure(fs: &Gfs) -> Health {
+    match tokio::time::timeout(PATIENCE, fs.admin().disk_free()).await {
+        Ok(Ok(servers)) if servers.iter().any(|server| server.alive) => Health::ChunkserverRuns,
+        Ok(Ok(_)) => Health::LeaderAnswers,
+        Ok(Err(_)) | Err(_) => Health::GatewayRuns,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unsigned_reads_are_health_checks() {
+        let asked = |request: hyper::http::request::Builder| Health::asked_by(&request.body(()).unwrap());
+        assert_eq!(asked(Request::get("/minio/health/live")), Some(Health::GatewayRuns));
+        assert_eq!(asked(Request::head("/minio/health/ready?")), Some(Health::LeaderAnswers));
+        assert_eq!(asked(Request::get("/minio/health/cluster/read")), Some(Health::ChunkserverRuns));
+        for other in [
+            Request::put("/minio/health/live"),
+            Request::get("/minio/health/lively"),
+            Request::get("/minio/health/live?X-Amz-Signature=1"),
+            Request::get("/minio/health/cluster?maintenance=true"),
+            Request::get("/minio/health/live").header(AUTHORIZATION, "AWS4-HMAC-SHA256 x"),
+        ] {
+            assert_eq!(asked(other), None);
+        }
+    }
+}
