@@ -34,6 +34,11 @@ pub struct Config {
     pub memory: u64,
     /// With a certificate the gateway speaks HTTPS, else HTTP.
     pub certificate: Option<CertificateSource>,
+    /// The oldest version that HTTPS accepts.
+    pub tls_min: TlsVersion,
+    pub cors: CorsDefault,
+    /// Whether the operator declares that all disks of the cluster are encrypted. Only then is `AES256` confirmed.
+    pub disks_encrypted: bool,
 }
 
 impl Config {
@@ -47,7 +52,14 @@ impl Config {
             connections: 1000,
             memory: 192 << 20,
             certificate: None,
+            tls_min: TlsVersion::V1_2,
+            cors: CorsDefault::Signed,
+            disks_encrypted: false,
         }
+    }
+
+    pub(crate) fn scheme(&self) -> &'static str {
+        if self.certificate.is_some() { "https" } else { "http" }
     }
 
     pub(crate) fn validate(&self) -> Result<(), Cause> {
@@ -62,6 +74,19 @@ impl Config {
         }
         Ok(())
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsVersion {
+    V1_2,
+    V1_3,
+}
+
+/// Which requests other websites may send to a bucket that has no CORS rules.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CorsDefault {
+    Signed,
+    All,
 }
 
 /// Where a gateway gets its certificate.

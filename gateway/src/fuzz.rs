@@ -17,8 +17,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::access_keys::{Key, KeyRecord};
+use crate::auth::bucket_domains::BucketDomains;
+use crate::auth::signature_v2::UrlV2;
 use crate::auth::signed_headers::{SignedHeaders, parameters_of};
-use crate::http::server;
+use crate::http::routing;
 use crate::lifecycle::{Rule, s3_form};
 use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
 use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
@@ -37,6 +39,7 @@ use crate::unsupported_headers;
 const TARGETS: &[Target] = &[
     Target::new("s3_chunks", chunks),
     Target::new("s3_requests", requests),
+    Target::new("s3_forms", crate::forms::tests::fuzz),
     Target::new("s3_records", records),
     Target::new("s3_answers", answers),
     Target::new("s3_settings", stored_settings),
@@ -86,7 +89,14 @@ fn requests(data: &[u8]) {
     let mut headers: HeaderMap = lines.take(100).filter_map(header).collect();
     let mut request = Request::post(&uri).body(()).unwrap();
     request.headers_mut().clone_from(&headers);
-    drop(server::refuse_before_parsing(&request));
+    drop(routing::classify(&request));
+    let target = BucketDomains::new(&["s3.test".into()]).target_of(&request);
+    if let Ok(url) = UrlV2::take_from(&mut request, target.as_ref(), UNIX_EPOCH) {
+        assert!(url.verify("secret").is_err());
+        assert!(
+            parameters_of(request.uri()).all(|(name, _)| !name.to_ascii_lowercase().contains("signature"))
+        );
+    }
     if let Ok(signed) = SignedHeaders::of_request(&uri, &headers)
         && signed.enforce(&mut headers).is_ok()
     {

@@ -9,6 +9,7 @@ pub mod access_keys;
 mod auth;
 mod config;
 mod error;
+mod forms;
 #[cfg(test)]
 mod fuzz;
 mod http;
@@ -27,9 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_client::fs::{Cause, Door, DoorKind, Result, UserKind};
-use s3s::S3Result;
 use s3s::config::{S3Config, StaticConfigProvider};
-use s3s::host::{S3Host, VirtualHost};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -37,17 +36,19 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use crate::access_keys as keys;
-pub use crate::config::{CertificateSource, Config};
+pub use crate::config::{CertificateSource, Config, CorsDefault, TlsVersion};
 pub use crate::http::https::tls_from_files;
 pub use crate::mapping::object_paths::is_bucket_name;
 
 use crate::auth::access_check::KeyCache;
+use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::{IDLE_MAX, UserConnections};
 use crate::config::{LONG_PATIENCE, PATIENCE, connect};
 use crate::http::health_paths::HealthChecks;
 use crate::http::https::Https;
 pub use crate::http::monitoring_port::Pages;
+use crate::http::routing::Router;
 use crate::http::server::Server;
 use crate::mapping::object_paths::BucketRoot;
 use crate::metrics::Metrics;
@@ -60,25 +61,6 @@ use crate::transfer::memory_pool::MemoryPool;
 /// Pause between two searches for abandoned uploads, and the pause before the first search.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 const SWEEP_FIRST: Duration = Duration::from_secs(60);
-
-/// Domains whose subdomains are buckets. For all other hosts, the bucket is part of the path.
-struct BucketDomains(Vec<String>);
-
-impl S3Host for BucketDomains {
-    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        let name = match host.rsplit_once(':') {
-            Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
-            _ => host,
-        };
-        let name = name.to_ascii_lowercase();
-        let bucket = self.0.iter().find_map(|domain| name.strip_suffix(domain.as_str())?.strip_suffix('.'));
-        let virtual_host = VirtualHost::new(name.clone());
-        Ok(match bucket.filter(|bucket| !bucket.is_empty()) {
-            Some(bucket) => virtual_host.with_bucket(bucket.to_owned()),
-            None => virtual_host,
-        })
-    }
-}
 
 #[gfs_proto::boxed]
 pub async fn run(
@@ -107,7 +89,7 @@ pub async fn run(
 
     let (https, _refreshing) = match &config.certificate {
         Some(source) => {
-            let (https, refresher) = Https::start(source, &fs).await?;
+            let (https, refresher) = Https::start(source, config.tls_min, &fs).await?;
             (Some(https), Some(AbortOnDropHandle::new(tokio::spawn(refresher.run()))))
         }
         None => (None, None),
@@ -126,7 +108,16 @@ pub async fn run(
     let settings = SettingsCache::new(&fs, &root);
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone(), settings });
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
-    let service = build_service(&config, users.clone(), KeyCache::new(&fs, &root, &identity));
+    let keys = KeyCache::new(&fs, &root, &identity);
+    let router = Arc::new(Router {
+        service: build_service(&config, users.clone(), keys.clone()),
+        keys,
+        settings: gateway.settings.clone(),
+        domains: BucketDomains::new(&config.domains),
+        cors: config.cors,
+        disks_encrypted: config.disks_encrypted,
+        scheme: config.scheme(),
+    });
     let door = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
     let checks = HealthChecks::new(fs.clone());
     if let Some(listener) = health {
@@ -135,7 +126,7 @@ pub async fn run(
         tokio::spawn(pages.serve(listener, stop.clone()));
     }
     let connections = Arc::new(Semaphore::new(config.connections));
-    let server = Arc::new(Server { service, metrics, door: door.clone(), checks, connections, https });
+    let server = Arc::new(Server { router, metrics, door: door.clone(), checks, connections, https });
 
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
     let closing = tokio::spawn(close_idle_connections(users.clone()));
@@ -158,7 +149,7 @@ fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -
     let mut executing = service_builder(config, keys.clone());
     executing.set_access(keys.clone());
     let mut verifying = service_builder(config, keys.clone());
-    let scheme = if config.certificate.is_some() { "https" } else { "http" };
+    let scheme = config.scheme();
     verifying.set_route(CorrectingRoute { keys, users, service: executing.build(), scheme });
     verifying.build()
 }
@@ -166,15 +157,13 @@ fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -
 fn service_builder(config: &Config, keys: KeyCache) -> S3ServiceBuilder {
     let mut limits = S3Config::default();
     limits.xml_max_body_size = XML_BYTES_MAX;
-    // Uploads with HTML forms are not supported: `http/server.rs` refuses them earlier.
+    // No form reaches s3s: `forms` turns each into a `PutObject`.
     limits.post_object_max_file_size = 0;
-    let mut builder = S3ServiceBuilder::new(S3Api);
+    let mut builder = S3ServiceBuilder::new(S3Api { disks_encrypted: config.disks_encrypted });
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(limits))));
     builder.set_auth(keys);
     if !config.domains.is_empty() {
-        builder.set_host(BucketDomains(
-            config.domains.iter().map(|domain| domain.to_ascii_lowercase()).collect(),
-        ));
+        builder.set_host(BucketDomains::new(&config.domains));
     }
     builder
 }
@@ -190,20 +179,5 @@ async fn sweep_abandoned_uploads(gateway: Arc<Gateway>, after: Duration) {
             tracing::debug!(%error, "can't look for the settings of deleted buckets");
         }
         pause = SWEEP_EVERY;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bucket_is_taken_from_the_host_only_for_subdomains() {
-        let hosts = BucketDomains(vec!["s3.example.com".into()]);
-        let bucket = |host: &str| hosts.parse_host_header(host).unwrap().bucket().map(str::to_owned);
-        assert_eq!(bucket("a.b.S3.example.com:9000"), Some("a.b".into()));
-        for host in ["s3.example.com", "localhost:9000", "as3.example.com", "gateway", ".s3.example.com"] {
-            assert_eq!(bucket(host), None, "{host}");
-        }
     }
 }

@@ -32,6 +32,10 @@ enum RefusalReason {
 use HeaderRule::{Harmless, Refused, Served, ServedIn};
 use RefusalReason::{Condition, Encryption, Lock, Part, Rights};
 
+pub(crate) const ENCRYPTION: &str = "x-amz-server-side-encryption";
+/// The one accepted encryption: that of the disks.
+pub(crate) const AES256: &str = "AES256";
+
 /// Operations that give an object its content.
 const STORING: &[&str] = &["PutObject", "CopyObject", "CreateMultipartUpload", "CompleteMultipartUpload"];
 const STORING_OR_DELETING: &[&str] =
@@ -100,7 +104,8 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-s3session-token", Harmless),
     ("x-amz-sdk-checksum-algorithm", Served),
     ("x-amz-security-token", Harmless),
-    ("x-amz-server-side-encryption", Refused(Encryption, &["AES256"])),
+    // Some clients always send it. The answer confirms it only with `--disks-encrypted`.
+    (ENCRYPTION, Refused(Encryption, &[AES256])),
     // Matters only with a KMS key, whose header is refused.
     ("x-amz-server-side-encryption-bucket-key-enabled", Harmless),
     ("x-amz-server-side-encryption-*", Refused(Encryption, &[])),
@@ -129,6 +134,7 @@ pub(crate) fn refuse_unsupported(
     if matches!(*method, Method::GET | Method::HEAD) {
         return Ok(());
     }
+    check_encryption_is_possible(headers)?;
     for (name, value) in headers {
         // s3s treats an empty header as a missing one.
         if !value.is_empty() {
@@ -136,6 +142,20 @@ pub(crate) fn refuse_unsupported(
         }
     }
     if PLAIN.contains(&operation) { check_parameters(query.unwrap_or_default()) } else { Ok(()) }
+}
+
+/// Refuses as invalid what no server could do, so that the client does not look for a missing feature.
+fn check_encryption_is_possible(headers: &HeaderMap) -> S3Result<()> {
+    let Some(algorithm) = headers.get(ENCRYPTION).filter(|value| !value.is_empty()) else { return Ok(()) };
+    if algorithm != AES256 && !algorithm.as_bytes().starts_with(b"aws:") {
+        return Err(s3_error!(InvalidArgument, "{ENCRYPTION} names an unknown method: use {AES256}"));
+    }
+    let kms_key = (algorithm == AES256).then_some("x-amz-server-side-encryption-aws-kms-key-id");
+    let mut others = kms_key.into_iter().chain(["x-amz-server-side-encryption-customer-algorithm"]);
+    match others.find(|name| headers.get(*name).is_some_and(|value| !value.is_empty())) {
+        Some(name) => Err(s3_error!(InvalidArgument, "{name} contradicts {ENCRYPTION}: leave it out")),
+        None => Ok(()),
+    }
 }
 
 fn check_header(operation: &str, name: &str, value: &str) -> S3Result<()> {
@@ -225,6 +245,7 @@ mod tests {
             ("NotImplemented", ("if-unmodified-since", "Wed, 21 Oct 2015 07:28:00 GMT")),
             ("NotImplemented", ("x-amz-if-match-size", "1")),
             ("NotImplemented", ("x-amz-server-side-encryption", "aws:kms")),
+            ("InvalidArgument", ("x-amz-server-side-encryption", "AES192")),
             ("NotImplemented", ("x-amz-server-side-encryption-customer-key", "AAAA")),
             ("InvalidRequest", ("x-amz-object-lock-mode", "GOVERNANCE")),
             ("InvalidRequest", ("x-amz-object-lock-event-hold", "ON")),

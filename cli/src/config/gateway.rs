@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use gfs_gateway::{CertificateSource, Config as GatewayConfig};
+use gfs_gateway::{CertificateSource, Config as GatewayConfig, CorsDefault, TlsVersion};
 use gfs_proto::access::parse_https_names;
 use gfs_proto::path::FilePath;
 
@@ -12,7 +12,7 @@ use super::{first_master_list, first_token_file, read_server_settings};
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::exit::usage_error;
-use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
+use crate::values::units::{parse_bytes, parse_number, parse_switch, parse_unambiguous_duration};
 use crate::values::{address, local_path};
 
 pub(super) struct GatewayFile {
@@ -25,6 +25,9 @@ pub(super) struct GatewayFile {
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
     tls_names: Vec<String>,
+    tls_min: Option<TlsVersion>,
+    cors: Option<CorsDefault>,
+    disks_encrypted: bool,
     connections: Option<usize>,
     memory: Option<u64>,
     abandoned: Option<Duration>,
@@ -42,6 +45,9 @@ impl GatewayFile {
             tls_cert: file.take_one("tls-cert", |text| Ok(PathBuf::from(text)))?,
             tls_key: file.take_one("tls-key", |text| Ok(PathBuf::from(text)))?,
             tls_names: file.take_texts("tls-names"),
+            tls_min: file.take_one("tls-min", args::Gateway::parse_tls_version)?,
+            cors: file.take_one("cors", args::Gateway::parse_cors)?,
+            disks_encrypted: file.take_one("disks-encrypted", parse_switch)?.unwrap_or_default(),
             connections: file.take_one("connections", parse_number)?,
             memory: file.take_one("memory", parse_bytes)?,
             abandoned: file.take_one("abandoned", parse_unambiguous_duration)?,
@@ -76,6 +82,9 @@ pub(crate) fn gateway_settings(
             FilePath::parse(root.trim()).map_err(|rule| usage_error(format!("--root {root}: {rule}")))?;
     }
     config.domains = split_names(if flags.domain.is_empty() { &file.domain } else { &flags.domain });
+    config.tls_min = flags.tls_min.or(file.tls_min).unwrap_or(config.tls_min);
+    config.cors = flags.cors.or(file.cors).unwrap_or(config.cors);
+    config.disks_encrypted = flags.disks_encrypted || file.disks_encrypted;
     config.connections = flags.connections.or(file.connections).unwrap_or(config.connections);
     config.memory = flags.memory.or(file.memory).unwrap_or(config.memory);
     config.abandoned = flags.abandoned.or(file.abandoned).unwrap_or(config.abandoned);

@@ -31,6 +31,10 @@ const KNOWN_MAX: usize = 10_000;
 pub(crate) struct OperationName(Arc<OnceLock<String>>);
 
 impl OperationName {
+    /// The first name stays: a form is not counted as the `PutObject` that it becomes.
+    pub(crate) fn set(&self, name: &str) {
+        self.0.get_or_init(|| name.to_owned());
+    }
     pub(crate) fn name(&self) -> &str {
         self.0.get().map_or("unknown", String::as_str)
     }
@@ -101,7 +105,7 @@ impl S3Access for KeyCache {
         let name = request.s3_op().name().to_owned();
         if let Some(operation) = request.extensions_mut().get::<OperationName>() {
             // Report the name of the operation to the metrics.
-            operation.0.get_or_init(|| name.clone());
+            operation.set(&name);
         }
         let context =
             request.extensions_mut().get::<Arc<RequestContext>>().cloned().ok_or_else(access_denied)?;

@@ -4,6 +4,8 @@
 //! May use: `access_keys`, `config`, `error`, `mapping`, `metrics`, `settings`, `storage`, `unsupported_headers`.
 
 pub(crate) mod access_check;
+pub(crate) mod bucket_domains;
 pub(crate) mod request_context;
+pub(crate) mod signature_v2;
 pub(crate) mod signed_headers;
 pub(crate) mod user_connections;

@@ -19,6 +19,10 @@ pub(crate) struct Gateway {
     pub(crate) settings: SettingsCache,
 }
 
+/// In the extensions of a `PutObject` that a form has become. Its `Content-Length` is only an upper limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FromForm;
+
 /// The rights and headers of a request, without its parameters.
 pub(crate) struct RequestContext {
     pub(crate) rights: Arc<Key>,
@@ -28,6 +32,8 @@ pub(crate) struct RequestContext {
     pub(crate) headers: HeaderMap,
     pub(crate) signed: SignedHeaders,
     pub(crate) trailers: Option<TrailingHeaders>,
+    /// See [`FromForm`].
+    pub(crate) is_form: bool,
     pub(crate) request_id: RequestId,
     /// The region for which the request was signed.
     pub(crate) region: Option<String>,

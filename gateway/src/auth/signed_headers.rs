@@ -5,6 +5,8 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use s3s::{S3Error, S3Result, s3_error};
 
+/// Longest life of a presigned URL in seconds, as in S3.
+pub(crate) const PRESIGNED_SECONDS_MAX: u64 = 7 * 86_400;
 /// Pairs of headers in which the first makes the second ineffective (RFC 9110, section 13).
 const OVERRIDES: [(&str, &str); 3] =
     [("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since"), ("if-range", "range")];
@@ -22,6 +24,13 @@ pub(crate) fn parameters_of(uri: &Uri) -> impl Iterator<Item = (String, String)>
     })
 }
 
+/// In the extensions of a form or a URL of version 2, whose signature the gateway has verified and removed before s3s.
+#[derive(Clone, Debug)]
+pub(crate) struct VerifiedSignature {
+    pub(crate) key_id: String,
+    pub(crate) signed: SignedHeaders,
+}
+
 /// The names of the signed headers, with semicolons between them.
 #[derive(Clone, Debug)]
 pub(crate) struct SignedHeaders(String);
@@ -37,6 +46,10 @@ impl SignedHeaders {
         names
             .map(Self)
             .ok_or_else(|| s3_error!(AccessDenied, "the request must have one signature of version 4"))
+    }
+
+    pub(crate) fn of_names<'a>(names: impl Iterator<Item = &'a str>) -> Self {
+        Self(names.collect::<Vec<_>>().join(";"))
     }
 
     /// Compares exactly, as s3s does: a name in capitals signs no header.

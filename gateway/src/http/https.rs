@@ -15,6 +15,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::version::{TLS12, TLS13};
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -24,7 +25,7 @@ use tokio_rustls::server::TlsStream;
 use cluster_certificate::ClusterCertificates;
 use pem_files::CertificateFiles;
 
-use crate::config::CertificateSource;
+use crate::config::{CertificateSource, TlsVersion};
 
 /// How long a client may take for the handshake. It counts against the limit of connections meanwhile.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,7 +140,7 @@ fn problem_with_dates(certified: &CertifiedKey, now: UnixTime) -> Option<&'stati
 fn advice_for(error: &io::Error) -> &'static str {
     match error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::PeerIncompatible(_)) => {
-            "the gateway speaks only TLS 1.3: older clients need a proxy"
+            "the client needs TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20 unless --tls-min forbids it"
         }
         Some(_) | None => "check that the client trusts the certificate, and uses a name in it",
     }
@@ -160,23 +161,35 @@ pub(crate) struct Https {
 }
 
 impl Https {
-    pub(crate) async fn start(source: &CertificateSource, fs: &Gfs) -> Result<(Self, Refresher), Cause> {
+    pub(crate) async fn start(
+        source: &CertificateSource,
+        oldest: TlsVersion,
+        fs: &Gfs,
+    ) -> Result<(Self, Refresher), Cause> {
         match source {
             CertificateSource::Files { chain, key } => {
                 let (files, first) = CertificateFiles::load(chain, key).await?;
-                Self::with_certificate(Supplier::Files(files), first)
+                Self::with_certificate(Supplier::Files(files), first, oldest)
             }
             CertificateSource::Cluster { names } => {
                 let (cluster, first) = ClusterCertificates::fetch(fs, names).await?;
-                Self::with_certificate(Supplier::Cluster(cluster), first)
+                Self::with_certificate(Supplier::Cluster(cluster), first, oldest)
             }
         }
     }
 
-    fn with_certificate(supplier: Supplier, first: CertifiedKey) -> Result<(Self, Refresher), Cause> {
+    fn with_certificate(
+        supplier: Supplier,
+        first: CertifiedKey,
+        oldest: TlsVersion,
+    ) -> Result<(Self, Refresher), Cause> {
+        let versions: &[_] = match oldest {
+            TlsVersion::V1_2 => &[&TLS13, &TLS12],
+            TlsVersion::V1_3 => &[&TLS13],
+        };
         let current = Arc::new(CurrentCertificate(Mutex::new(Arc::new(first))));
         let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(versions)
             .map_err(|error| Cause::internal(error.to_string()))?
             .with_no_client_auth()
             .with_cert_resolver(current.clone());
@@ -217,13 +230,13 @@ impl Https {
     }
 }
 
-/// TLS for another server of the program, with a certificate in files. The future reads them again when they change.
+/// TLS 1.3 for another server of the program, with a certificate in files. The future reads them again when they change.
 pub async fn tls_from_files(
     chain: &Path,
     key: &Path,
 ) -> Result<(TlsAcceptor, impl Future<Output = ()> + use<>), Cause> {
     let (files, first) = CertificateFiles::load(chain, key).await?;
-    let (https, refresher) = Https::with_certificate(Supplier::Files(files), first)?;
+    let (https, refresher) = Https::with_certificate(Supplier::Files(files), first, TlsVersion::V1_3)?;
     Ok((https.acceptor, refresher.run()))
 }
 

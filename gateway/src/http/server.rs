@@ -1,4 +1,4 @@
-//! The HTTP server: accepts connections, enforces limits, and refuses requests that the library s3s can't handle.
+//! The HTTP server: accepts connections, enforces limits, and counts and finishes each answer.
 
 use std::convert::Infallible;
 use std::io;
@@ -11,12 +11,11 @@ use gfs_client::fs::Door;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue};
+use hyper::header::{CONNECTION, EXPECT, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use s3s::service::S3Service;
-use s3s::{S3Error, S3Result, StdError, s3_error};
+use s3s::{S3Error, StdError, s3_error};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -24,11 +23,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::access_check::OperationName;
-use crate::auth::signed_headers::parameters_of;
 use crate::http::health_paths::{Health, HealthChecks};
 use crate::http::https::{Accepted, Https};
-use crate::http::incoming_body;
+use crate::http::routing::{Router, error_to_response};
 use crate::http::trails::{self, TrailedBody};
+use crate::http::{cors, incoming_body};
 use crate::metrics::{GaugeGuard, Metrics};
 use crate::s3s_fixes::requests::GatewayInUse;
 use crate::s3s_fixes::responses;
@@ -43,8 +42,6 @@ const BUFFER_BYTES: usize = 128 << 10;
 const STOP_PATIENCE: Duration = Duration::from_secs(8);
 /// Pause after a connection could not be accepted. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Longest life of a presigned URL in seconds, as in S3.
-const PRESIGNED_SECONDS_MAX: u64 = 7 * 86_400;
 /// The answer to a client that exceeds the limit of connections.
 const TOO_MANY: &[u8] =
     b"HTTP/1.1 503 Slow Down\r\nconnection: close\r\nretry-after: 1\r\ncontent-length: 0\r\n\r\n";
@@ -52,7 +49,7 @@ const TOO_MANY: &[u8] =
 type Body = UnsyncBoxBody<Bytes, StdError>;
 
 pub(crate) struct Server {
-    pub(crate) service: S3Service,
+    pub(crate) router: Arc<Router>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) door: Door,
     pub(crate) checks: HealthChecks,
@@ -155,37 +152,31 @@ impl Server {
         let received = self.metrics.clone();
         let expects = request.headers().contains_key(EXPECT);
         let is_read = Arc::new(AtomicBool::new(false));
-        let checked = match protocol {
-            Protocol::Expected => refuse_before_parsing(&request),
-            Protocol::HttpInsteadOfHttps => {
-                Err(s3_error!(InvalidRequest, "this port speaks HTTPS: begin the endpoint with https://"))
-            }
-        };
-        let answered = match checked {
-            Ok(()) => {
+        let is_preflight = request.method() == Method::OPTIONS;
+        let (answered, permission) = match protocol {
+            Protocol::Expected => {
                 let mut request = incoming_body::with_checked_body(request, received, is_read.clone());
                 request.extensions_mut().insert(operation.clone());
                 request.extensions_mut().insert(in_use.clone());
-                let service = self.service.clone();
+                let (router, operation) = (self.router.clone(), operation.clone());
                 // Use a separate task, so that a change is completed even if the client disconnects.
-                match tokio::spawn(timing.clone().scope(async move { service.call(request).await })).await {
-                    Ok(Ok(response)) => Ok(response),
-                    Ok(Err(error)) => {
-                        Err(S3Error::with_source(s3s::S3ErrorCode::InternalError, error.into()))
-                    }
-                    Err(error) => Err(S3Error::internal_error(error)),
-                }
+                let task = timing.clone().scope(async move { router.answer(request, &operation).await });
+                let answered = tokio::spawn(task).await;
+                answered.unwrap_or_else(|error| (error_to_response(S3Error::internal_error(error)), None))
             }
-            Err(error) => Err(error),
+            Protocol::HttpInsteadOfHttps => {
+                let error =
+                    s3_error!(InvalidRequest, "this port speaks HTTPS: begin the endpoint with https://");
+                (error_to_response(error), None)
+            }
         };
-        let answered = answered.or_else(S3Error::to_http_response).unwrap_or_else(|_| {
-            let mut response = Response::new(s3s::Body::empty());
-            *response.status_mut() = hyper::StatusCode::INTERNAL_SERVER_ERROR;
-            response
-        });
         trails::note_answer(&timing, operation.name(), answered.status());
         let id = timing.trail().map(|trail| trail.to_string()).unwrap_or_default();
         let mut answered = responses::finalize_response(answered, operation.name(), &id);
+        if let Some(permission) = permission {
+            permission.add_to(answered.headers_mut());
+        }
+        cors::add_vary(answered.headers_mut(), is_preflight);
         if expects && !is_read.load(Ordering::Relaxed) {
             // The request was answered before its body was read. Close the connection, as S3 does, because
             // boto3 would not use the connection correctly after such an answer.
@@ -225,82 +216,9 @@ fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_tcp_user_timeout(socket, UNREAD_MS_MAX)?)
 }
 
-/// Refuses requests that s3s would accept although S3 does not, and requests that s3s would collect in memory.
-pub(crate) fn refuse_before_parsing<B>(request: &Request<B>) -> S3Result<()> {
-    // Look at all values of a header: s3s skips those that are not UTF-8.
-    let begins_with = |name, beginning: &str| {
-        let mut values =
-            request.headers().get_all(name).iter().map(|value| value.as_bytes().trim_ascii_start());
-        values.any(|value| value.to_ascii_lowercase().starts_with(beginning.as_bytes()))
-    };
-    if *request.method() == Method::OPTIONS {
-        return Err(s3_error!(
-            NotImplemented,
-            "the gateway does not answer preflight requests of browsers: a proxy in front of it can (docs/use/s3.md)"
-        ));
-    }
-    if *request.method() == Method::POST && begins_with(CONTENT_TYPE, "multipart/form-data") {
-        return Err(s3_error!(NotImplemented, "forms are not supported: use a presigned URL with PUT"));
-    }
-    let old_signature = || {
-        s3_error!(
-            InvalidRequest,
-            "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256. \
-             For regions such as us-east-1, some programs make URLs with an old signature: set another region, for \
-             example AWS_DEFAULT_REGION=gfs."
-        )
-    };
-    if begins_with(AUTHORIZATION, "aws ") {
-        return Err(old_signature());
-    }
-    for (name, value) in parameters_of(request.uri()) {
-        match name.as_str() {
-            "Signature" => return Err(old_signature()),
-            "X-Amz-Expires" => {
-                let seconds = value.parse::<u64>().ok();
-                if seconds.is_none_or(|seconds| seconds > PRESIGNED_SECONDS_MAX) {
-                    return Err(s3_error!(
-                        AuthorizationQueryParametersError,
-                        "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be \
-                         less than {PRESIGNED_SECONDS_MAX} seconds"
-                    ));
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn checked(method: Method, uri: &str, headers: &[(&str, &str)]) -> Result<(), String> {
-        let request = Request::builder().method(method).uri(uri);
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        refuse_before_parsing(&request.body(()).unwrap()).map_err(|error| error.code().as_str().to_owned())
-    }
-
-    #[test]
-    fn signature_v2_and_form_uploads_are_refused() {
-        let old_signature = Err("InvalidRequest".to_owned());
-        assert_eq!(checked(Method::GET, "/b/k?AWSAccessKeyId=a&Signature=x&Expires=9", &[]), old_signature);
-        assert_eq!(checked(Method::GET, "/b/k?Signatur%65=x", &[]), old_signature);
-        assert_eq!(checked(Method::GET, "/b/k", &[("authorization", "AWS a:b")]), old_signature);
-        assert_eq!(checked(Method::GET, "/b/k", &[("authorization", "AWS4-HMAC-SHA256 x")]), Ok(()));
-        let form = [("content-type", "Multipart/Form-Data; boundary=x")];
-        assert_eq!(checked(Method::POST, "/b", &form), Err("NotImplemented".to_owned()));
-        let second =
-            [("content-type", "text/plain"), ("content-type", "multipart/form-data; boundary=\"\u{e9}\"")];
-        assert_eq!(checked(Method::POST, "/b", &second), Err("NotImplemented".to_owned()));
-        assert_eq!(
-            checked(Method::GET, "/b/k", &[("authorization", "x"), ("authorization", "AWS a:b")]),
-            old_signature
-        );
-        let mail = [("content-type", "multipart/related; boundary=x")];
-        assert_eq!(checked(Method::POST, "/b/k?uploads", &mail), Ok(()), "the type of an object");
-    }
 
     #[tokio::test(start_paused = true)]
     async fn listener_pauses_after_each_failure() {
@@ -309,13 +227,5 @@ mod tests {
         let accept = || std::future::ready(results.next().unwrap());
         assert_eq!(next_connection(accept, &CancellationToken::new()).await, Some(7));
         assert!(began.elapsed() >= 2 * ACCEPT_PAUSE);
-    }
-
-    #[test]
-    fn presigned_urls_are_valid_for_a_week_at_most() {
-        assert_eq!(checked(Method::GET, "/b/k?X-Amz-Expires=604800", &[]), Ok(()));
-        let long = Err("AuthorizationQueryParametersError".to_owned());
-        assert_eq!(checked(Method::GET, "/b/k?X-Amz-Expires=604801", &[]), long);
-        assert_eq!(checked(Method::GET, "/b/k?X-Amz-Expires=x", &[]), long);
     }
 }

@@ -13,6 +13,20 @@ impl Gateway {
         Ok(settings::read(self.store.own_fs(), directory.id).await?)
     }
 
+    /// Stores one setting, or removes it.
+    pub(crate) async fn replace_setting<T: Clone>(
+        &self,
+        bucket: &str,
+        field: fn(&mut Settings) -> &mut Option<T>,
+        value: Option<T>,
+    ) -> S3Result<()> {
+        self.change_settings(bucket, |_, settings| {
+            field(settings).clone_from(&value);
+            Ok(())
+        })
+        .await
+    }
+
     /// Changes settings. `edit` also gets the bucket's directory, and runs again if another program was faster.
     pub(crate) async fn change_settings(
         &self,

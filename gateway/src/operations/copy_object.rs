@@ -233,7 +233,7 @@ impl Gateway {
         let copy = store.fs.create(hidden).await.map_err(to_s3_error)?;
         let file = source.file.clone().ok_or_else(no_such_key)?;
         let stream = Download::begin(file, 0..length, store.memory.clone(), None).await?;
-        let body = UploadBody { stream, length, hasher: BodyHasher::new(None) };
+        let body = UploadBody::new(stream, length, BodyHasher::new(None));
         write_body_to_file(&copy, 0, body, &store.memory).await?;
         store.check_quotas(staging, Some(copy.id()), length).await?;
         let parts =

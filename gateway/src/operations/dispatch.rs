@@ -10,6 +10,8 @@ use crate::error::repeat_if_replaced;
 use crate::operations::buckets::full_control_acl;
 use crate::operations::get_object::refuse_other_versions;
 use crate::operations::list_objects::fixed_owner;
+use crate::settings::cors_rules::CorsRules;
+use crate::settings::encryption::DefaultEncryption;
 
 /// Fails if the request was not signed.
 fn context_of<T>(request: &S3Request<T>) -> S3Result<Arc<RequestContext>> {
@@ -21,7 +23,9 @@ fn gateway_of<T>(request: &S3Request<T>) -> S3Result<Arc<Gateway>> {
 }
 
 /// Implements the S3 interface of the library s3s.
-pub(crate) struct S3Api;
+pub(crate) struct S3Api {
+    pub(crate) disks_encrypted: bool,
+}
 
 type Answer<T> = S3Result<S3Response<T>>;
 
@@ -190,6 +194,65 @@ impl S3 for S3Api {
         ok_response(DeleteBucketLifecycleOutput::default())
     }
 
+    async fn get_bucket_cors(&self, request: S3Request<GetBucketCorsInput>) -> Answer<GetBucketCorsOutput> {
+        let rules = gateway_of(&request)?.read_settings(&request.input.bucket).await?.cors;
+        let rules = rules
+            .ok_or_else(|| s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist"))?;
+        ok_response(GetBucketCorsOutput { cors_rules: Some(rules.into_s3()) })
+    }
+    async fn put_bucket_cors(&self, request: S3Request<PutBucketCorsInput>) -> Answer<PutBucketCorsOutput> {
+        let (gateway, input) = (gateway_of(&request)?, request.input);
+        let rules = CorsRules::from_s3(input.cors_configuration.cors_rules)?;
+        gateway.replace_setting(&input.bucket, |settings| &mut settings.cors, Some(rules)).await?;
+        ok_response(PutBucketCorsOutput::default())
+    }
+    async fn delete_bucket_cors(
+        &self,
+        request: S3Request<DeleteBucketCorsInput>,
+    ) -> Answer<DeleteBucketCorsOutput> {
+        gateway_of(&request)?
+            .replace_setting(&request.input.bucket, |settings| &mut settings.cors, None)
+            .await?;
+        ok_response(DeleteBucketCorsOutput::default())
+    }
+
+    async fn get_bucket_encryption(
+        &self,
+        request: S3Request<GetBucketEncryptionInput>,
+    ) -> Answer<GetBucketEncryptionOutput> {
+        let stored = gateway_of(&request)?.read_settings(&request.input.bucket).await?.encryption;
+        let stored = stored.filter(|_| self.disks_encrypted).ok_or_else(|| {
+            s3_error!(
+                ServerSideEncryptionConfigurationNotFoundError,
+                "The server side encryption configuration was not found"
+            )
+        })?;
+        ok_response(GetBucketEncryptionOutput { server_side_encryption_configuration: Some(stored.to_s3()) })
+    }
+    async fn put_bucket_encryption(
+        &self,
+        request: S3Request<PutBucketEncryptionInput>,
+    ) -> Answer<PutBucketEncryptionOutput> {
+        let (gateway, input) = (gateway_of(&request)?, request.input);
+        let encryption = DefaultEncryption::from_s3(&input.server_side_encryption_configuration)?;
+        if !self.disks_encrypted {
+            return Err(s3_error!(
+                NotImplemented,
+                "the gateway can't encrypt objects: encrypt the cluster's disks, then start it with --disks-encrypted"
+            ));
+        }
+        gateway.replace_setting(&input.bucket, |settings| &mut settings.encryption, Some(encryption)).await?;
+        ok_response(PutBucketEncryptionOutput::default())
+    }
+    async fn delete_bucket_encryption(
+        &self,
+        request: S3Request<DeleteBucketEncryptionInput>,
+    ) -> Answer<DeleteBucketEncryptionOutput> {
+        let (gateway, input) = (gateway_of(&request)?, request.input);
+        gateway.replace_setting(&input.bucket, |settings| &mut settings.encryption, None).await?;
+        ok_response(DeleteBucketEncryptionOutput::default())
+    }
+
     // Buckets have none of the following features. Clients ask for them, and expect these answers.
 
     async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {
@@ -225,26 +288,12 @@ impl S3 for S3Api {
         check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
     }
-    async fn get_bucket_cors(&self, request: S3Request<GetBucketCorsInput>) -> Answer<GetBucketCorsOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(NoSuchCORSConfiguration, "The CORS configuration does not exist"))
-    }
     async fn get_bucket_tagging(
         &self,
         request: S3Request<GetBucketTaggingInput>,
     ) -> Answer<GetBucketTaggingOutput> {
         check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchTagSet, "The TagSet does not exist"))
-    }
-    async fn get_bucket_encryption(
-        &self,
-        request: S3Request<GetBucketEncryptionInput>,
-    ) -> Answer<GetBucketEncryptionOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(
-            ServerSideEncryptionConfigurationNotFoundError,
-            "The server side encryption configuration was not found"
-        ))
     }
     async fn get_object_lock_configuration(
         &self,

@@ -13,5 +13,5 @@ mod lifecycle;
 pub(crate) mod list_objects;
 pub(crate) mod multipart;
 pub(crate) mod object_attributes;
-mod put_object;
+pub(crate) mod put_object;
 pub(crate) mod tagging;

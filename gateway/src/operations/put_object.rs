@@ -16,7 +16,7 @@ use crate::transfer::checksums::{Algorithm, BodyHasher, set_checksum};
 use crate::transfer::upload::UploadBody;
 
 /// Maximum length of an object in a single upload, as in S3.
-pub(super) const PUT_BYTES_MAX: u64 = 5 << 30;
+pub(crate) const PUT_BYTES_MAX: u64 = 5 << 30;
 
 /// Prepares the body of a request, with its length and checksums.
 pub(crate) fn parse_upload_body(
@@ -39,7 +39,7 @@ pub(crate) fn parse_upload_body(
         ));
     }
     let hasher = BodyHasher::for_request(&context.headers, context.trailers.clone(), default_algorithm)?;
-    Ok(UploadBody { stream, length, hasher })
+    Ok(UploadBody { may_be_shorter: context.is_form, ..UploadBody::new(stream, length, hasher) })
 }
 
 impl Gateway {

@@ -22,8 +22,8 @@ use s3s::{
 };
 
 use crate::auth::access_check::KeyCache;
-use crate::auth::request_context::{Gateway, RequestContext};
-use crate::auth::signed_headers::{SignedHeaders, parameters_of};
+use crate::auth::request_context::{FromForm, Gateway, RequestContext};
+use crate::auth::signed_headers::{SignedHeaders, VerifiedSignature, parameters_of};
 use crate::auth::user_connections::UserConnections;
 use crate::mapping::stored_metadata::RequestId;
 use crate::s3s_fixes::xml_bodies::{SETTING_XML_BYTES_MAX, expected_bodies};
@@ -68,15 +68,21 @@ impl S3Route for CorrectingRoute {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let S3Request { input: mut body, method, uri, mut headers, extensions, trailing_headers, .. } =
+        let S3Request { input: mut body, method, uri, mut headers, mut extensions, trailing_headers, .. } =
             request;
-        let credentials = request.credentials.ok_or_else(|| {
+        let signature = match request.credentials {
+            Some(credentials) => Some(VerifiedSignature {
+                key_id: credentials.access_key,
+                signed: SignedHeaders::of_request(&uri, &headers)?,
+            }),
+            None => extensions.remove(),
+        };
+        let VerifiedSignature { key_id, signed } = signature.ok_or_else(|| {
             s3_error!(AccessDenied, "requests must be signed: `gfs key create` makes a key")
         })?;
         // Guard unsigned_headers: before anything reads a header.
-        let signed = SignedHeaders::of_request(&uri, &headers)?;
         signed.enforce(&mut headers)?;
-        let rights = self.keys.find_key(&credentials.access_key).await?;
+        let rights = self.keys.find_key(&key_id).await?;
         let gateway = self.users.gateway_for(rights.user.as_ref()).await?;
         if let Some(in_use) = extensions.get::<GatewayInUse>() {
             in_use.0.get_or_init(|| gateway.clone());
@@ -96,6 +102,7 @@ impl S3Route for CorrectingRoute {
             gateway,
             request_id: RequestId::new(headers.get("amz-sdk-invocation-id").and_then(|id| id.to_str().ok())),
             trailers: trailing_headers,
+            is_form: extensions.get::<FromForm>().is_some(),
             region: request.region.map(|region| region.as_str().to_owned()),
             location: url_without_query(self.scheme, &uri, &headers),
             headers: headers.clone(),
@@ -195,7 +202,7 @@ fn is_signature_or_checksum_param(name: &str) -> bool {
         )
 }
 
-fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap) -> String {
+pub(crate) fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap) -> String {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let scheme = text("x-forwarded-proto").filter(|scheme| *scheme == "https").unwrap_or(own_scheme);
     format!("{scheme}://{}{}", text(HOST.as_str()).unwrap_or_default(), uri.path())

@@ -22,6 +22,10 @@ pub(crate) struct XmlBody {
     leaves: &'static [&'static str],
 }
 
+/// The tags in a field of a form.
+pub(crate) const FORM_TAGS: XmlBody =
+    XmlBody { parameter: "tagging", root: "Tagging", leaves: &["TagSet/Tag/Key", "TagSet/Tag/Value"] };
+
 pub(crate) const BODIES: &[XmlBody] = &[
     XmlBody {
         parameter: "lifecycle",
@@ -46,6 +50,27 @@ pub(crate) const BODIES: &[XmlBody] = &[
             "Rule/NoncurrentVersionExpiration/NoncurrentDays",
             "Rule/NoncurrentVersionExpiration/NewerNoncurrentVersions",
             "Rule/AbortIncompleteMultipartUpload/DaysAfterInitiation",
+        ],
+    },
+    XmlBody {
+        parameter: "cors",
+        root: "CORSConfiguration",
+        leaves: &[
+            "CORSRule/ID",
+            "CORSRule/AllowedOrigin",
+            "CORSRule/AllowedMethod",
+            "CORSRule/AllowedHeader",
+            "CORSRule/ExposeHeader",
+            "CORSRule/MaxAgeSeconds",
+        ],
+    },
+    XmlBody {
+        parameter: "encryption",
+        root: "ServerSideEncryptionConfiguration",
+        leaves: &[
+            "Rule/ApplyServerSideEncryptionByDefault/SSEAlgorithm",
+            "Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID",
+            "Rule/BucketKeyEnabled",
         ],
     },
     // Each further setting with a body in XML has an entry here.

@@ -49,6 +49,8 @@ macro_rules! settings {
 // The masters keep 64 KiB of extended attributes for a file, so the sizes must not add up to more.
 settings! {
     pub lifecycle: crate::lifecycle::Lifecycle = "lifecycle", 24 << 10;
+    pub(crate) cors: super::cors_rules::CorsRules = "cors", 8 << 10;
+    pub(crate) encryption: super::encryption::DefaultEncryption = "encryption", 256;
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,8 @@
 //! May use: `error`, `lifecycle`, `mapping`.
 
 pub(crate) mod cache;
+pub(crate) mod cors_rules;
+pub(crate) mod encryption;
 pub(crate) mod fields;
 pub(crate) mod files;
 

@@ -157,7 +157,7 @@ impl ObjectStore {
         let private = New::file().changes(Changes::new().mode(0o600));
         let (hidden, made) = self.create_staged(&staging, &format!("put-{}", random_id()), private).await?;
         let stored = async {
-            self.check_quotas(&staging, None, body.length).await?;
+            self.check_quotas(&staging, None, body.length_min()).await?;
             let file = self.fs.file_from_attributes(&made).map_err(to_s3_error)?;
             let hashed = write_body_to_file(&file, 0, body, &self.memory).await?;
             let length = hashed.length;

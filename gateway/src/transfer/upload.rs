@@ -15,7 +15,18 @@ use crate::transfer::memory_pool::{MemoryPool, MemoryReservation, SLOW, UNIT_BYT
 pub(crate) struct UploadBody {
     pub(crate) stream: StreamingBlob,
     pub(crate) length: u64,
+    /// Whether `length` is only an upper limit, as for the file of a form. Then the stream fails if it is cut off.
+    pub(crate) may_be_shorter: bool,
     pub(crate) hasher: BodyHasher,
+}
+
+impl UploadBody {
+    pub(crate) fn new(stream: StreamingBlob, length: u64, hasher: BodyHasher) -> Self {
+        Self { stream, length, may_be_shorter: false, hasher }
+    }
+    pub(crate) fn length_min(&self) -> u64 {
+        if self.may_be_shorter { 0 } else { self.length }
+    }
 }
 
 pub(crate) async fn read_body_into_memory(mut body: UploadBody) -> S3Result<(Bytes, BodyDigest)> {
@@ -95,7 +106,7 @@ pub(crate) fn writer_for_reserved_memory(
 async fn read_body_piece(body: &mut UploadBody, received: u64) -> S3Result<Option<Bytes>> {
     let data = body.stream.next().await.transpose().map_err(to_source_error)?;
     let received = received + data.as_ref().map_or(0, |data| data.len() as u64);
-    if received > body.length || data.is_none() && received < body.length {
+    if received > body.length || data.is_none() && received < body.length_min() {
         return Err(s3_error!(
             IncompleteBody,
             "You did not provide the number of bytes specified by the Content-Length HTTP header"
@@ -108,10 +119,11 @@ async fn read_body_piece(body: &mut UploadBody, received: u64) -> S3Result<Optio
 }
 
 /// The body of a copy comes from the cluster. If that fails, the client has made no mistake and must try again.
+/// The body of a form has its own errors.
 fn to_source_error(error: StdError) -> S3Error {
     match error.downcast::<Error>() {
         Ok(error) => to_replaced_or_s3_error(*error),
-        Err(error) => to_body_error(&*error),
+        Err(error) => error.downcast::<S3Error>().map_or_else(|error| to_body_error(&*error), |own| *own),
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use gfs_gateway::{CorsDefault, TlsVersion};
 
 use crate::args::{LogFormat, parse_log_format};
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
@@ -44,6 +45,15 @@ pub(crate) struct Gateway {
     /// Speak HTTPS with a certificate of the cluster for these host names and addresses
     #[arg(long, value_name = "NAME,..", value_delimiter = ',', conflicts_with_all = ["tls_cert", "tls_key"])]
     pub(crate) tls_names: Vec<String>,
+    /// Oldest version of TLS that clients may use: 1.2 or 1.3 [default: 1.2]
+    #[arg(long, value_name = "VERSION", value_parser = Gateway::parse_tls_version)]
+    pub(crate) tls_min: Option<TlsVersion>,
+    /// Which requests other websites may send to buckets without CORS rules: signed or all [default: signed]
+    #[arg(long, value_name = "WHICH", value_parser = Gateway::parse_cors)]
+    pub(crate) cors: Option<CorsDefault>,
+    /// Declare that all disks of the cluster are encrypted, so that the gateway confirms the encryption AES256
+    #[arg(long)]
+    pub(crate) disks_encrypted: bool,
     /// Largest number of connections [default: 1000]
     #[arg(long, value_name = "N", value_parser = parse_number::<usize>)]
     pub(crate) connections: Option<usize>,
@@ -66,4 +76,22 @@ pub(crate) struct Gateway {
     /// TOML file with these settings [env: GFS_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+}
+
+impl Gateway {
+    pub(crate) fn parse_tls_version(text: &str) -> Result<TlsVersion, String> {
+        match text.trim() {
+            "1.2" => Ok(TlsVersion::V1_2),
+            "1.3" => Ok(TlsVersion::V1_3),
+            _ => Err("write 1.2 or 1.3".to_owned()),
+        }
+    }
+
+    pub(crate) fn parse_cors(text: &str) -> Result<CorsDefault, String> {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "signed" => Ok(CorsDefault::Signed),
+            "all" => Ok(CorsDefault::All),
+            _ => Err("write signed or all; `aws s3api put-bucket-cors` allows single websites".to_owned()),
+        }
+    }
 }

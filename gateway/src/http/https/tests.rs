@@ -41,7 +41,7 @@ async fn start(dir: &Path, chain: &str, key: &str) -> Result<(Https, Refresher),
     std::fs::write(dir.join("chain"), chain).unwrap();
     std::fs::write(dir.join("key"), key).unwrap();
     let (files, first) = CertificateFiles::load(&dir.join("chain"), &dir.join("key")).await?;
-    Https::with_certificate(Supplier::Files(files), first)
+    Https::with_certificate(Supplier::Files(files), first, TlsVersion::V1_2)
 }
 
 /// The client's and the server's end of a connection.

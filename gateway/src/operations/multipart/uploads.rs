@@ -118,7 +118,7 @@ impl Gateway {
             Some(file) => Download::begin(file, range, self.store.memory.clone(), None).await?,
             None => StreamingBlob::from(s3s::Body::empty()),
         };
-        let body = UploadBody { stream, length, hasher: BodyHasher::new(upload.record.algorithm) };
+        let body = UploadBody::new(stream, length, BodyHasher::new(upload.record.algorithm));
         let part = self.store_part(&upload, input.part_number, body).await?;
         let mut result = CopyPartResult {
             e_tag: Some(ETag::Strong(part.etag)),
