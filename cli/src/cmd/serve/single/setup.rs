@@ -91,6 +91,17 @@ impl Setup<'_> {
         if free_bytes.await? == Some(0) {
             tracing::warn!("the disk is too full for new objects: servers keep 512 MiB of it free");
         }
+        repeat_while_unavailable("the master's new address", async || {
+            let members = fs.admin().leader().await?.members;
+            wait_unless(
+                members.iter().any(|member| member.address == self.master.advertise),
+                "it is not announced",
+            )?;
+            // Commands find the master by the token file, and each connection saves the present addresses in it.
+            self.connect(&self.directory.token()).await?.close().await;
+            Ok(())
+        })
+        .await?;
         fs.close().await;
         Ok(())
     }
