@@ -10,7 +10,7 @@ use gfs_fuzz::{Dice, Target};
 use http_body_util::BodyExt;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Uri};
-use s3s::dto::{BucketLifecycleConfiguration, TimestampFormat};
+use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, TimestampFormat};
 use s3s::xml::Deserialize as _;
 use s3s::{S3Error, S3ErrorCode};
 use serde::Serialize;
@@ -30,6 +30,7 @@ use crate::operations::{get_object, list_objects, object_attributes, tagging};
 use crate::s3s_fixes::aws_chunked::ChunkSplitter;
 use crate::s3s_fixes::xml_bodies::BODIES;
 use crate::s3s_fixes::{requests, responses};
+use crate::settings::cors_rules::CorsRules;
 use crate::settings::fields::{LIMITS, Settings};
 use crate::storage::object_store::WriteCondition;
 use crate::storage::staging;
@@ -199,10 +200,16 @@ fn stored_settings(data: &[u8]) {
     }
 }
 
-/// Any XML is refused, or has only supported elements. A lifecycle that is accepted is the same after a client has
-/// read it and sent it again.
+/// Any XML is refused, or has only supported elements. Rules that are accepted are the same after a client has
+/// read them and sent them again.
 fn xml_of_settings(data: &[u8]) {
     let is_accepted = BODIES.iter().filter(|body| body.check(data).is_ok()).count() > 0;
+    let cors = CORSConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
+    if let Some(rules) = cors.ok().and_then(|sent| CorsRules::from_s3(sent.cors_rules).ok()) {
+        let text = String::from_utf8_lossy(data);
+        rules.rule_for(&text, "GET", &text);
+        assert_eq!(CorsRules::from_s3(rules.clone().into_s3()).unwrap(), rules);
+    }
     let sent = BucketLifecycleConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
     let Some(sent) = sent.ok().filter(|_| is_accepted) else { return };
     assert!(sent.rules.iter().all(|rule| rule.transitions.is_none()));

@@ -2,7 +2,8 @@
 //!
 //! A gateway stores no state, so any number of gateways can serve the same buckets.
 //!
-//! A request passes through `http`, `s3s_fixes` and `auth` to its handler in `operations`. Handlers use `storage`, which
+//! A request passes through `http`, `s3s_fixes` and `auth` to its handler in `operations`; a form also
+//! through `forms`. Handlers use `storage`, which
 //! stands on `mapping` and `transfer`.
 
 pub mod access_keys;

@@ -96,8 +96,8 @@ impl FormReader {
         let length = self.delimiter.needle().len();
         loop {
             let found = self.delimiter.find(&self.buffer);
-            // The end of the buffer may be the beginning of a delimiter.
-            let content = found.unwrap_or(self.buffer.len().saturating_sub(length));
+            // The end of the buffer may be the beginning of a delimiter, which two more bytes follow.
+            let content = found.unwrap_or(self.buffer.len().saturating_sub(length + 2));
             if content > 0 {
                 return Ok(Some(self.buffer.split_to(content).freeze()));
             }

@@ -119,11 +119,13 @@ impl CrossOrigin {
 
 impl Permission {
     pub(crate) fn add_to(self, answer: &mut HeaderMap) {
-        // Browsers take `*` literally if a request has credentials.
-        let exposed = match self.exposed.iter().any(|name| name == "*") {
-            true => answer.keys().map(HeaderName::as_str).collect::<Vec<_>>().join(", "),
-            false => self.exposed.join(", "),
-        };
+        // Browsers take `*` literally if a request has credentials. For others it also covers what a browser adds from
+        // its cache, such as `Content-Range`.
+        let mut exposed: Vec<&str> = self.exposed.iter().map(String::as_str).collect();
+        if exposed.contains(&"*") {
+            exposed.extend(answer.keys().map(HeaderName::as_str));
+        }
+        let exposed = exposed.join(", ");
         for (name, value) in [
             (ACCESS_CONTROL_ALLOW_ORIGIN, self.origin),
             (ACCESS_CONTROL_ALLOW_CREDENTIALS, if self.has_credentials { "true" } else { "" }.to_owned()),
@@ -193,7 +195,7 @@ mod tests {
             let all = answer(request, sent, None, CorsDefault::All).unwrap();
             assert_eq!(
                 [&all[ACCESS_CONTROL_ALLOW_ORIGIN], &all[ACCESS_CONTROL_EXPOSE_HEADERS]],
-                [APP, "etag"]
+                [APP, "*, etag"]
             );
         }
     }
