@@ -16,6 +16,6 @@ aws s3 sync s3://made/tree copy --no-progress >/dev/null && diff -r tree copy
 aws s3 ls --recursive --summarize s3://made | grep "Total Objects: 52" >/dev/null
 aws s3 mv s3://made/pipe s3://made/moved && aws s3 cp s3://made/moved s3://bucket/other
 aws s3api head-object --bucket bucket --key other >/dev/null
-python3 -c 'import sys, urllib.request as r; sys.exit(r.urlopen(sys.argv[1]).read() != b"from a pipe\n")' "$(aws s3 presign s3://bucket/other)"
+python3 -c 'import sys, urllib.request as r; sys.exit(r.urlopen(sys.argv[1]).read() != b"from a pipe\n")' "$(AWS_DEFAULT_REGION=us-east-1 aws s3 presign s3://bucket/other)"
 aws s3 rm --recursive s3://made --quiet
 aws s3 rb s3://made

@@ -1,6 +1,5 @@
 # needs: boto3
 """Tests HTTPS, and the keys of two users: owners and modes hold through S3. Needs a closed cluster."""
-import contextlib
 import hashlib
 import http.client
 import io
@@ -298,12 +297,24 @@ def certificates_of_the_operator_are_replaced():
     wait_for("the new certificate is served", is_served)
 
 
-def failed_handshakes_are_logged():
-    old = ssl.create_default_context(cafile="ca.pem")
-    old.maximum_version = ssl.TLSVersion.TLSv1_2
-    with socket.create_connection(("127.0.0.1", 21443)) as plain, contextlib.suppress(ssl.SSLError):
-        old.wrap_socket(plain, server_hostname="localhost")
-    wait_for("a warning", lambda: "only TLS 1.3" in Path("logs/gateway-21443.log").read_text())
+def only_gateways_speak_tls_1_2():
+    def handshake(port, newest):
+        context = ssl.create_default_context()
+        context.check_hostname, context.verify_mode, context.maximum_version = False, ssl.CERT_NONE, newest
+        try:
+            with socket.create_connection(("127.0.0.1", port)) as plain, context.wrap_socket(plain) as encrypted:
+                return encrypted.version()
+        except ssl.SSLError as error:
+            return error.reason
+
+    start_gateway(21447, "--tls-names", "localhost", "--tls-min", "1.3")
+    assert handshake(21443, ssl.TLSVersion.TLSv1_2) == "TLSv1.2"
+    servers = {int(port) for port in re.findall(r"127\.0\.0\.1:(210\d\d)", gfs("--json", "cluster", "status"))}
+    assert len(servers) == 4, servers
+    for port in [21447, *servers]:
+        assert handshake(port, ssl.TLSVersion.TLSv1_3) == "TLSv1.3", port
+        assert handshake(port, ssl.TLSVersion.TLSv1_2) == "TLSV1_ALERT_PROTOCOL_VERSION", port
+    wait_for("a warning", lambda: "--tls-min" in Path("logs/gateway-21447.log").read_text())
 
 
 def certificate_follows_the_authority_at_once():
@@ -341,7 +352,7 @@ try:
     keys_end_with_their_user()
     strangers_learn_only_the_health()
     certificates_of_the_operator_are_replaced()
-    failed_handshakes_are_logged()
+    only_gateways_speak_tls_1_2()
     certificate_follows_the_authority_at_once()
 finally:
     for gateway in gateways:

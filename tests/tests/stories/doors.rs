@@ -16,6 +16,11 @@ fn keys_of_two_users_work_over_https() {
     run_door("users", "0");
 }
 
+#[test]
+fn websites_use_presigned_urls_forms_and_cors() {
+    run_door("websites", "0");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_objects_end_although_the_time_is_kept() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();
