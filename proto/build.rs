@@ -44,6 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/checks.proto",
         "proto/insight.proto",
         "proto/trails.proto",
+        "proto/versions.proto",
         "proto/volumes.proto",
     ];
     for file in files {

@@ -14,6 +14,8 @@ use crate::id::{
     master_names, show_server_number,
 };
 use crate::path::PathError;
+use crate::time::UnixMs;
+use crate::versions::VersionRule;
 
 /// Result with this crate's [`enum@Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -130,6 +132,15 @@ pub enum Error {
         "{path} can't be moved, removed or copied as a whole while {volume} is a volume: see `gfs volume --help`"
     )]
     HoldsVolume { path: String, volume: String },
+    /// A rule of versions or object locks refuses the call.
+    #[error("{what}: {}", rule.explain(*until))]
+    Versions {
+        /// The path or id.
+        what: String,
+        rule: VersionRule,
+        /// The end of the retention, or the latest end that is allowed; else 0.
+        until: UnixMs,
+    },
     /// Another group of masters has the entry. Nothing was done: the SDK asks that group.
     #[error(
         "{} belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`",
@@ -348,6 +359,7 @@ impl Error {
             | Self::DeletionsStopped {}
             | Self::CrossesVolumes { .. }
             | Self::HoldsVolume { .. }
+            | Self::Versions { .. }
             | Self::Elsewhere { .. }
             | Self::HasVolumes {}
             | Self::IsVolume { .. }

@@ -27,7 +27,7 @@ use crate::{Environment, pb};
 
 pub use master::{
     Access, CLUSTER_KEY, Claims, Drafts, ExpectedCluster, Files, Master, Masters, REV_KEY, Servers,
-    VOLUMES_KEY, log_index_of_refusal,
+    VOLUMES_KEY, Versions, log_index_of_refusal,
 };
 
 /// How long a master may take to answer a call before the next master is asked. A master that waits for something

@@ -34,6 +34,7 @@ pub mod task;
 pub mod text;
 pub mod time;
 pub mod trail;
+pub mod versions;
 pub mod volume;
 pub mod work;
 

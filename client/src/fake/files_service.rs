@@ -225,7 +225,7 @@ impl Files for FakeMaster {
         .await
     }
 
-    async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RevReply> {
+    async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RemoveReply> {
         self.check_age()?;
         let request = request.into_inner();
         self.change_once("remove", request.request, |cluster| {
@@ -239,7 +239,7 @@ impl Files for FakeMaster {
             if !request.forever {
                 cluster.trash.push((spot.id, spot.path));
             }
-            Ok(pb::RevReply { rev: cluster.next_rev() })
+            Ok(pb::RemoveReply { rev: cluster.next_rev(), marker: None })
         })
         .await
     }

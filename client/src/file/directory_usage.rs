@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::ready;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use gfs_proto::leader::Files;
+use gfs_proto::versions::Versioning;
 use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result, pb};
 
@@ -14,6 +15,7 @@ use crate::namespace::search::Search;
 use crate::state::core::Core;
 use crate::values::address::At;
 use crate::values::attributes::Kind;
+use crate::values::versions::ObjectLock;
 
 /// The total of everything below a directory, without the directory itself and the trash. For a file, only
 /// the file itself is counted.
@@ -44,6 +46,17 @@ pub struct Usage {
     /// How long an entry that is deleted in this directory stays in the trash, unless it has a time of its own. `None`
     /// for a file, and from masters of an older release.
     pub trash: Option<Duration>,
+    /// Number of old versions and delete markers. They count for the directory that has versions and for those above it:
+    /// for their quotas, but not in `files`.
+    pub versions: u64,
+    /// Length of the old versions. It is not part of `bytes`.
+    pub version_bytes: u64,
+    /// Whether this directory, or one above it, keeps versions.
+    pub versioning: Versioning,
+    /// The object lock of this directory, or of one above it.
+    pub object_lock: Option<ObjectLock>,
+    /// Number of directories below this one that keep versions.
+    pub versioned_directories: u64,
 }
 
 /// One group's part of the usage of a directory.
@@ -132,6 +145,11 @@ impl Core {
             trash_entries: reply.trash_entries,
             trash_bytes: reply.trash_bytes,
             trash: reply.trash_ms.map(Duration::from_millis),
+            versions: reply.versions,
+            version_bytes: reply.version_bytes,
+            versioning: reply.versioning().into(),
+            object_lock: reply.lock.map(ObjectLock::parse),
+            versioned_directories: reply.versioned_directories,
         };
         Ok(GroupUsage { usage, volumes: reply.volumes.into_iter().filter_map(Group::from_number).collect() })
     }

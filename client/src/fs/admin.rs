@@ -242,7 +242,9 @@ impl Admin {
         @root change_log_filter(process: &ServerProcess, filter: &str, duration: Duration) -> ProcessReport,
             fails "`InvalidInput`; `Unavailable` if the server is silent or too old.";
         /// Makes the chunkservers delete all orphans. Servers that are down delete theirs later.
-        release_orphans() -> (), fails "`Unavailable`.";
+        release_orphans() -> (), fails "`Protected` while a directory has an object lock.";
+        /// Like [`Admin::release_orphans`], although orphans may be all that is left of locked files.
+        release_orphans_even_locked() -> (), fails "`Unsupported`.";
         /// Gives a shadow a vote, and returns the new group.
         promote_master(master: MasterId) -> Vec<MasterMember>,
             fails "`NotFound`; `InvalidInput` if the shadow is silent or far behind; `Unsupported`.";

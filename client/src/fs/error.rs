@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use gfs_proto::outcome::Watch;
 use gfs_proto::trail::TrailId;
+use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error as Cause, Retry};
 
 use crate::record::RecordId;
@@ -26,6 +27,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// | `NotFound`, `AlreadyExists`, `WrongType`, `NotEmpty`, `InvalidInput` | correct the call |
 /// | `CrossesVolumes` | copy the content instead |
 /// | `HoldsVolume` | work on the entries in the directory, or ask an operator to remove the volume |
+/// | `Protected` | write a new version, or wait until the retention is over |
 /// | `Changed` | look again, and decide anew |
 /// | `Full`, `TooFewServers` | free space or ask for fewer replicas, or tell an operator |
 /// | `PermissionDenied` | log in, or ask the owner or an administrator |
@@ -74,6 +76,8 @@ pub enum ErrorKind {
     CrossesVolumes,
     /// The directory is the top of a volume or lies above one, so it can't be moved, removed or copied.
     HoldsVolume,
+    /// An object lock forbids this. [`Error::version_rule`] says how.
+    Protected,
 }
 
 /// Why a call failed.
@@ -149,6 +153,10 @@ impl Error {
             ErrorSource::Cluster(cause) => Some(self.0.reason.as_ref().unwrap_or(cause)),
             ErrorSource::Local(_) => None,
         }
+    }
+    /// The rule of versions or object locks that has refused the call, if one has.
+    pub fn version_rule(&self) -> Option<VersionRule> {
+        if let Some(Cause::Versions { rule, .. }) = self.cause() { Some(*rule) } else { None }
     }
     /// Whether the client gave up: the call timed out, or the outcome of an earlier attempt could not be learned.
     /// [`Error::kind`] and [`Error::cause`] then describe the last attempt.
@@ -242,6 +250,12 @@ impl Error {
         {
             *what = format!("{path}: {reason}");
         }
+        if let ErrorSource::Cluster(Cause::Versions { what, .. }) = &mut self.0.cause
+            && !what.starts_with('/')
+            && path.starts_with('/')
+        {
+            path.clone_into(what);
+        }
         self
     }
     /// Marks that the call has certainly changed nothing that the caller can see.
@@ -324,6 +338,13 @@ fn kind_of(error: &Cause) -> ErrorKind {
         Cause::LockLost { .. } => ErrorKind::LockLost,
         Cause::CrossesVolumes { .. } => ErrorKind::CrossesVolumes,
         Cause::HoldsVolume { .. } => ErrorKind::HoldsVolume,
+        Cause::Versions { rule, .. } => match rule {
+            VersionRule::NoSuchVersion => ErrorKind::NotFound,
+            VersionRule::IsMarker => ErrorKind::WrongType,
+            VersionRule::HasVersions | VersionRule::LockNeedsEmpty => ErrorKind::NotEmpty,
+            rule if rule.is_protection() => ErrorKind::Protected,
+            _ => ErrorKind::InvalidInput,
+        },
         damage if damage.is_damage() => ErrorKind::Damaged,
         _ => ErrorKind::Unavailable,
     }
@@ -452,7 +473,7 @@ impl From<Error> for io::Error {
             ErrorKind::CrossesVolumes => io::ErrorKind::CrossesDevices,
             ErrorKind::HoldsVolume => io::ErrorKind::ResourceBusy,
             ErrorKind::Internal | ErrorKind::LockLost => io::ErrorKind::Other,
-            ErrorKind::PermissionDenied => io::ErrorKind::PermissionDenied,
+            ErrorKind::PermissionDenied | ErrorKind::Protected => io::ErrorKind::PermissionDenied,
         };
         Self::new(kind, error)
     }

@@ -73,6 +73,7 @@ pub use namespace::extended_attributes::SetExtended;
 pub use namespace::list::{Find, List, Trash};
 pub use namespace::remove::{Remove, Restore};
 pub use namespace::rename::Rename;
+pub use namespace::versions::{LookUpVersion, OldVersions, RemoveVersion, Retain};
 pub use transfer::claimed_directory::Claim;
 pub use transfer::download::Download;
 pub use transfer::new_file::{BeginFile, NewFile};
@@ -90,11 +91,13 @@ pub use crate::file::directory_usage::Usage;
 pub use crate::file::unpadded_append::Appending;
 pub use crate::namespace::search::{Found, Search};
 pub use crate::namespace::trash::Trashed;
+pub use crate::namespace::versions::{FileVersion, VersionPage};
 pub use crate::record::{Record, RecordId};
 pub use crate::values::address::At;
 pub use crate::values::attributes::{Attributes, Kind};
 pub use crate::values::changes::{Changes, New};
 pub use crate::values::client_options::Durability;
+pub use crate::values::versions::{DefaultRetention, ObjectLock, Retention};
 pub use gfs_proto::Error as Cause;
 pub use gfs_proto::access::{Invitation, Token};
 pub use gfs_proto::id::EntryId;
@@ -105,6 +108,7 @@ pub use gfs_proto::overview::{
 pub use gfs_proto::pb::{CheckStatus, ListedLock, LockList, StateComparison, VolumeOverview};
 pub use gfs_proto::pb::{ExplainedChunk, ExplainedReplica, ExplainedServer, Explanation, ProcessReport};
 pub use gfs_proto::trail::{Place, TimeSpent, TrailId, TrailNote};
+pub use gfs_proto::versions::{RetentionMode, VersionId, VersionRule, Versioning};
 pub use gfs_proto::volume::VolumeState;
 
 /// A connection to a cluster. Clones share it, and can be used by several tasks at a time.

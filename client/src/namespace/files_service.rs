@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::stream::BoxStream;
 use gfs_proto::leader::{Files, Master};
+use gfs_proto::versions::VersionId;
 use gfs_proto::{Error, Result, pb};
 
 use crate::namespace::batched_calls::Grouped;
@@ -250,15 +251,16 @@ impl Core {
 
     /// Deletes a name. When the last name of a file is deleted, the file goes to the trash.
     pub(crate) async fn remove(&self, at: impl Into<At>, options: RemoveOptions) -> Result<()> {
-        self.remove_with_patience(&at.into(), options, self.patience()).await
+        self.remove_with_patience(&at.into(), options, self.patience()).await.map(drop)
     }
+    /// Returns the delete marker, if the masters have made one.
     #[gfs_proto::boxed]
     pub(crate) async fn remove_with_patience(
         &self,
         at: &At,
         options: RemoveOptions,
         patience: Duration,
-    ) -> Result<()> {
+    ) -> Result<Option<VersionId>> {
         let request = pb::RemoveRequest {
             request: None,
             at: Some(at.to_request_address(false)?),
@@ -274,9 +276,12 @@ impl Core {
         };
         match self.change_via_files_service(patience, call).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
-                self.remove_on_old_masters(at, options, patience, refused).await
+                self.remove_on_old_masters(at, options, patience, refused).await.map(|()| None)
             }
-            reply => reply.map(|reply| self.observe_rev(reply.rev)),
+            reply => reply.map(|reply| {
+                self.observe_rev(reply.rev);
+                reply.marker.map(VersionId::from)
+            }),
         }
     }
 
@@ -289,13 +294,14 @@ impl Core {
     ) -> Result<Attributes> {
         let source = source.into();
         let target = target.into();
-        match self.move_with_patience(&source, &target, &options, self.patience()).await {
+        let moved = match self.move_with_patience(&source, &target, &options, self.patience()).await {
             Err(refused @ Error::NotUpgraded { .. }) => {
                 self.rename_on_old_masters(&source, &target, &options, refused).await?;
                 self.attributes(target.itself()).await
             }
             moved => moved,
-        }
+        };
+        options.changes.check_lock_is_kept(moved?)
     }
     #[gfs_proto::boxed]
     pub(crate) async fn move_with_patience(

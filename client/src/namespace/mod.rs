@@ -10,3 +10,4 @@ pub(crate) mod master_service;
 pub(crate) mod old_master_fallbacks;
 pub(crate) mod search;
 pub(crate) mod trash;
+pub(crate) mod versions;

@@ -12,6 +12,7 @@ use gfs_proto::leader::Master;
 use gfs_proto::limits::RESERVED_IDS_MAX;
 use gfs_proto::path::Name;
 use gfs_proto::time::VALIDITY;
+use gfs_proto::versions::{VersionId, Versioning};
 use gfs_proto::{Error, Result, pb};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -155,6 +156,13 @@ impl DirectoryClaim {
             device: None,
             extended: BTreeMap::new(),
             is_stub: false,
+            versioning: Versioning::Off,
+            object_lock: None,
+            version_id: VersionId::Null,
+            is_old_version: false,
+            is_immutable: false,
+            retention: None,
+            legal_hold: None,
         };
         let file = self.core.file_from_attributes(&entry)?;
         Ok(Some((file, entry)))

@@ -235,7 +235,8 @@ impl Core {
             Grouped::Alone(_turn) => self.sessions.change_once(self.patience(), call).await,
         };
         let reply = reply.map_err(|error| classify_publish_error(error, target))?;
-        self.attributes_from_reply(reply).map_err(PublishError::Refused)
+        let named = self.attributes_from_reply(reply);
+        named.and_then(|named| options.changes.check_lock_is_kept(named)).map_err(PublishError::Refused)
     }
 }
 

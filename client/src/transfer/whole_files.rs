@@ -103,7 +103,7 @@ impl UnfinishedFile {
             match named {
                 Ok(named) => {
                     self.is_gone = true;
-                    return Ok(named);
+                    return named.map(|named| moves.changes.check_lock_is_kept(named)).transpose();
                 }
                 Err(error) => plan.prepare_retry_or_fail(error).await?,
             }
@@ -284,7 +284,7 @@ impl Core {
             Err(refused @ Error::NotUpgraded { .. }) => {
                 self.remove_forever_on_old_masters(hidden, id, patience, refused).await
             }
-            removed => removed,
+            removed => removed.map(drop),
         };
         match removed {
             Ok(()) | Err(Error::NotFound { .. } | Error::NotADirectory { .. }) => true,

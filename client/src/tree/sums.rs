@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use gfs_proto::id::EntryId;
+use gfs_proto::versions::Versioning;
 use gfs_proto::{Result, pb};
 
 use crate::file::directory_usage::{GroupUsage, Usage};
@@ -33,6 +34,10 @@ impl Core {
             usage.files += part.files;
             usage.directories += part.directories;
             usage.bytes = usage.bytes.saturating_add(part.bytes);
+            usage.versions += part.versions;
+            usage.version_bytes = usage.version_bytes.saturating_add(part.version_bytes);
+            usage.versioned_directories +=
+                part.versioned_directories + u64::from(part.versioning != Versioning::Off);
         }
         Ok(usage)
     }

@@ -5,10 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use gfs_proto::id::EntryId;
+use gfs_proto::versions::{VersionId, Versioning};
 use gfs_proto::volume::Group;
 use gfs_proto::{Error, Result, pb};
 
 use crate::values::entry::{Chunk, ChunkPasses, Entry, EntryKind};
+use crate::values::versions::{ObjectLock, Retention};
 
 /// Mode that is shown for a file if the masters are of an older release, which stores no modes.
 pub(crate) const FILE_MODE: u32 = 0o644;
@@ -121,6 +123,21 @@ pub struct Attributes {
     /// Whether a listing shows the top directory of a [volume](crate::fs::Volume) that did not answer. Only the id, the
     /// kind, the name and the parent are certain then.
     pub is_stub: bool,
+    /// Of the directory that has the setting: whether it keeps versions. [`Usage`](crate::fs::Usage) also shows the
+    /// setting of a directory above.
+    pub versioning: Versioning,
+    /// Of the directory that has the setting: its object lock.
+    pub object_lock: Option<ObjectLock>,
+    /// Of a file: its id among the versions of its path. `Null` unless it got its name while versions were on.
+    pub version_id: VersionId,
+    /// Whether the file has no name, and is kept as an old version.
+    pub is_old_version: bool,
+    /// Whether the file is in a locked directory, so that it can't be changed.
+    pub is_immutable: bool,
+    /// The retention of such a file. It may be over.
+    pub retention: Option<Retention>,
+    /// Whether such a file has a legal hold; `None` if nobody has ever said so.
+    pub legal_hold: Option<bool>,
 }
 
 impl Attributes {
@@ -156,8 +173,16 @@ impl Attributes {
         let file = file.ok_or_else(|| Error::internal("a master's answer lacks the attributes"))?;
         let kind = Kind::parse(file.kind())?;
         let is_device = matches!(kind, Kind::CharacterDevice | Kind::BlockDevice);
+        let id = EntryId::from_raw(file.id);
         Ok(Self {
-            id: EntryId::from_raw(file.id),
+            id,
+            versioning: file.versioning().into(),
+            object_lock: file.lock.map(ObjectLock::parse),
+            version_id: if file.has_version_id { VersionId::File(id) } else { VersionId::Null },
+            is_old_version: file.is_old_version,
+            is_immutable: file.is_immutable,
+            retention: file.retention.map(Retention::parse),
+            legal_hold: file.legal_hold,
             kind,
             name: file.name,
             parent: (file.parent != 0).then(|| EntryId::from_raw(file.parent)),
@@ -237,6 +262,13 @@ impl From<Entry> for Attributes {
             device: None,
             extended: BTreeMap::new(),
             is_stub: false,
+            versioning: Versioning::Off,
+            object_lock: None,
+            version_id: VersionId::Null,
+            is_old_version: false,
+            is_immutable: false,
+            retention: None,
+            legal_hold: None,
         }
     }
 }

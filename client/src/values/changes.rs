@@ -7,6 +7,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::pb;
 
 use crate::values::attributes::{Attributes, Kind, to_ns};
+use crate::values::versions::Retention;
 
 /// Attributes to set; the others stay as they are.
 ///
@@ -97,6 +98,26 @@ impl Changes {
         self
     }
 
+    /// Gives a file that is written into a locked directory this retention instead of the directory's default. Elsewhere
+    /// the call fails. [`Gfs::retain`](crate::fs::Gfs::retain) changes the retention of an existing file.
+    pub fn retention(mut self, retention: Retention) -> Self {
+        self.0.retention = Some(retention.to_message());
+        self
+    }
+    /// Like [`Changes::retention`], for the legal hold.
+    pub fn legal_hold(mut self, is_on: bool) -> Self {
+        self.0.legal_hold = Some(is_on);
+        self
+    }
+    /// Fails if the masters have named a file without its retention or legal hold: older ones ignore these fields.
+    pub(crate) fn check_lock_is_kept(&self, named: Attributes) -> gfs_proto::Result<Attributes> {
+        if named.is_immutable || (self.0.retention.is_none() && self.0.legal_hold.is_none()) {
+            return Ok(named);
+        }
+        let what = "the file was stored without its lock, because the masters are too old: upgrade them";
+        Err(gfs_proto::Error::NotUpgraded { what: what.to_owned() })
+    }
+
     /// Sets an extended attribute. Call this again to set more of them.
     pub fn extended(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.0.extended.push(pb::Extended { name: name.into(), value: value.into() });
@@ -124,6 +145,8 @@ impl Changes {
             entries_max: new.entries_max.or(old.entries_max),
             bytes_max: new.bytes_max.or(old.bytes_max),
             extended,
+            retention: new.retention.or(old.retention),
+            legal_hold: new.legal_hold.or(old.legal_hold),
         })
     }
 

@@ -8,3 +8,4 @@ pub(crate) mod changes;
 pub(crate) mod client_options;
 pub(crate) mod entry;
 pub(crate) mod unfinished_names;
+pub(crate) mod versions;

@@ -13,6 +13,5 @@ pub(crate) fn expiring_name(random: u64) -> String {
 
 /// Whether this is the temporary name of a file whose upload is not finished.
 pub fn is_unfinished(name: &str) -> bool {
-    let digits = name.strip_prefix(UNFINISHED_PREFIX);
-    digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    gfs_proto::versions::is_unfinished(name)
 }

@@ -47,6 +47,12 @@ fn audited(method: Method) -> Audited {
         | FilesChange
         | FilesTruncate
         | FilesSetExtended
+        | VersionsConfigure
+        | VersionsMark
+        | VersionsRemove
+        | VersionsRestore
+        | VersionsRetain
+        | VersionsReleaseOrphans
         | DraftsPublish
         | DraftsPublishInto
         | MastersPromote
@@ -95,6 +101,8 @@ fn audited(method: Method) -> Audited {
         | FilesFind
         | FilesListExtended
         | FilesUsage
+        | VersionsLook
+        | VersionsList
         | ServersList
         | ServersCheckStop
         | ServersSurvey

@@ -78,6 +78,13 @@ impl Method {
             | Self::FilesHold
             | Self::FilesRelease
             | Self::FilesUsage
+            | Self::VersionsConfigure
+            | Self::VersionsMark
+            | Self::VersionsRemove
+            | Self::VersionsRestore
+            | Self::VersionsRetain
+            | Self::VersionsLook
+            | Self::VersionsList
             | Self::DiagnosisExplain
             | Self::DraftsBegin
             | Self::DraftsPublish
@@ -96,6 +103,7 @@ impl Method {
             | Self::MasterAcceptReplica
             | Self::MasterListOrphans
             | Self::MasterReleaseOrphans
+            | Self::VersionsReleaseOrphans
             | Self::MasterSetMinReplicas
             | Self::MasterMisplacedChunks
             | Self::MasterForgetServer

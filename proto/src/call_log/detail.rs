@@ -49,6 +49,14 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | FilesHold
         | FilesRelease
         | FilesUsage
+        | VersionsConfigure
+        | VersionsMark
+        | VersionsRemove
+        | VersionsRestore
+        | VersionsRetain
+        | VersionsLook
+        | VersionsList
+        | VersionsReleaseOrphans
         | LocksLock
         | LocksUnlock
         | LocksWatch

@@ -69,6 +69,7 @@ impl Error {
                 | Self::Denied { .. }
                 | Self::DeletionsStopped {}
                 | Self::HoldsVolume { .. }
+                | Self::Versions { .. }
                 | Self::Elsewhere { .. }
                 | Self::HasVolumes {}
                 | Self::IsVolume { .. }
@@ -101,6 +102,7 @@ impl Error {
             | Self::LockLost { .. }
             | Self::CrossesVolumes { .. }
             | Self::HoldsVolume { .. }
+            | Self::Versions { .. }
             | Self::Elsewhere { .. }
             | Self::HasVolumes {}
             | Self::IsVolume { .. }

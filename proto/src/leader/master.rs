@@ -23,6 +23,7 @@ use crate::pb::master_client::MasterClient;
 use crate::pb::masters_client::MastersClient;
 use crate::pb::servers_client::ServersClient;
 use crate::pb::trails_client::TrailsClient;
+use crate::pb::versions_client::VersionsClient;
 use crate::pb::volumes_client::VolumesClient;
 use crate::size::MESSAGE_BYTES_MAX;
 use crate::trail::{Callee, TrailedChannel as Channel};
@@ -45,6 +46,8 @@ pub fn log_index_of_refusal(status: &Status) -> u64 {
 pub type Access = AccessClient<InterceptedService<Channel, ExpectedCluster>>;
 
 pub type Files = FilesClient<InterceptedService<Channel, ExpectedCluster>>;
+
+pub type Versions = VersionsClient<InterceptedService<Channel, ExpectedCluster>>;
 
 pub type Drafts = DraftsClient<InterceptedService<Channel, ExpectedCluster>>;
 
@@ -128,6 +131,10 @@ impl Master {
     }
     pub fn trails(self) -> TrailsClient<InterceptedService<Channel, ExpectedCluster>> {
         TrailsClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+    pub fn versions(self) -> Versions {
+        VersionsClient::with_interceptor(self.channel, self.expected_cluster)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
     pub fn volumes(self) -> VolumesClient<InterceptedService<Channel, ExpectedCluster>> {

@@ -107,6 +107,10 @@ impl Scope {
         Ok(page)
     }
 
+    pub(crate) async fn release_orphans_even_locked(&self) -> Result<()> {
+        self.ask_all(|core| async move { core.release_orphans_even_locked().await }, |(), _, ()| {}).await
+    }
+
     pub(crate) async fn release_orphans(&self) -> Result<()> {
         self.ask_all(|core| async move { core.release_orphans().await }, |(), _, ()| {}).await
     }

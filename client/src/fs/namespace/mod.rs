@@ -10,3 +10,4 @@ pub(super) mod list;
 mod lookup;
 pub(super) mod remove;
 pub(super) mod rename;
+pub(super) mod versions;

@@ -3,15 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, TryStreamExt};
 use gfs_proto::id::EntryId;
+use gfs_proto::versions::{VersionId, VersionRule};
 
 use crate::fs::version::ExpectedEntry;
-use crate::fs::{Gfs, Result, Version, impl_into_future, run_change, run_read};
+use crate::fs::{ErrorKind, Gfs, Result, Version, impl_into_future, run_change, run_read};
 use crate::namespace::trash::newest_id_at;
 use crate::state::core::Core;
 use crate::tree::route::Effect;
 use crate::values::address::At;
 use crate::values::changes::RemoveOptions;
+
+/// How many files of a tree with versions are removed at the same time.
+const REMOVALS: usize = 16;
 
 /// [`Gfs::remove`] with its options.
 #[derive(Clone, Debug)]
@@ -24,7 +29,7 @@ pub struct Remove {
 }
 
 impl Remove {
-    /// Also removes a directory with everything in it.
+    /// Also removes a directory with everything in it. Below a directory with versions, this removes file by file.
     pub fn recursive(mut self) -> Self {
         self.options = self.options.recursive();
         self
@@ -55,15 +60,63 @@ impl Remove {
         self
     }
 
-    async fn run(self) -> Result<()> {
+    /// Removes the entry. Returns the id of the delete marker if the entry was a file that has become an old version.
+    ///
+    /// # Errors
+    /// As [`Gfs::remove`].
+    pub async fn returning_marker(self) -> Result<Option<VersionId>> {
         let Self { fs, at, mut options, expected } = self;
         if let Some(seen) = expected {
             options = options.only_if(seen.condition()?);
         }
-        fs.change_in_group(&at, |core, at| async move { core.remove(at, options).await }).await
+        let remove = |core: Arc<Core>, at: At| async move {
+            core.remove_with_patience(&at, options, core.patience()).await
+        };
+        match fs.change_in_group(&at, remove).await {
+            Err(error) if error.version_rule() == Some(VersionRule::WholeTree) => {
+                Box::pin(remove_file_by_file(&fs, &at)).await.map(|()| None)
+            }
+            removed => removed,
+        }
+    }
+
+    async fn run(self) -> Result<()> {
+        self.returning_marker().await.map(drop)
     }
 }
 impl_into_future!(Remove -> ());
+
+/// Removes a tree so that each of its files becomes an old version. The caller has just been refused the whole tree.
+async fn remove_file_by_file(fs: &Gfs, top: &At) -> Result<()> {
+    let remove = |at: At| async move {
+        let once = |core: Arc<Core>, at| async move { core.remove(at, RemoveOptions::new()).await };
+        match fs.change_in_group(&at, once).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(|error| error.named(&top.to_string())),
+        }
+    };
+    // Parents come before their children.
+    let mut directories = vec![fs.attributes(top.clone().itself()).await?.id];
+    let mut next = 0;
+    while let Some(&directory) = directories.get(next) {
+        next += 1;
+        let removals = fs.list(directory).stream().map(|entry| async move {
+            let entry = entry?;
+            if entry.is_directory() {
+                return Ok(Some(entry.id));
+            }
+            remove((directory, entry.name.as_str()).into()).await.map(|()| None)
+        });
+        let mut removals = removals.buffer_unordered(REMOVALS).boxed();
+        while let Some(subdirectory) = removals.try_next().await? {
+            directories.extend(subdirectory);
+        }
+    }
+    for directory in directories.into_iter().rev() {
+        remove(directory.into()).await?;
+    }
+    Ok(())
+}
 
 /// [`Gfs::restore`] with its options.
 #[derive(Clone, Debug)]

@@ -108,7 +108,7 @@ impl pb::files_server::Files for Service {
         self.file_reply(self.propose_file_change(request.request, Command::Link { at, target }).await?)
     }
 
-    async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RevReply> {
+    async fn remove(&self, request: Request<pb::RemoveRequest>) -> Answer<pb::RemoveReply> {
         let request = request.into_inner();
         self.require_leader_at_level(ATTRIBUTES_LEVEL).await?;
         let at = attributes::parse_address(request.at.as_ref())?;
@@ -118,7 +118,7 @@ impl pb::files_server::Files for Service {
         let condition = without_condition_if_bug("remove", condition);
         let command = Command::Remove { at: at.clone(), recursive, only, forever, condition };
         let rev = self.end_leases_and_propose_unlink(request.request, &at, command).await?.rev;
-        Ok(Response::new(pb::RevReply { rev }))
+        Ok(Response::new(pb::RemoveReply { rev, marker: None }))
     }
 
     async fn r#move(&self, request: Request<pb::MoveRequest>) -> Answer<pb::FileReply> {
@@ -277,6 +277,7 @@ impl pb::files_server::Files for Service {
             trash_entries: trash.entries(),
             trash_bytes: trash.bytes,
             volumes: below.iter().map(|row| row.group.number()).collect(),
+            ..Default::default()
         }))
     }
 }

@@ -144,6 +144,7 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
         settled,
         extended: Vec::new(),
         is_stub: entry.is_stub(),
+        ..Default::default()
     }
 }
 
