@@ -46,6 +46,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/trails.proto",
         "proto/versions.proto",
         "proto/volumes.proto",
+        "proto/events.proto",
     ];
     for file in files {
         println!("cargo::rerun-if-changed={file}");

@@ -14,3 +14,12 @@ pub const DRAFTS_MAX: u32 = 64;
 pub const SESSION_REQUESTS_MAX: u32 = 1024;
 /// Maximum number of ids for new files that one command reserves. It can't grow either, for the same reason.
 pub const RESERVED_IDS_MAX: u32 = 1 << 16;
+
+/// Longest name of a webhook, in bytes. The row of a bucket has the names of its webhooks.
+pub const WEBHOOK_NAME_MAX: usize = 64;
+
+/// Whether this name is safe in a path and in an ARN.
+pub fn is_webhook_name(name: &str) -> bool {
+    let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_');
+    (1..=WEBHOOK_NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
+}

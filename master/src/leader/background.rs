@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use super::address_probe::probe_server_addresses;
 use super::garbage::abandoned_files::{ABANDONED_PERIOD, AbandonedFiles};
 use super::garbage::ended_holders::{ENDED_HOLDERS_PERIOD, EndedHolders};
+use super::garbage::old_events::{OLD_EVENTS_PERIOD, OldEvents};
 use super::garbage::sweep::{SWEEP_PERIOD, Sweeper};
 use super::garbage::trash_size::TrashSize;
 use super::grants::driver::LEASE;
@@ -93,6 +94,7 @@ pub(crate) struct Duties {
     pub(crate) repairer: Arc<Repairer>,
     abandoned: AbandonedFiles,
     ended_holders: EndedHolders,
+    old_events: OldEvents,
     inbox: Mutex<HeartbeatRequests>,
     positions: Mutex<SearchPositions>,
     pub(super) compared: Mutex<ChunkHandle>,
@@ -128,6 +130,7 @@ impl Duties {
             parts,
             abandoned: AbandonedFiles::default(),
             ended_holders: EndedHolders::default(),
+            old_events: OldEvents::default(),
             inbox: Mutex::default(),
             positions: Mutex::default(),
             compared: Mutex::default(),
@@ -208,6 +211,7 @@ impl Duties {
             ticking!("abandoned", ABANDONED_PERIOD, duties.abandoned.remove_next(parts, reign).await),
             ticking!("copies", COPIES_PERIOD, parts.copies.detach_remaining_copies(reign)),
             ticking!("locks", ENDED_HOLDERS_PERIOD, duties.ended_holders.free_fenced(&parts.context).await),
+            ticking!("events", OLD_EVENTS_PERIOD, duties.old_events.trim(&parts.context).await),
             ticking!("level", EXPIRY_PERIOD, node.raise_to_common_level().await.map(drop)),
         );
     }

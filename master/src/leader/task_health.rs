@@ -38,6 +38,7 @@ fn purpose_of(task: &str) -> &'static str {
         "abandoned" => "removes abandoned uploads",
         "copies" => "finishes copies of shared chunks",
         "locks" => "frees the locks of ended sessions",
+        "events" => "removes old events",
         "level" => "raises the cluster version",
         _ => "runs in the background",
     }

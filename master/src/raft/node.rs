@@ -501,6 +501,11 @@ impl Node {
         self.inner.notifiers.applied.subscribe()
     }
 
+    /// Is notified when a commit has changed a queue of events of this directory.
+    pub(crate) fn event_bell(&self, directory: gfs_proto::id::EntryId) -> &tokio::sync::Notify {
+        self.inner.notifiers.event_bells.of(directory)
+    }
+
     /// The current leader and all later changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()

@@ -39,6 +39,7 @@ fn audited(method: Method) -> Audited {
         | ChecksSetBackupPeriod
         | ChecksNoteBackup
         | LocksEndHolder
+        | EventsSetQueue
         | FilesMake
         | FilesLink
         | FilesRemove
@@ -108,6 +109,7 @@ fn audited(method: Method) -> Audited {
         | ServersSurvey
         | LocksLock
         | LocksList
+        | EventsWatch
         | InsightFullQuotas
         | AccessStatus
         | AccessListUsers
@@ -129,6 +131,9 @@ fn audited(method: Method) -> Audited {
         | LocksUnlock
         | LocksWatch
         | LocksKeep
+        | EventsRead
+        | EventsListQueues
+        | EventsNoteDelivery
         | AccessIdentify
         | AccessReport
         | AccessFindProof

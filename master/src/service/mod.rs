@@ -6,6 +6,7 @@ mod admin;
 mod audit;
 mod clients;
 mod connections;
+mod events;
 mod front_page;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
@@ -30,6 +31,7 @@ use gfs_proto::pb::checks_server::ChecksServer;
 use gfs_proto::pb::claims_server::ClaimsServer;
 use gfs_proto::pb::diagnosis_server::DiagnosisServer;
 use gfs_proto::pb::drafts_server::DraftsServer;
+use gfs_proto::pb::events_server::EventsServer;
 use gfs_proto::pb::files_server::FilesServer;
 use gfs_proto::pb::insight_server::InsightServer;
 use gfs_proto::pb::locks_server::LocksServer;
@@ -106,6 +108,7 @@ pub(crate) struct Service {
     fresh_at: Arc<Mutex<Option<Moment>>>,
     claim_holders: Arc<ClaimHolders>,
     lock_queues: Arc<LockQueues>,
+    watchers: Arc<events::watchers::Watchers>,
     searched: Arc<SearchedDirectories>,
     notebook: Arc<Notebook>,
     told: Arc<Mutex<trails::Told>>,
@@ -137,6 +140,7 @@ impl Service {
             fresh_at: Arc::default(),
             claim_holders: Arc::default(),
             lock_queues: Arc::default(),
+            watchers: Arc::default(),
             searched: Arc::default(),
             overview: Arc::default(),
             volumes: Arc::default(),
@@ -165,6 +169,7 @@ impl Service {
         let diagnosis = DiagnosisServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let claims = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let locks = LocksServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        let events = EventsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let servers = ServersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let masters = MastersServer::new(self.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let access = AccessServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -182,6 +187,7 @@ impl Service {
             .add_service(ProcessService::for_server(Arc::new(self.clone())))
             .add_service(InterceptedService::new(claims, check))
             .add_service(InterceptedService::new(locks, check))
+            .add_service(InterceptedService::new(events, check))
             .add_service(InterceptedService::new(checks, check))
             .add_service(InterceptedService::new(servers, check))
             .add_service(InterceptedService::new(access, check))

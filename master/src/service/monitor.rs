@@ -33,6 +33,7 @@ impl Monitored for Service {
             if let Some(free) = self.node.free_bytes(self.node.id()) {
                 gauge!("gfs_master_free_bytes").set(gauge_value(free));
             }
+            gauge!("gfs_watchers").set(gauge_value(self.watchers.count() as u64));
             let measured = tokio::time::timeout(MEASURE_PATIENCE, self.measure_as_leader()).await;
             let measured = measured.ok().and_then(Result::ok);
             // A leader that has lost its majority does not step down.
@@ -68,7 +69,7 @@ impl Monitored for Service {
     fn count_call(&self, method: Method, is_fault: bool) {
         // Idle clients make the other calls, too.
         if method.allowed() == Allowed::FileUsers
-            && !matches!(method, Method::MasterRenewSession | Method::ClaimsWatch | Method::LocksWatch)
+            && !matches!(method, Method::MasterRenewSession | Method::ClaimsWatch | Method::LocksWatch | Method::EventsRead)
         {
             self.overview.own_traffic.count_call(is_fault);
         }
@@ -182,7 +183,12 @@ fn update_own_volume_metrics(path: &str, measured: &Measured) {
 }
 
 /// What the leader of each group reports about that group alone.
-fn update_group_metrics(Measured { overview, details, checks, .. }: &Measured) {
+fn update_group_metrics(Measured { overview, details, checks, webhooks, event_bytes, .. }: &Measured) {
+    gauge!("gfs_event_bytes").set(gauge_value(*event_bytes));
+    let (waiting, lost) = (webhooks.values().map(|one| one.waiting), webhooks.values().map(|one| one.lost));
+    gauge!("gfs_webhook_waiting_events").set(gauge_value(waiting.sum()));
+    gauge!("gfs_webhook_lost_events").set(gauge_value(lost.sum()));
+    gauge!("gfs_webhook_behind_seconds").set(webhooks.values().map(|one| one.behind).max().unwrap_or_default());
     update_task_metrics(overview);
     update_check_metrics(checks);
     gauge!("gfs_date_ahead_seconds").set(gauge_value(details.date_ahead_ms / 1000));

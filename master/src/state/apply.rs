@@ -8,6 +8,7 @@ use super::admin::{access, checks, own_volume, registration, version_upgrade, vo
 use super::change::Change;
 use super::chunks::lease::{self, BaseMembers};
 use super::chunks::{add_chunk, copy_on_write, replace_lost, set_replication, truncate, write_tracking};
+use super::events::queues::{self, DeliveryReport};
 use super::lookup::{path_walk, permissions, read};
 use super::metadata::extended_attributes;
 use super::namespace::entries::{self, MissingParents};
@@ -320,6 +321,15 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
         Command::BecomeVolume { new } => own_volume::become_volume(change, new),
         Command::FollowRoot { position, news } => own_volume::follow_root(change, *position, news),
         Command::RetireVolume {} => own_volume::retire(change),
+        Command::OpenQueue { directory, webhook, opened_by, bytes_max } => {
+            queues::open(change, *directory, webhook, *opened_by, *bytes_max)
+        }
+        Command::CloseQueue { directory, webhook } => queues::close(change, *directory, webhook),
+        &Command::NoteDelivery { directory, ref webhook, sender, sent, ref error, made_up_for } => {
+            let report = DeliveryReport { sender, sent, error: error.as_ref(), made_up_for };
+            queues::note_delivery(change, directory, webhook, &report)
+        }
+        Command::TrimEvents {} => queues::trim(change),
         Command::Compare { .. } => Ok(Applied::Done {}),
         Command::NoteRound { round, was_flawless } => checks::note_round(change, round, *was_flawless),
         Command::StopDeletions { faults } => checks::stop_deletions(change, faults),

@@ -1,6 +1,7 @@
 //! Invariants that hold after every command. Running masters check those in `rows`. Only tests and simulations
 //! check the others, because they are about totals, and a check reads the whole state.
 
+mod events;
 mod locks;
 pub(crate) mod rows;
 mod tree;
@@ -45,6 +46,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_operator_decisions(view)?;
     check_sessions(view, &counters)?;
     locks::check(view)?;
+    events::check(view, &entries)?;
     volumes::check(view, &entries, &counters)?;
     super::admin::access::check_invariants(view)?;
     check_members(view, &counters)

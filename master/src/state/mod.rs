@@ -12,6 +12,7 @@ mod apply;
 mod change;
 pub(crate) mod chunks;
 pub(crate) mod comparison;
+pub(crate) mod events;
 mod id_skip;
 pub mod invariant;
 pub(crate) mod locks;

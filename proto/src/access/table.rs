@@ -97,6 +97,8 @@ impl Method {
             | Self::LocksWatch
             | Self::LocksKeep
             | Self::LocksList
+            | Self::EventsWatch
+            | Self::EventsRead
             | Self::ClaimsWatch => Allowed::FileUsers,
             Self::MasterCheckChunks
             | Self::MasterInspectChunk
@@ -142,7 +144,7 @@ impl Method {
             | Self::VolumesDescribe
             | Self::VolumesRetire
             | Self::AccessRevoke => Allowed::KeyHolders,
-            Self::AccessCertifyHttps => Allowed::Gateways,
+            Self::AccessCertifyHttps | Self::EventsSetQueue | Self::EventsListQueues | Self::EventsNoteDelivery => Allowed::Gateways,
             Self::RaftAppend
             | Self::RaftVote
             | Self::RaftPreVote

@@ -32,6 +32,8 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | DraftsPublish
         | DraftsPublishInto
         | DraftsPublishAll
+        | EventsWatch
+        | EventsSetQueue
         | FilesLook
         | FilesLookAll
         | FilesBrowse
@@ -121,6 +123,9 @@ pub(super) fn detail_of(method: Method) -> Detail {
         | DiagnosisExplain
         | DiagnosisListProcesses
         | DiagnosisRelay
+        | EventsRead
+        | EventsListQueues
+        | EventsNoteDelivery
         | ProcessAsk
         | InsightOverview
         | InsightTraffic

@@ -16,6 +16,7 @@ use crate::pb::checks_client::ChecksClient;
 use crate::pb::claims_client::ClaimsClient;
 use crate::pb::diagnosis_client::DiagnosisClient;
 use crate::pb::drafts_client::DraftsClient;
+use crate::pb::events_client::EventsClient;
 use crate::pb::files_client::FilesClient;
 use crate::pb::insight_client::InsightClient;
 use crate::pb::locks_client::LocksClient;
@@ -120,6 +121,10 @@ impl Master {
     }
     pub fn locks(self) -> LocksClient<InterceptedService<Channel, ExpectedCluster>> {
         LocksClient::with_interceptor(self.channel, self.expected_cluster)
+    }
+    pub fn events(self) -> EventsClient<InterceptedService<Channel, ExpectedCluster>> {
+        EventsClient::with_interceptor(self.channel, self.expected_cluster)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
     pub fn servers(self) -> Servers {
         ServersClient::with_interceptor(self.channel, self.expected_cluster)

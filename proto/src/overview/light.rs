@@ -77,6 +77,8 @@ lights! {
     Quota = "quota",
     /// Requests fail at a gateway.
     GatewayErrors = "gateway_errors",
+    /// A webhook is far behind, or has lost events.
+    Webhook = "webhook",
     /// A mount could not save what programs had written.
     MountLostWrites = "mount_lost_writes",
     /// Some servers run an older release than others.

@@ -12,6 +12,7 @@ mod others;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod webhooks;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub(crate) use chunks::ChunkFaults;
 pub(crate) use masters::{FailingTask, MasterFaults};
 pub(crate) use volumes::figures::calls_at_masters;
 pub(crate) use volumes::{HeardVolume, ServedVolume};
+pub(crate) use webhooks::{WEBHOOK_BEHIND, WebhookFacts};
 
 /// Maximum number of findings of one kind. One more counts the rest.
 const PER_LIGHT_MAX: usize = 10;
@@ -51,6 +53,10 @@ pub(crate) struct Facts {
     /// Live chunkservers with a certificate, and how long it is still valid.
     pub(crate) certificates: Vec<(ServerId, Duration)>,
     pub(crate) full_quotas: u64,
+    /// By the webhook's name.
+    pub(crate) webhooks: BTreeMap<String, WebhookFacts>,
+    /// How long an event may wait for its webhook without a finding.
+    pub(crate) webhook_patience: Duration,
     pub(crate) checks: CheckStatus,
     pub(crate) doors: Vec<DoorReport>,
     /// In the root group: the volumes in the tree.
@@ -87,6 +93,7 @@ pub(crate) fn judge(overview: &mut ClusterOverview, facts: &Facts) {
     chunkservers::judge(overview, facts, &mut found);
     checks::judge(overview, facts, &mut found);
     doors::judge(facts, &mut found);
+    webhooks::judge(facts, &mut found);
     others::judge(overview, facts, &mut found);
     volumes::judge(overview, facts, &mut found);
     volumes::figures::add_verdicts(overview, facts, &found);

@@ -3,6 +3,7 @@
 //! May use: nothing beside it.
 
 pub(crate) mod codec;
+pub(crate) mod event_bells;
 pub(crate) mod headroom;
 pub(crate) mod log;
 pub(crate) mod poison;

@@ -14,6 +14,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
+use super::event_bells::EventBells;
 use super::store::{CheckpointHandle, DirectView, StateStore};
 use super::types::{ApplyResult, EncodedProposal, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::raft::ChangedChunks;
@@ -38,6 +39,7 @@ pub(crate) struct Notifiers {
     pub(crate) applied: watch::Sender<LogIndex>,
     /// The chunks that entries changed.
     pub(crate) touched: broadcast::Sender<ChangedChunks>,
+    pub(crate) event_bells: Arc<EventBells>,
     /// Applying entries needs this semaphore's only permit. A test can take the permit to block applying.
     #[cfg(test)]
     pub(crate) turn: Arc<tokio::sync::Semaphore>,
@@ -48,6 +50,7 @@ impl Notifiers {
         Self {
             applied: watch::channel(index_of(applied)).0,
             touched: broadcast::channel(TOUCHED_MAX).0,
+            event_bells: Arc::new(EventBells::new()),
             #[cfg(test)]
             turn: Arc::new(tokio::sync::Semaphore::new(1)),
         }
@@ -130,7 +133,9 @@ impl StateMachine {
             answers.push((responder, reply));
         }
         let Some(last) = last else { return Ok(()) };
-        self.store.write(&overlay.into_writes(), last, membership)?;
+        let writes = overlay.into_writes();
+        self.store.write(&writes, last, membership)?;
+        self.notifiers.event_bells.ring_for(&writes);
         self.store.comparisons.set_running_checksum(running);
         if let Some(with_cache) = compares_cache {
             self.store.keep_for_comparison(index_of(Some(last)), with_cache);

@@ -160,6 +160,10 @@ impl Service {
         self.add_facts_of_masters(&mut facts, now);
         facts.failing_tasks = self.leader.duties().health.failing();
         facts.full_quotas = self.list_full_quotas().len() as u64;
+        facts.webhooks = self.measure_webhooks()?;
+        let patience_ms = fault::tunable_value("webhook_behind_ms", to_millis(findings::WEBHOOK_BEHIND));
+        facts.webhook_patience = Duration::from_millis(patience_ms);
+        let stored = events::totals(&self.node.view())?.unwrap_or_default();
         facts.checks = self.check_status()?;
         self.add_facts_of_doors(&mut overview, &mut facts);
         self.add_facts_of_volumes(&mut facts, now)?;
@@ -172,6 +176,8 @@ impl Service {
             details: facts.details,
             checks: facts.checks,
             volumes: facts.volumes,
+            webhooks: facts.webhooks,
+            event_bytes: stored.watched_bytes + stored.webhook_bytes,
         })
     }
 

@@ -76,8 +76,8 @@ pub(crate) fn parse_removable_kinds(request: &pb::RemoveRequest) -> Result<KindF
     }
 }
 
-pub(crate) fn kind_to_message(entry: &Entry) -> pb::FileKind {
-    match entry.kind {
+pub(crate) fn kind_to_message(kind: &EntryKind) -> pb::FileKind {
+    match kind {
         EntryKind::File {} => pb::FileKind::File,
         EntryKind::Directory {} => pb::FileKind::Directory,
         EntryKind::Symlink { .. } => pb::FileKind::Symlink,
@@ -123,7 +123,7 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
     };
     pb::Attributes {
         id: entry.id.raw(),
-        kind: kind_to_message(entry).into(),
+        kind: kind_to_message(&entry.kind).into(),
         name: entry.name().to_owned(),
         parent: entry.parent().map(EntryId::raw).unwrap_or_default(),
         length: entry.length(),
@@ -204,7 +204,7 @@ pub(crate) fn matches_search(search: &pb::FindRequest, entry: &Entry) -> bool {
     let modified = entry.modified_ns();
     let is_long_enough = |least: u64| entry.length().is_some_and(|length| length >= least);
     let is_short_enough = |most: u64| entry.length().is_some_and(|length| length <= most);
-    (search.kinds.is_empty() || search.kinds.contains(&kind_to_message(entry).into()))
+    (search.kinds.is_empty() || search.kinds.contains(&kind_to_message(&entry.kind).into()))
         && search.length_min.is_none_or(is_long_enough)
         && search.length_max.is_none_or(is_short_enough)
         && search.modified_min_ns.is_none_or(|first| modified >= first)

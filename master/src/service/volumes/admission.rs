@@ -37,6 +37,7 @@ fn concerns_all_groups(method: Method) -> bool {
             | ChecksSetDeletions
             | ChecksNoteBackup
             | LocksList
+            | EventsListQueues
             | InsightFullQuotas
             | AccessChange
             | AccessRemoveUser

@@ -10,6 +10,7 @@ use crate::state::chunks::copy_on_write;
 use crate::state::chunks::lease;
 use crate::state::chunks::truncate;
 use crate::state::chunks::write_tracking;
+use crate::state::events::note;
 use crate::state::lookup::frozen;
 use crate::state::lookup::read;
 use crate::state::metadata::directory_sums;
@@ -71,6 +72,7 @@ pub(crate) fn replace_lost_chunk(
         write_tracking::watch_if_length_unknown(change, &new)?;
     }
     extended_attributes::mark_file_written(change, &mut new)?;
+    note::written(change, &mut new)?;
     change.put_entry(&new);
     directory_sums::update_sums_for_new_length(change, &old, &new)?;
     Ok(Applied::Done {})

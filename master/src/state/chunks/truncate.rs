@@ -7,6 +7,7 @@ use gfs_proto::id::{ChunkIndex, EntryId};
 
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
+use crate::state::events::note;
 use crate::state::lookup::frozen;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
@@ -57,6 +58,7 @@ pub(crate) fn truncate(
     new.chunk_count = kept;
     new.more.length = Some(length).filter(|_| kept > 0);
     extended_attributes::mark_file_written(change, &mut new)?;
+    note::written(change, &mut new)?;
     change.put_entry(&new);
     directory_sums::update_sums_for_new_length(change, &old, &new)?;
     Ok(Applied::Truncated { tail, entry: new })

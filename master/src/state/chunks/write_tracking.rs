@@ -14,6 +14,7 @@
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 
 use crate::state::change::Change;
+use crate::state::events::note;
 use crate::state::lookup::read::{self, Page};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
@@ -142,6 +143,7 @@ pub(crate) fn expect_writes(
         // Reports about a chunk at point `UNKNOWN` don't update the modification time, so update it now.
         Some(_) => {
             extended_attributes::mark_file_written(change, &mut entry)?;
+            note::being_written(change, &mut entry)?;
             change.put_entry(&entry);
         }
         None => watch_chunk(change, file, index, &chunk),
@@ -198,7 +200,8 @@ pub(crate) fn apply_reports(
             if is_older || report.point.version > chunk.version {
                 continue;
             }
-            apply_report(change, file, &watched, report)?;
+            // A client reports when it closes or syncs the file.
+            apply_report(change, file, &watched, report, is_finished || change.client().is_some())?;
             let watched = WatchedChunk { point: report.point, ..watched };
             change.put_or_remove_watched_chunk(report.handle, file, Some(&watched).filter(|_| !is_finished));
         }
@@ -215,6 +218,7 @@ fn apply_report(
     file: EntryId,
     watched: &WatchedChunk,
     report: &WriteReport,
+    is_complete: bool,
 ) -> Result<(), Rejected> {
     let old = read::file_by_id(change.view(), file).map_err(|_| Rejected::Damaged {})?;
     let mut new = old.clone();
@@ -240,8 +244,12 @@ fn apply_report(
     }
     if is_later(report.point, watched.point) && watched.point != UNKNOWN {
         extended_attributes::mark_file_written(change, &mut new)?;
+        note::being_written(change, &mut new)?;
     } else if new != old {
         new.more.change = change.change_counter();
+    }
+    if is_complete && new.more.owes_event {
+        note::written(change, &mut new)?;
     }
     if new != old {
         change.put_entry(&new);

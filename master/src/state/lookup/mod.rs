@@ -3,6 +3,7 @@
 //! May use: `schema`.
 
 pub(crate) mod checksum;
+pub(crate) mod events;
 pub(crate) mod find;
 pub(crate) mod frozen;
 pub(crate) mod holders;

@@ -3,6 +3,7 @@
 use gfs_proto::id::EntryId;
 
 use crate::state::change::Change;
+use crate::state::events::note;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
 use crate::state::lookup::{frozen, path_walk};
@@ -43,6 +44,7 @@ pub(crate) fn set_or_remove_attribute(
     apply_attribute_update(change, &mut entry, new)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);
+    note::attributes_changed(change, &entry, std::iter::once(new.name))?;
     Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
 }
 

@@ -1,7 +1,7 @@
 //! What commands keep up to date beside names and chunks: the totals and quotas of directories, and extended
 //! attributes.
 //!
-//! May use: `change`, `lookup`, `schema`.
+//! May use: `change`, `events`, `lookup`, `schema`.
 
 pub(crate) mod directory_sums;
 pub(crate) mod extended_attributes;

@@ -12,6 +12,7 @@ use gfs_proto::time::UnixMs;
 use gfs_proto::volume::Group;
 
 use crate::state::change::Change;
+use crate::state::events::note;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
@@ -88,6 +89,10 @@ impl NameSlot {
                 })
             }
         }
+    }
+
+    pub(crate) fn as_name(&self) -> note::Name<'_> {
+        note::Name { ancestors: &self.ancestors, name: &self.name }
     }
 
     pub(crate) fn directory(&self) -> Result<&Entry, Rejected> {
@@ -284,6 +289,7 @@ pub(crate) fn insert_entry(
     }
     change.put_in_directory(&mut entry, parent, name);
     directory_sums::update_ancestors_after_add(change, ancestors, &entry)?;
+    note::created(change, note::Name { ancestors, name }, &entry)?;
     Ok(entry)
 }
 
@@ -377,6 +383,7 @@ pub(crate) fn remove(
         permissions::check_whole_tree(change.view(), &entry, at)?;
     }
     frozen::check_not_frozen(change.view(), slot.parent)?;
+    note::removed(change, slot.as_name(), &entry)?;
     let id = entry.id;
     let collect_at = unlink_and_trash_if_last(change, &slot, entry, options.forever)?;
     Ok(Applied::Removed { entry: id, collect_at })
@@ -420,13 +427,19 @@ pub(crate) fn rename(
 ) -> Result<Applied, Rejected> {
     let source = &Address::from(source);
     let target = &Address::from(target);
-    match move_entry(change, source, target, replace, Condition::default())?.replaced {
+    let moved = move_entry(change, source, target, replace, Condition::default())?;
+    if let Some(from) = &moved.from {
+        note::moved(change, from.as_name(), moved.slot.as_name(), &moved.entry)?;
+    }
+    match moved.replaced {
         Some((entry, Some(collect_at))) => Ok(Applied::Deleted { entry, collect_at }),
         Some((_, None)) | None => Ok(Applied::Done {}),
     }
 }
 
 pub(crate) struct MovedEntry {
+    /// The old place; `None` if nothing had to move.
+    pub(crate) from: Option<NameSlot>,
     /// The new place. `slot.entry` is the entry that had this name before.
     pub(crate) slot: NameSlot,
     pub(crate) entry: Entry,
@@ -458,7 +471,7 @@ pub(crate) fn move_entry(
     }
     // The target is the same name, or another name of the same file: nothing has to move.
     if to.entry.as_ref().is_some_and(|old| old.id == entry.id) {
-        return Ok(MovedEntry { slot: to, entry, replaced: None });
+        return Ok(MovedEntry { from: None, slot: to, entry, replaced: None });
     }
     frozen::check_not_frozen(change.view(), from.parent)?;
     frozen::check_not_frozen(change.view(), to.parent)?;
@@ -475,7 +488,7 @@ pub(crate) fn move_entry(
     change.raise_epoch_if_directory(&entry);
     links::move_name(change, &mut entry, &from, &to);
     directory_sums::update_ancestors_after_move(change, &from.ancestors, &to.ancestors, &entry)?;
-    Ok(MovedEntry { slot: to, entry, replaced })
+    Ok(MovedEntry { from: Some(from), slot: to, entry, replaced })
 }
 
 /// Checks the rights for a move, even if source and target are the same file. The leader ends the file's leases

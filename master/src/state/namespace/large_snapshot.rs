@@ -15,6 +15,7 @@ use gfs_proto::time::UnixMs;
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::chunks::write_tracking;
+use crate::state::events::note;
 use crate::state::lookup::permissions;
 use crate::state::lookup::{read, volumes};
 use crate::state::metadata::directory_sums;
@@ -193,6 +194,7 @@ fn publish_copy(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied
     change.detach_entry(&entry);
     change.put_in_directory(&mut entry, slot.parent, &slot.name);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
+    note::created(change, slot.as_name(), &entry)?;
     end_build(change, build, Ok(Applied::Entry { entry }))
 }
 

@@ -4,6 +4,7 @@
 use gfs_proto::id::EntryId;
 
 use crate::state::change::Change;
+use crate::state::events::note;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
 use crate::state::lookup::{frozen, path_walk};
@@ -44,6 +45,7 @@ pub(crate) fn add_hard_link(
     entry.mark_attributes_changed(change.date(), change.change_counter());
     change.put_entry(&entry);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
+    note::created(change, slot.as_name(), &entry)?;
     Ok(Applied::Entry { entry: entry.with_name_if_hard_linked(slot.parent, &slot.name) })
 }
 

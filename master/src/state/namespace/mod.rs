@@ -1,6 +1,6 @@
 //! Commands that make, change, move, copy and delete files and directories.
 //!
-//! May use: `change`, `chunks`, `lookup`, `metadata`, `schema`.
+//! May use: `change`, `chunks`, `events`, `lookup`, `metadata`, `schema`.
 
 pub(crate) mod append_lock;
 pub(crate) mod claimed_directories;

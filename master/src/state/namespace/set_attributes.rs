@@ -3,6 +3,7 @@
 use crate::state::change::Change;
 use crate::state::chunks::set_replication;
 use crate::state::chunks::write_tracking;
+use crate::state::events::note;
 use crate::state::lookup::frozen::read_changeable_entry;
 use crate::state::lookup::path_walk;
 use crate::state::lookup::permissions::{self, DataUse};
@@ -40,7 +41,12 @@ pub(crate) fn change_attributes(
     let mut entry = read_changeable_entry(change.view(), &named)?;
     apply_changes(change, &mut entry, changes)?;
     change.put_entry(&entry);
+    note::attributes_changed(change, &entry, names_of_extended(changes))?;
     Ok(Applied::Entry { entry: Entry { place: named.place, ..entry } })
+}
+
+fn names_of_extended(changes: &Changes) -> impl Iterator<Item = &str> + Clone {
+    changes.extended.iter().map(|(name, _)| name.as_str())
 }
 
 /// Applies attribute changes to an entry; the caller stores the entry. A new replication also applies to the
@@ -77,7 +83,7 @@ pub(crate) fn finish_move(
     length: Option<u64>,
     changes: &Changes,
 ) -> Result<Applied, Rejected> {
-    let MovedEntry { slot, mut entry, replaced } = moved;
+    let MovedEntry { from, slot, mut entry, replaced } = moved;
     let before = entry.clone();
     let changes = &*permissions::changes_of_move(change.view(), &entry, changes, &slot.name)?;
     // A file may take over the time of the file that it replaces.
@@ -94,6 +100,13 @@ pub(crate) fn finish_move(
     directory_sums::update_sums_for_new_length(change, &before, &entry)?;
     if length.is_some() {
         quota::check_final_length(change, &before, &entry)?;
+    }
+    if let Some(from) = &from {
+        note::moved(change, from.as_name(), slot.as_name(), &entry)?;
+    }
+    // The move does not tell those who know the entry by another name.
+    if (from.is_none() || entry.more.further_names > 0) && entry != before {
+        note::attributes_changed(change, &entry, names_of_extended(changes))?;
     }
     let replaced = replaced.map(|(old, _)| old);
     Ok(Applied::Moved { replaced, entry: entry.with_name_if_hard_linked(slot.parent, &slot.name) })

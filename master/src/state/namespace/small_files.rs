@@ -5,6 +5,7 @@ use gfs_proto::size::REPLICATION_MAX;
 
 use crate::state::change::Change;
 use crate::state::chunks::lease;
+use crate::state::events::note;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read;
 use crate::state::lookup::{frozen, path_walk};
@@ -159,6 +160,7 @@ pub(crate) fn publish_into_empty_file(
     let mut new = Entry { chunk_count: 1, ..old.clone() };
     new.more.length = Some(length);
     extended_attributes::mark_file_written(change, &mut new)?;
+    note::written(change, &mut new)?;
     change.put_entry(&new);
     directory_sums::update_sums_for_new_length(change, &old, &new)?;
     Ok(Applied::Entry { entry: new })

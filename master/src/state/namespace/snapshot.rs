@@ -9,6 +9,7 @@ use gfs_proto::path::FilePath;
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write::is_read_only;
 use crate::state::chunks::write_tracking;
+use crate::state::events::note;
 use crate::state::lookup::frozen;
 use crate::state::lookup::permissions;
 use crate::state::lookup::{read, volumes};
@@ -130,6 +131,7 @@ pub(crate) fn make_snapshot(
     }
     directory_sums::check_quotas_and_sum_copied_tree(change, &slot.ancestors, &mut made)?;
     let (_, entry) = made.into_iter().next().ok_or(Rejected::Damaged {})?;
+    note::created(change, slot.as_name(), &entry)?;
     Ok(Applied::Entry { entry })
 }
 

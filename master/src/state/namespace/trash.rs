@@ -12,6 +12,7 @@ use gfs_proto::time::UnixMs;
 
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
+use crate::state::events::note;
 use crate::state::lookup::frozen;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
@@ -103,6 +104,7 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
     }
     change.put_in_directory(&mut entry, slot.parent, &slot.name);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
+    note::created(change, slot.as_name(), &entry)?;
     Ok(Applied::Entry { entry })
 }
 

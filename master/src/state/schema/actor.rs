@@ -107,6 +107,9 @@ impl Actor {
     pub(crate) fn could_search(&self, directory: &FormerDirectory) -> bool {
         self.may_by_mode(directory.mode, self.is_user(directory.owner), directory.group, SEARCH)
     }
+    pub(crate) fn could_list(&self, directory: &FormerDirectory) -> bool {
+        self.may_by_mode(directory.mode, self.is_user(directory.owner), directory.group, READ | SEARCH)
+    }
     fn may_by_mode(&self, mode: u32, is_owner: bool, group: u32, wanted: u32) -> bool {
         let allows = |shift: u32| (mode >> shift) & wanted == wanted;
         let is_member = || self.is_in_group(group);

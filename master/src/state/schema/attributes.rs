@@ -62,6 +62,10 @@ sparse! {
         21 stands_for: Option<Group>,
         /// Of a directory in the root group: number of stubs below it.
         22 volumes_below: u32,
+        /// Of a directory: the names of its queues of events. This and the next one are stored from cluster version 13 on.
+        30 event_queues: Vec<String>,
+        /// Of a file: whether clients have written it since its last event.
+        31 owes_event: bool,
     }
 }
 
@@ -114,6 +118,8 @@ impl Attributes {
             held: false,
             extended: 0,
             extended_bytes: 0,
+            event_queues: Vec::new(),
+            owes_event: false,
             ..self.clone()
         }
     }

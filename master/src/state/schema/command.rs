@@ -19,6 +19,7 @@ use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
+use crate::state::schema::events::EventPosition;
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 use crate::state::schema::locks::HolderInfo;
 use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow};
@@ -651,6 +652,34 @@ tagged! {
         }
         /// An empty volume refuses all names from now on.
         100 RetireVolume {}
+        /// Begins to keep the events below a directory, or notes that they are still wanted. This and the next three
+        /// commands need level 13.
+        110 OpenQueue {
+            directory: EntryId,
+            /// Empty for watchers.
+            webhook: String,
+            /// The token of the user who asks; 0 for others.
+            opened_by: u64,
+            /// The limit for all events of this group.
+            bytes_max: u64,
+        }
+        111 CloseQueue {
+            directory: EntryId,
+            webhook: String,
+        }
+        /// A gateway takes or keeps the duty to send a queue, and drops the events that it has sent.
+        112 NoteDelivery {
+            directory: EntryId,
+            webhook: String,
+            sender: u64,
+            sent: EventPosition,
+            /// Why the last attempt has failed: empty if it has not, `None` if there was none.
+            error: Option<String>,
+            /// The number of lost events for which the sender has sent the changed objects.
+            made_up_for: u64,
+        }
+        /// Removes queues and events that nobody will read, in bounded steps.
+        113 TrimEvents {}
     }
 }
 

@@ -49,6 +49,7 @@
 //!             39 client(8) file(8) kind(1)          LastGrant
 //!             3a                                    VolumeList (`volumes.rs` has this and the next one)
 //!             3b                                    OwnVolume
+//!             40 to 42                              events and their queues (`events.rs`)
 //! entry       id(8)                                 Entry
 //!             id(8) 01                              Sums of a directory that is not empty
 //!             id(8) 02 name                         bytes of an extended attribute

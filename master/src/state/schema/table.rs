@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map;
-use std::ops::Bound::{Excluded, Included};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use gfs_proto::id::EntryId;
 
@@ -82,6 +82,10 @@ impl Writes {
         tables.flat_map(|(table, rows)| {
             rows.iter().map(move |(key, value)| (table, key.as_slice(), value.as_deref()))
         })
+    }
+    pub(crate) fn keys_with_first_byte(&self, table: Table, byte: u8) -> impl Iterator<Item = &[u8]> {
+        let from = self.0[table as usize].range::<[u8], _>((Included(&[byte][..]), Unbounded));
+        from.map(|(key, _)| key.as_slice()).take_while(move |key| key.first() == Some(&byte))
     }
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(BTreeMap::is_empty)

@@ -3,7 +3,7 @@
 use gfs_proto::id::ClientId;
 
 use super::{
-    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, COPIES_LEVEL, Command, GROUPS_LEVEL,
+    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, COPIES_LEVEL, Command, EVENTS_LEVEL, GROUPS_LEVEL,
     KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VOLUMES_LEVEL,
 };
 use crate::state::schema::attributes::Condition;
@@ -26,6 +26,7 @@ impl Command {
             | Self::PublishAll { .. }
             | Self::Claim { .. }
             | Self::Add { .. }
+            | Self::OpenQueue { .. }
             | Self::SetExtended { value: Some(_), .. } => true,
             Self::Bootstrap { .. }
             | Self::OpenSession { .. }
@@ -85,6 +86,9 @@ impl Command {
             | Self::FollowRoot { .. }
             | Self::RetireVolume { .. }
             | Self::Unclaim { .. }
+            | Self::CloseQueue { .. }
+            | Self::NoteDelivery { .. }
+            | Self::TrimEvents { .. }
             // Locks are few, and programs need them to free room.
             | Self::Lock { .. }
             | Self::Unlock { .. }
@@ -143,6 +147,7 @@ impl Command {
             87..=92 => CHECKS_LEVEL,
             93..=95 => LOCKS_LEVEL,
             96..=100 => VOLUMES_LEVEL,
+            110..=113 => EVENTS_LEVEL,
             _ => LEVEL,
         }
     }

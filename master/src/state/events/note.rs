@@ -1,0 +1,203 @@
+//! Turns changes into events. A directory lists its queues in its own row, so a command that has read the directories
+//! above a name needs no further row to know that nobody asks for events.
+
+use gfs_proto::id::EntryId;
+use gfs_proto::path::is_hidden_name;
+
+use crate::state::change::Change;
+use crate::state::events::queues;
+use crate::state::lookup::{events, path_permissions, path_walk, read};
+use crate::state::schema::attributes::FormerDirectory;
+use crate::state::schema::command::EVENTS_LEVEL;
+use crate::state::schema::events::{Event, EventDetails, EventKind, EventName};
+use crate::state::schema::format::{self, Entry};
+use crate::state::schema::reply::Rejected;
+use crate::state::schema::table::Table;
+
+/// The extended attributes of S3 objects whose change a webhook hears of, the weightiest first
+/// (`gateway/src/mapping/stored_metadata.rs`).
+const ANNOUNCED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.directory", "trusted.gfs.s3.tags"];
+/// The attributes that each event for a webhook carries: the object may be gone when the event is sent.
+const CARRIED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.directory", "trusted.gfs.s3.headers"];
+/// Longer attributes are left out. Those that gateways write are shorter, unless an object has very long headers.
+const RECORD_BYTES_MAX: usize = 4096;
+
+/// A name in the last one of `ancestors`, which begin at the root.
+#[derive(Clone, Copy)]
+pub(crate) struct Name<'a> {
+    pub(crate) ancestors: &'a [Entry],
+    pub(crate) name: &'a str,
+}
+
+impl Name<'_> {
+    fn has_queues(&self) -> bool {
+        self.ancestors.iter().any(|directory| !directory.more.event_queues.is_empty())
+    }
+
+    /// The directories with queues that hear of this name, each with its depth. A hidden name hides all below it.
+    fn listeners(&self) -> Vec<(usize, &Entry)> {
+        let mut below = self.name;
+        let mut found = Vec::new();
+        for (depth, directory) in self.ancestors.iter().enumerate().rev() {
+            if is_hidden_name(below) || path_permissions::is_reserved(directory.id, below) {
+                break;
+            }
+            if !directory.more.event_queues.is_empty() {
+                found.push((depth, directory));
+            }
+            below = directory.name();
+        }
+        found
+    }
+
+    fn seen_from(&self, depth: usize, webhook: &str) -> EventName {
+        let directories = self.ancestors.get(depth..).unwrap_or_default();
+        let names: Vec<&str> = directories.iter().skip(1).map(Entry::name).chain([self.name]).collect();
+        let directories = if webhook.is_empty() { directories } else { &[] };
+        EventName { path: names.join("/"), directories: directories.iter().map(FormerDirectory::of).collect() }
+    }
+}
+
+/// What has happened to an entry.
+#[derive(Clone, Copy)]
+struct Happening<'a> {
+    kind: EventKind,
+    entry: &'a Entry,
+    changed_record: Option<&'a str>,
+}
+
+/// Call this when the entry and its extended attributes are complete.
+pub(crate) fn created(change: &mut Change<'_>, at: Name<'_>, entry: &Entry) -> Result<(), Rejected> {
+    note_at(change, at, Happening { kind: EventKind::Created {}, entry, changed_record: None })
+}
+
+pub(crate) fn removed(change: &mut Change<'_>, at: Name<'_>, entry: &Entry) -> Result<(), Rejected> {
+    note_at(change, at, Happening { kind: EventKind::Removed {}, entry, changed_record: None })
+}
+
+/// A queue that hears of only one of the names gets a creation or a removal.
+pub(crate) fn moved(
+    change: &mut Change<'_>,
+    from: Name<'_>,
+    to: Name<'_>,
+    entry: &Entry,
+) -> Result<(), Rejected> {
+    if !from.has_queues() && !to.has_queues() {
+        return Ok(());
+    }
+    let (mut left, entered) = (from.listeners(), to.listeners());
+    let happening = |kind| Happening { kind, entry, changed_record: None };
+    for (depth, directory) in entered {
+        let both = left.iter().position(|(_, other)| other.id == directory.id).map(|at| left.remove(at));
+        let kind = if both.is_some() { EventKind::Moved {} } else { EventKind::Created {} };
+        for webhook in &directory.more.event_queues {
+            let mut event = describe(change, happening(kind), to.seen_from(depth, webhook), webhook)?;
+            event.more.moved_from = both.map(|(depth, _)| from.seen_from(depth, webhook));
+            queues::append(change, directory.id, webhook, &event)?;
+        }
+    }
+    left.into_iter().try_for_each(|listener| tell(change, listener, from, happening(EventKind::Removed {})))
+}
+
+/// `extended` names the extended attributes that were changed.
+pub(crate) fn attributes_changed<'a>(
+    change: &mut Change<'_>,
+    entry: &Entry,
+    extended: impl Iterator<Item = &'a str> + Clone,
+) -> Result<(), Rejected> {
+    let changed_record = ANNOUNCED_RECORDS.into_iter().find(|record| extended.clone().any(|name| name == *record));
+    note_at_each_name(change, Happening { kind: EventKind::Changed {}, entry, changed_record })
+}
+
+/// Call this when a change of the content is complete. The caller stores the file.
+pub(crate) fn written(change: &mut Change<'_>, file: &mut Entry) -> Result<(), Rejected> {
+    file.more.owes_event = false;
+    note_at_each_name(change, Happening { kind: EventKind::Written {}, entry: file, changed_record: None })
+}
+
+/// Call this while clients write a file. Its event waits until they have finished. The caller stores the file.
+pub(crate) fn being_written(change: &Change<'_>, file: &mut Entry) -> Result<(), Rejected> {
+    if !file.more.owes_event {
+        let is_heard =
+            |(ancestors, name): &(Vec<Entry>, String)| !Name { ancestors, name }.listeners().is_empty();
+        file.more.owes_event = names_if_any_queue(change, file)?.iter().any(is_heard);
+    }
+    Ok(())
+}
+
+/// The names of an entry, each with the directories above it. Reads one row if this group has no queue.
+fn names_if_any_queue(change: &Change<'_>, entry: &Entry) -> Result<Vec<(Vec<Entry>, String)>, Rejected> {
+    let mut names = Vec::new();
+    if change.level() < EVENTS_LEVEL || events::totals(change.view())?.is_none() {
+        return Ok(names);
+    }
+    for (parent, name) in read::names_of(change.view(), entry)? {
+        let ancestors = path_walk::directories_down_to(change.view(), parent)?;
+        if ancestors.first().is_some_and(|top| top.id == EntryId::ROOT) {
+            names.push((ancestors, name));
+        }
+    }
+    Ok(names)
+}
+
+fn note_at_each_name(change: &mut Change<'_>, happening: Happening<'_>) -> Result<(), Rejected> {
+    for (ancestors, name) in &names_if_any_queue(change, happening.entry)? {
+        note_at(change, Name { ancestors, name }, happening)?;
+    }
+    Ok(())
+}
+
+fn note_at(change: &mut Change<'_>, at: Name<'_>, happening: Happening<'_>) -> Result<(), Rejected> {
+    if !at.has_queues() {
+        return Ok(());
+    }
+    at.listeners().into_iter().try_for_each(|listener| tell(change, listener, at, happening))
+}
+
+fn tell(
+    change: &mut Change<'_>,
+    (depth, directory): (usize, &Entry),
+    at: Name<'_>,
+    happening: Happening<'_>,
+) -> Result<(), Rejected> {
+    // S3 knows no modes, owners or times.
+    let is_for_webhooks = happening.kind != (EventKind::Changed {}) || happening.changed_record.is_some();
+    for webhook in directory.more.event_queues.iter().filter(|webhook| is_for_webhooks || webhook.is_empty()) {
+        let event = describe(change, happening, at.seen_from(depth, webhook), webhook)?;
+        queues::append(change, directory.id, webhook, &event)?;
+    }
+    Ok(())
+}
+
+fn describe(
+    change: &Change<'_>,
+    happening: Happening<'_>,
+    name: EventName,
+    webhook: &str,
+) -> Result<Event, Rejected> {
+    let Happening { kind, entry, changed_record } = happening;
+    let has_entries =
+        entry.is_directory() && kind != (EventKind::Changed {}) && !read::is_empty(change.view(), entry.id);
+    let mut more = EventDetails { has_entries, ..EventDetails::default() };
+    if !webhook.is_empty() {
+        more.changed_record = changed_record.map(str::to_owned);
+        let further = changed_record.filter(|record| !CARRIED_RECORDS.contains(record));
+        for record in CARRIED_RECORDS.into_iter().chain(further).filter(|_| entry.more.extended > 0) {
+            let value: Option<Vec<u8>> =
+                read::row(change.view(), Table::Entry, &format::extended_key(entry.id, record))?;
+            let value = value.filter(|value| value.len() <= RECORD_BYTES_MAX);
+            more.records.extend(value.map(|value| (record.to_owned(), value)));
+        }
+    }
+    Ok(Event {
+        kind,
+        change: change.change_counter(),
+        date: change.date(),
+        name,
+        entry: entry.id,
+        entry_kind: entry.kind.clone(),
+        length: entry.length(),
+        modified_ns: entry.modified_ns(),
+        more,
+    })
+}
