@@ -5,6 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use gfs_client::fs;
+use gfs_gateway::http_post::PostError;
 use gfs_proto::text::escape_controls;
 use gfs_proto::{Error, Retry};
 
@@ -62,6 +63,14 @@ pub(crate) struct ErrorWithAdvice {
     pub(crate) what: String,
     pub(crate) step: String,
     pub(crate) code: u8,
+}
+
+pub(crate) fn bad_address(error: PostError) -> anyhow::Error {
+    usage_error(format!("{error}: {}", error.step))
+}
+
+pub(crate) fn failed_post(error: PostError) -> anyhow::Error {
+    error_with_advice(UNAVAILABLE, &error, error.step)
 }
 
 pub(crate) fn error_with_advice(code: u8, what: impl Display, step: impl Into<String>) -> anyhow::Error {

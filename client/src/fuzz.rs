@@ -108,6 +108,11 @@ fn some_bytes(dice: &mut Dice<'_>, file: &mut Vec<u8>) {
 pub fn bookmarks(data: &[u8]) {
     let body = String::from_utf8_lossy(data);
     let checked = format!("{body}#{:08x}", crc32fast::hash(body.as_bytes()));
+    for text in [body.to_string(), format!("{body}-{:08x}", crc32fast::hash(body.as_bytes()))] {
+        if let Ok(bookmark) = text.parse::<crate::fs::EventBookmark>() {
+            assert!(text.contains(&bookmark.to_string()), "{text:?} is written differently");
+        }
+    }
     for text in [&*body, &*checked] {
         let Ok(bookmark) = text.parse::<Bookmark>() else { continue };
         let written = bookmark.to_string();

@@ -14,9 +14,11 @@ mod forms;
 #[cfg(test)]
 mod fuzz;
 mod http;
+pub mod http_post;
 pub mod lifecycle;
 mod mapping;
 mod metrics;
+mod notification_rules;
 mod operations;
 pub mod root_key;
 mod s3s_fixes;
@@ -24,6 +26,7 @@ pub mod settings;
 mod storage;
 mod transfer;
 mod unsupported_headers;
+pub mod webhooks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,6 +122,8 @@ pub async fn run(
         disks_encrypted: config.disks_encrypted,
         scheme: config.scheme(),
     });
+    let _sending =
+        AbortOnDropHandle::new(tokio::spawn(webhooks::duties::send_events(fs.clone(), metrics.clone())));
     let door = Door::open(&fs, DoorKind::Gateway(listener.local_addr()?.port()));
     let checks = HealthChecks::new(fs.clone());
     if let Some(listener) = health {

@@ -25,6 +25,8 @@ pub(crate) struct Metrics {
     pub(crate) active: Gauge,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
+    pub(crate) webhook_posts: Counter,
+    pub(crate) webhook_failures: Counter,
     pub(crate) abandoned_uploads: Counter,
 }
 
@@ -52,6 +54,11 @@ impl Metrics {
             active: gauge("gfs_s3_active_requests", "Requests in progress."),
             received_bytes: counter("gfs_s3_received_bytes_total", "Bytes of objects received."),
             sent_bytes: counter("gfs_s3_sent_bytes_total", "Bytes of objects sent."),
+            webhook_posts: counter("gfs_s3_webhook_posts_total", "Events that webhooks have taken."),
+            webhook_failures: counter(
+                "gfs_s3_webhook_failures_total",
+                "Attempts to send an event that failed.",
+            ),
             abandoned_uploads: counter(
                 "gfs_s3_abandoned_uploads_removed_total",
                 "Abandoned uploads that were removed.",

@@ -14,6 +14,7 @@ use crate::convert::{
     Attributes, Changes, Content, Entry, Location, Path, Usage, Volume, invalid_input, parse_kind,
     parse_seconds, parse_version, raise, time_from_ns, xattrs_of,
 };
+use crate::events::Events;
 use crate::file::{File, SharedFile};
 use crate::lock::{Listed, Lock};
 use crate::log::Log;
@@ -261,6 +262,13 @@ impl Connection {
     fn log(&self, py: Python<'_>, path: Path, options: CreateOptions) -> PyResult<Log> {
         let open = with_flags!(self.0.get()?.log(path.0).changes(options.changes.0), options: parents);
         Log::new(py, block_on(py, open)?, self.1.clone())
+    }
+
+    fn watch(&self, py: Python<'_>, path: Path, bookmark: Option<&str>) -> PyResult<Events> {
+        let after: Option<fs::EventBookmark> =
+            bookmark.map(str::parse).transpose().map_err(raise)?;
+        let watch = after.into_iter().fold(self.0.get()?.watch(path.0), |watch, after| watch.after(after));
+        Events::new(py, block_on(py, watch)?, self.1.clone())
     }
 
     fn lock(&self, py: Python<'_>, at: Location, options: LockOptions) -> PyResult<Lock> {

@@ -203,7 +203,7 @@ pub(crate) fn xattrs_of(extended: BTreeMap<String, Bytes>) -> BTreeMap<String, C
     extended.into_iter().map(|(name, value)| (name, Content(value))).collect()
 }
 
-fn name_of_kind(kind: Kind) -> &'static str {
+pub(crate) fn name_of_kind(kind: Kind) -> &'static str {
     KINDS.iter().find(|(known, _)| *known == kind).map_or("other", |(_, name)| name)
 }
 

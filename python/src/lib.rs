@@ -4,6 +4,7 @@
 mod connection;
 mod convert;
 mod cursor;
+mod events;
 mod file;
 mod lock;
 mod log;
@@ -13,6 +14,8 @@ mod runtime;
 mod native {
     #[pymodule_export]
     use crate::connection::{Connection, Entries, masters_of_token};
+    #[pymodule_export]
+    use crate::events::Events;
     #[pymodule_export]
     use crate::file::{File, Pieces, SharedFile};
     #[pymodule_export]

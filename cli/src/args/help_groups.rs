@@ -14,7 +14,7 @@ pub(super) const GROUPS: [Group; 6] = [
         heading: "Files",
         commands: &[
             "ls", "put", "get", "cat", "append", "mkdir", "mv", "ln", "snapshot", "rm", "undelete", "trash",
-            "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "lock", "locks", "mount",
+            "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "lock", "locks", "watch", "mount",
         ],
     },
     Group {
@@ -29,7 +29,7 @@ pub(super) const GROUPS: [Group; 6] = [
     },
     Group {
         heading: "Access",
-        commands: &["login", "logout", "whoami", "user", "key", "invite", "access"],
+        commands: &["login", "logout", "whoami", "user", "key", "webhook", "invite", "access"],
     },
     Group {
         heading: "Servers",

@@ -9,6 +9,7 @@ mod backup;
 mod cluster;
 mod common_flags;
 mod diagnose;
+mod events;
 mod foreign_syntax;
 mod help_groups;
 mod listing;
@@ -47,6 +48,7 @@ pub(crate) use common_flags::{
     ClientSettings, LogFormat, ReadFrom, TopSettings, parse_log_format, parse_read_from,
 };
 pub(crate) use diagnose::{Bundle, Calls, DebugCommand, Explain, Log};
+pub(crate) use events::{Watch, Webhook, WebhookAdd, WebhookList, WebhookRemove};
 pub(crate) use foreign_syntax::normalize_arguments;
 pub(crate) use listing::{Du, EntryType, Find, Ls, Stat};
 pub(crate) use locks::{Lock, Locks};
@@ -154,6 +156,11 @@ pub(crate) enum Command {
     /// Make, list and remove access keys for S3
     #[command(subcommand)]
     Key(Key),
+    /// Print the changes below a directory as they happen
+    Watch(Watch),
+    /// Add, list and remove the addresses to which buckets send their events
+    #[command(subcommand)]
+    Webhook(Webhook),
     /// Mount the cluster as a file system
     Mount(Mount),
     /// See and manage the cluster in a browser

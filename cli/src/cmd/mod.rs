@@ -9,6 +9,7 @@ pub(crate) mod backup;
 pub(crate) mod cluster;
 mod completions_and_man;
 mod diagnose;
+mod events;
 mod listing;
 mod locks;
 mod namespace;
@@ -48,6 +49,8 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::WatchChunkserver(args) => master_and_chunkserver::watch_chunkserver(&args).await,
         Command::Gateway(args) => gateway::run(&top, args).await,
         Command::Key(args) => s3_keys::run(&top, args).await,
+        Command::Watch(args) => run_connected(&top, &args.settings, events::watch::run, &args).await,
+        Command::Webhook(args) => events::webhook::run(&top, args).await,
         Command::Ls(args) => run_allowing_stale_reads(&top, &args.settings, ls::run, &args).await,
         Command::Mount(args) => mount::run(&top, args).await,
         Command::Page(args) => run_connected(&top, &args.settings, page::run, &args).await,

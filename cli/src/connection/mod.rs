@@ -4,7 +4,6 @@
 //! May use: `args`, `config`, `exit`, `output`.
 
 pub(crate) mod command_trail;
-pub(crate) mod http_post;
 pub(crate) mod master_certificate;
 pub(crate) mod quorum_advice;
 pub(crate) mod reachability;

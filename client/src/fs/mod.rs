@@ -31,6 +31,7 @@ mod connect;
 mod content;
 mod door;
 mod error;
+mod events;
 mod file;
 mod lock;
 mod log;
@@ -46,7 +47,7 @@ use std::sync::Arc;
 
 use futures::TryFutureExt;
 use gfs_proto::id::ClusterId;
-use gfs_proto::outcome::Watch;
+use gfs_proto::outcome;
 use gfs_proto::size::ChunkBytes;
 
 use crate::state::core::Core;
@@ -59,6 +60,9 @@ pub use content::Content;
 #[doc(hidden)]
 pub use door::{Door, DoorKind};
 pub use error::{Error, ErrorKind, Result};
+#[doc(hidden)]
+pub use events::WebhookQueues;
+pub use events::{Event, EventBookmark, EventKind, Events, Watch};
 pub use file::open_file::File;
 pub use file::reader::{Reader, RecordReader};
 pub use file::writer::Writer;
@@ -180,7 +184,7 @@ fn run_change<T>(
     // Boxed at once, to keep the callers' futures small.
     let call = Box::pin(call);
     async move {
-        let watch = Watch::default();
+        let watch = outcome::Watch::default();
         watch.observe(call).await.map_err(|cause| Error::from_change(cause, &watch).with_path(path))
     }
 }

@@ -3,6 +3,7 @@
 //! May use: `values`, `state`.
 
 pub(crate) mod batched_calls;
+pub(crate) mod events;
 pub(crate) mod extended_attributes;
 pub(crate) mod files_service;
 pub(crate) mod locks;

@@ -37,7 +37,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn parse(kind: pb::FileKind) -> Result<Self> {
+    pub(crate) fn parse(kind: pb::FileKind) -> Result<Self> {
         Ok(match kind {
             pb::FileKind::File => Self::File,
             pb::FileKind::Directory => Self::Directory,

@@ -16,6 +16,9 @@ const CORRECTIONS: [(&str, &str); 9] = [
 /// such a type: nobody expects that of `app.config` or `map.kml`.
 const PAGES: [&str; 4] = ["htm", "html", "svg", "xml"];
 
+/// The content type of objects that were stored without one.
+pub(crate) const UNKNOWN: &str = "binary/octet-stream";
+
 pub(crate) fn from_extension(name: &str) -> Option<&'static str> {
     let extension = name.rsplit_once('.')?.1.to_ascii_lowercase();
     let corrected = CORRECTIONS.iter().find(|(known, _)| *known == extension).map(|(_, kind)| *kind);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use gfs_client::fs::{Attributes, Changes};
+use gfs_client::fs::{Attributes, Changes, EntryId};
 use gfs_proto::random::{Random, SystemRandom};
 use hyper::HeaderMap;
 use hyper::header::{
@@ -39,7 +39,7 @@ pub(crate) const REDIRECT: &str = "x-amz-website-redirect-location";
 /// Maximum size of an object's metadata, as in S3.
 const METADATA_BYTES_MAX: usize = 2048;
 /// The MD5 of an empty object.
-const EMPTY_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
+pub(crate) const EMPTY_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
 /// Maximum length of the request id that is stored with an object (`ContentRecord::call`).
 const CALL_BYTES_MAX: usize = 64;
 
@@ -152,18 +152,19 @@ pub(crate) fn etag_of(of: &Attributes) -> ETag {
         return ETag::Strong(EMPTY_MD5.to_owned());
     }
     ETag::Strong(
-        ContentRecord::stored_with(of).map_or_else(|| etag_of_foreign_file(of), |content| content.etag),
+        ContentRecord::stored_with(of)
+            .map_or_else(|| etag_of_foreign_file(of.id, of.modified, of.length), |content| content.etag),
     )
 }
 
 /// The ETag of a file that another program has written: a hash of its id, modification time and length. It does
 /// not use [`Attributes::change`], which also rises when only the mode or a tag changes.
-fn etag_of_foreign_file(file: &Attributes) -> String {
-    let since = file.modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+pub(crate) fn etag_of_foreign_file(id: EntryId, modified: SystemTime, length: Option<u64>) -> String {
+    let since = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut digest = Md5::new();
-    digest.update(&file.id.raw().to_be_bytes());
+    digest.update(&id.raw().to_be_bytes());
     digest.update(&since.as_nanos().to_be_bytes());
-    digest.update(&file.length.unwrap_or(u64::MAX).to_be_bytes());
+    digest.update(&length.unwrap_or(u64::MAX).to_be_bytes());
     format!("{}-1", to_hex(&digest.finalize()))
 }
 

@@ -253,6 +253,20 @@ impl S3 for S3Api {
         ok_response(DeleteBucketEncryptionOutput::default())
     }
 
+    async fn get_bucket_notification_configuration(
+        &self,
+        request: S3Request<GetBucketNotificationConfigurationInput>,
+    ) -> Answer<GetBucketNotificationConfigurationOutput> {
+        ok_response(gateway_of(&request)?.get_notifications(&request.input.bucket).await?)
+    }
+    async fn put_bucket_notification_configuration(
+        &self,
+        request: S3Request<PutBucketNotificationConfigurationInput>,
+    ) -> Answer<PutBucketNotificationConfigurationOutput> {
+        gateway_of(&request)?.put_notifications(request.input).await?;
+        ok_response(PutBucketNotificationConfigurationOutput::default())
+    }
+
     // Buckets have none of the following features. Clients ask for them, and expect these answers.
 
     async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {

@@ -26,8 +26,6 @@ use crate::storage::file_permissions::{Right, may};
 use crate::transfer::checksums::{S3Checksum, set_checksum};
 use crate::transfer::download::Download;
 
-/// The content type of objects that were stored without one.
-const CONTENT_TYPE: &str = "binary/octet-stream";
 
 pub(crate) struct Object {
     /// The content; `None` if the object represents a directory.
@@ -58,7 +56,7 @@ impl Object {
     /// Guesses the type from the name, but only for files that were not stored through the gateway.
     fn default_content_type(&self) -> &'static str {
         let guess = content_type::from_extension(&self.attributes.name).filter(|_| self.content.is_none());
-        guess.unwrap_or(CONTENT_TYPE)
+        guess.unwrap_or(content_type::UNKNOWN)
     }
     fn modified_in_whole_seconds(&self) -> SystemTime {
         truncate_to_seconds(self.attributes.modified)

@@ -1,7 +1,7 @@
 //! The operations of the S3 API. Each checks its parameters, uses the storage, and builds the answer. `dispatch`
 //! lists them all.
 //!
-//! May use: `auth`, `config`, `error`, `lifecycle`, `mapping`, `s3s_fixes`, `settings`, `storage`, `transfer`.
+//! May use: `auth`, `config`, `error`, `lifecycle`, `mapping`, `notification_rules`, `s3s_fixes`, `settings`, `storage`, `transfer`, `webhooks`.
 
 mod bucket_settings;
 mod buckets;
@@ -12,6 +12,7 @@ pub(crate) mod get_object;
 mod lifecycle;
 pub(crate) mod list_objects;
 pub(crate) mod multipart;
+mod notifications;
 pub(crate) mod object_attributes;
 pub(crate) mod put_object;
 pub(crate) mod tagging;

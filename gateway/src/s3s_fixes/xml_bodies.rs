@@ -73,6 +73,17 @@ pub(crate) const BODIES: &[XmlBody] = &[
             "Rule/BucketKeyEnabled",
         ],
     },
+    XmlBody {
+        parameter: "notification",
+        root: "NotificationConfiguration",
+        leaves: &[
+            "QueueConfiguration/Id",
+            "QueueConfiguration/Queue",
+            "QueueConfiguration/Event",
+            "QueueConfiguration/Filter/S3Key/FilterRule/Name",
+            "QueueConfiguration/Filter/S3Key/FilterRule/Value",
+        ],
+    },
     // Each further setting with a body in XML has an entry here.
 ];
 

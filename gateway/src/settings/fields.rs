@@ -51,6 +51,7 @@ settings! {
     pub lifecycle: crate::lifecycle::Lifecycle = "lifecycle", 24 << 10;
     pub(crate) cors: super::cors_rules::CorsRules = "cors", 8 << 10;
     pub(crate) encryption: super::encryption::DefaultEncryption = "encryption", 256;
+    pub(crate) notifications: crate::notification_rules::Notifications = "notifications", 4 << 10;
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -3,6 +3,7 @@
 //! Most commands refer to entries, chunks and sessions that exist, so that they get past the first checks. A new
 //! command needs one line in `recipes.rs`.
 
+mod events;
 mod pick;
 mod recipes;
 mod volumes;

@@ -19,7 +19,7 @@ use gfs_proto::time::Moment;
 use gfs_proto::volume::Group;
 use parking_lot::Mutex;
 
-use crate::plan::findings::HeardVolume;
+use crate::plan::findings::{HeardVolume, WebhookFacts};
 
 /// An overview, and the details from which the leader has made it.
 #[derive(Debug)]
@@ -29,6 +29,9 @@ pub(crate) struct Measured {
     pub(crate) details: ClusterDetailsReply,
     pub(crate) checks: CheckStatus,
     pub(crate) volumes: Vec<HeardVolume>,
+    pub(crate) webhooks: BTreeMap<String, WebhookFacts>,
+    /// The size of all events of this group.
+    pub(crate) event_bytes: u64,
 }
 
 #[derive(Default)]

@@ -69,7 +69,10 @@ impl Monitored for Service {
     fn count_call(&self, method: Method, is_fault: bool) {
         // Idle clients make the other calls, too.
         if method.allowed() == Allowed::FileUsers
-            && !matches!(method, Method::MasterRenewSession | Method::ClaimsWatch | Method::LocksWatch | Method::EventsRead)
+            && !matches!(
+                method,
+                Method::MasterRenewSession | Method::ClaimsWatch | Method::LocksWatch | Method::EventsRead
+            )
         {
             self.overview.own_traffic.count_call(is_fault);
         }
@@ -188,7 +191,8 @@ fn update_group_metrics(Measured { overview, details, checks, webhooks, event_by
     let (waiting, lost) = (webhooks.values().map(|one| one.waiting), webhooks.values().map(|one| one.lost));
     gauge!("gfs_webhook_waiting_events").set(gauge_value(waiting.sum()));
     gauge!("gfs_webhook_lost_events").set(gauge_value(lost.sum()));
-    gauge!("gfs_webhook_behind_seconds").set(webhooks.values().map(|one| one.behind).max().unwrap_or_default());
+    gauge!("gfs_webhook_behind_seconds")
+        .set(webhooks.values().map(|one| one.behind).max().unwrap_or_default());
     update_task_metrics(overview);
     update_check_metrics(checks);
     gauge!("gfs_date_ahead_seconds").set(gauge_value(details.date_ahead_ms / 1000));

@@ -5,6 +5,7 @@ mod checks;
 pub(crate) mod chunks;
 pub(crate) mod compatibility;
 mod drain_plans;
+mod events;
 pub(crate) mod generated;
 mod id_skip;
 mod locks;

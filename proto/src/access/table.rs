@@ -144,7 +144,10 @@ impl Method {
             | Self::VolumesDescribe
             | Self::VolumesRetire
             | Self::AccessRevoke => Allowed::KeyHolders,
-            Self::AccessCertifyHttps | Self::EventsSetQueue | Self::EventsListQueues | Self::EventsNoteDelivery => Allowed::Gateways,
+            Self::AccessCertifyHttps
+            | Self::EventsSetQueue
+            | Self::EventsListQueues
+            | Self::EventsNoteDelivery => Allowed::Gateways,
             Self::RaftAppend
             | Self::RaftVote
             | Self::RaftPreVote

@@ -119,7 +119,12 @@ pub fn answer_with_note<F: Future<Output = Response<Body>>, H: FnOnce(Request<Bo
     let is_noted = match method {
         Method::FilesLookAll | Method::DraftsPublishAll => true,
         // These wait on purpose, or would only be notes about notes.
-        Method::ClaimsWatch | Method::EventsRead | Method::EventsListQueues | Method::MastersNextLeader | Method::TrailsCalls | Method::TrailsTell => false,
+        Method::ClaimsWatch
+        | Method::EventsRead
+        | Method::EventsListQueues
+        | Method::MastersNextLeader
+        | Method::TrailsCalls
+        | Method::TrailsTell => false,
         Method::ChunkserverCalls => false,
         _ => trail.is_some(),
     };

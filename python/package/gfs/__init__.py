@@ -34,6 +34,7 @@ from ._errors import (
     UnavailableError,
     UnsupportedError,
 )
+from ._events import Event, EventKind, Events
 from ._file import File
 from ._lock import ListedLock, Lock, LockList
 from ._log import Log, Record, Records
@@ -52,6 +53,9 @@ __all__ = [
     "DamagedError",
     "Error",
     "ErrorKind",
+    "Event",
+    "EventKind",
+    "Events",
     "File",
     "Found",
     "FullError",

@@ -20,6 +20,7 @@ from ._errors import (
     NotDirectoryError,
     NotFoundError,
 )
+from ._events import Events
 from ._file import File, TextFile, discard_after_crash
 from ._lock import ListedLock, Lock, LockList, release_all
 from ._log import Log
@@ -368,6 +369,14 @@ class Gfs:
         """
         options = {"parents": parents, "changes": encode_changes(changes)}
         return Log(self, os.fspath(path), options)
+
+    def watch(self, path: Path, bookmark: str | None = None) -> Events:
+        """The changes below a directory that this user may see, from now on or after a bookmark.
+
+        Raises:
+            NotFoundError, NotDirectoryError, InvalidInputError.
+        """
+        return Events(self._connection.get().watch(path, bookmark))
 
     def mkdir(self, path: Location, *, parents: bool = False, **changes: Unpack[Changes]) -> Attributes:
         """Makes a directory. With `parents` it is like `mkdir -p`: a directory that exists is no error.

@@ -17,6 +17,7 @@ mod diagnosis;
 mod disks;
 mod doors;
 mod drains;
+mod events;
 mod evidence;
 mod failover;
 mod faults;

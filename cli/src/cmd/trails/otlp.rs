@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use gfs_client::fs::TrailNote;
+use gfs_gateway::http_post::HttpTarget;
 use gfs_proto::id::ClusterId;
 use gfs_proto::trail::Traceparent;
 use serde_json::{Value, json};
 
 use super::operation::shares_of;
 use super::verdict::place_name;
-use crate::connection::http_post::HttpTarget;
+use crate::exit;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of spans in one request: about half a megabyte.
@@ -33,16 +34,18 @@ impl Collector {
     pub(super) fn parse(url: &str) -> Result<Self> {
         let base = url.trim().trim_end_matches('/');
         let lacks_path = base.split_once("://").is_some_and(|(_, rest)| !rest.contains(['/', '?']));
-        Ok(Self(HttpTarget::parse(&if lacks_path {
-            format!("{base}{TRACES_PATH}")
-        } else {
-            url.to_owned()
-        })?))
+        Ok(Self(
+            HttpTarget::parse(&if lacks_path { format!("{base}{TRACES_PATH}") } else { url.to_owned() })
+                .map_err(exit::bad_address)?,
+        ))
     }
 
     pub(super) async fn post(&self, cluster: ClusterId, notes: &[TrailNote]) -> Result<()> {
         for some in notes.chunks(SPANS_MAX) {
-            self.0.post_json(request_of(cluster, some).to_string(), PATIENCE).await?;
+            self.0
+                .post_json(request_of(cluster, some).to_string(), PATIENCE)
+                .await
+                .map_err(exit::failed_post)?;
         }
         Ok(())
     }

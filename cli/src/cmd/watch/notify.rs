@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{ClusterOverview, Color, Finding};
+use gfs_gateway::http_post::HttpTarget;
 use gfs_proto::Environment;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -17,7 +18,6 @@ use super::overview_source::OverviewSource;
 use crate::args::{Notify, TopSettings};
 use crate::cmd::cluster::findings::finding_as_json;
 use crate::config::CommandSettings;
-use crate::connection::http_post::HttpTarget;
 use crate::exit::{self, print_to_stderr, usage_error};
 use crate::output::print_value;
 use crate::process::stop_signal::StopSignal;
@@ -59,7 +59,7 @@ pub(crate) async fn run(top: &TopSettings, args: &Notify) -> Result<()> {
             }
             Receiver::Command(command.clone())
         }
-        (None, Some(url)) => Receiver::Webhook(HttpTarget::parse(&url)?),
+        (None, Some(url)) => Receiver::Webhook(HttpTarget::parse(&url).map_err(exit::bad_address)?),
         (None, None) => Receiver::Output { is_json: settings.json },
     };
     let mut source = OverviewSource::new(settings);
@@ -148,7 +148,9 @@ impl Report {
 impl Receiver {
     async fn deliver(&self, report: &Report) -> Result<()> {
         match self {
-            Self::Webhook(target) => target.post_json(report.json.to_string(), DELIVERY_PATIENCE).await,
+            Self::Webhook(target) => {
+                target.post_json(report.json.to_string(), DELIVERY_PATIENCE).await.map_err(exit::failed_post)
+            }
             Self::Command(command) => {
                 let ran = timeout(DELIVERY_PATIENCE, run_command(command, report)).await;
                 ran.ok().with_context(|| {

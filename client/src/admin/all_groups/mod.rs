@@ -7,6 +7,7 @@
 
 mod changes;
 mod chunks;
+mod event_queues;
 mod processes;
 mod reports;
 mod volumes;

@@ -170,6 +170,7 @@ const OTHERS: &[Recipe] = &[
                 .is_ok_and(|entry| entry.chunk_count.checked_sub(1) == Some(index.raw()));
         Command::ReplaceLost { file, index, lost: lost.handle, copy, members: pick.servers(), is_last }
     }),
+    (7, super::events::queue_command),
     (6, lock),
     (3, unlock),
     (1, |pick| {

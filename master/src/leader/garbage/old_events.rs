@@ -40,7 +40,8 @@ impl OldEvents {
         for queue in &queues {
             // A new leader does not repeat a loss that is made up for.
             let unknown = if queue.delivery.lost_since.is_some() { 0 } else { queue.delivery.lost };
-            let events = queue.delivery.lost.saturating_sub(before.get(&queue.id).copied().unwrap_or(unknown));
+            let events =
+                queue.delivery.lost.saturating_sub(before.get(&queue.id).copied().unwrap_or(unknown));
             if events > 0 {
                 tracing::error!(
                     webhook = queue.webhook,

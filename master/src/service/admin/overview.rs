@@ -10,7 +10,7 @@ use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Traffi
 use gfs_proto::task::every;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::trail::{self, Place};
-use gfs_proto::{Error, Result, pb};
+use gfs_proto::{Error, Result, fault, pb};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 
@@ -22,7 +22,7 @@ use crate::plan::findings::{self, Facts, HeardVolume, MasterFaults, ServedVolume
 use crate::service::{Answer, Service, to_millis};
 use crate::state::Rejected;
 use crate::state::lookup::volumes::own_volume;
-use crate::state::lookup::{locks, read};
+use crate::state::lookup::{events, locks, read};
 
 /// Until the other masters have answered a new leader, their whole log counts as lag.
 const LAG_KNOWN_AFTER: Duration = Duration::from_secs(5);
@@ -95,8 +95,8 @@ impl Service {
                 }
                 answer => answer?,
             };
-            let (details, checks, volumes) = Default::default();
-            Ok(Measured { at: self.moment(), overview, details, checks, volumes })
+            let (details, checks, volumes, webhooks, event_bytes) = Default::default();
+            Ok(Measured { at: self.moment(), overview, details, checks, volumes, webhooks, event_bytes })
         };
         let measured = match self.leader.require_leadership() {
             Ok(_) => self.measure_as_leader().await,

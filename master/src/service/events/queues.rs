@@ -60,11 +60,15 @@ impl Service {
         self.propose_for_queue(command).await
     }
 
-    pub(super) async fn list_event_queues(&self, only_unattended: bool) -> Result<Vec<pb::EventQueue>, Refusal> {
+    pub(super) async fn list_event_queues(
+        &self,
+        only_unattended: bool,
+    ) -> Result<Vec<pb::EventQueue>, Refusal> {
         self.leader.require_leadership()?;
         let date = self.node.date().await;
         let is_unattended = |queue: &EventQueue| {
-            (queue.count() > 0 || queue.delivery.lost_since.is_some()) && events::sender_at(queue, date).is_none()
+            (queue.count() > 0 || queue.delivery.lost_since.is_some())
+                && events::sender_at(queue, date).is_none()
         };
         let list = |view: &crate::raft::ReadView| {
             let queues = events::queues(view)?.into_iter().filter(is_for_webhook);
@@ -72,7 +76,8 @@ impl Service {
             wanted.map(|queue| describe_queue(view, queue, date)).collect()
         };
         // Gateways ask each second, and again if the answer was old.
-        let listed = if only_unattended { self.read_present_state(list) } else { self.read_state(None, list).await };
+        let listed =
+            if only_unattended { self.read_present_state(list) } else { self.read_state(None, list).await };
         Ok(listed?.0)
     }
 
@@ -83,7 +88,8 @@ impl Service {
         let (directory, webhook) = (EntryId::from_raw(request.directory), parse_webhook(request.webhook)?);
         let pb::NoteDeliveryRequest { sender, made_up_for, .. } = request;
         let (sent, error) = (parse_position(request.sent), request.error.map(shorten));
-        let command = Command::NoteDelivery { directory, webhook: webhook.clone(), sender, sent, error, made_up_for };
+        let command =
+            Command::NoteDelivery { directory, webhook: webhook.clone(), sender, sent, error, made_up_for };
         self.propose_for_queue(command).await?;
         let date = self.node.date().await;
         let describe = |view: &crate::raft::ReadView| {

@@ -93,8 +93,12 @@ impl Service {
         let end = match queue {
             Some(queue) => self.renew_if_due(&queue).await.map(|()| queue.end)?,
             None => {
-                self.propose_for_queue(open_queue_command(directory.id, String::new(), self.calling_token().unwrap_or(0)))
-                    .await?;
+                self.propose_for_queue(open_queue_command(
+                    directory.id,
+                    String::new(),
+                    self.calling_token().unwrap_or(0),
+                ))
+                .await?;
                 let (queue, _) = self.read_present_state(|view| events::queue(view, directory.id, ""))?;
                 queue.ok_or(Error::NotFound { what: at.to_string() })?.end
             }
@@ -110,7 +114,10 @@ impl Service {
         if self.node.date().await.since(queue.used_at) < RENEWAL_PERIOD {
             return Ok(());
         }
-        match self.propose_for_queue(open_queue_command(queue.directory, String::new(), queue.opened_by)).await {
+        match self
+            .propose_for_queue(open_queue_command(queue.directory, String::new(), queue.opened_by))
+            .await
+        {
             // Watchers go on while the masters' disks are full.
             Err(Error::MastersFull { .. }) => Ok(()),
             renewed => renewed,
@@ -127,18 +134,18 @@ impl Service {
         let waited = tokio::time::Instant::now() + WAIT;
         // An older state would take a valid position for a gap.
         self.catch_up_with_leader().await?;
-        let mut is_last_try = false;
+        let mut is_last_try = !request.waits;
         loop {
             let rung = self.node.event_bell(directory).notified();
             let turn = if is_watcher { Some(self.watchers.turn.lock().await) } else { None };
-            let ((reply, queue), _) = self.read_present_state(|view| read_page(view, request))?;
+            let ((reply, queue), rev) = self.read_present_state(|view| read_page(view, request))?;
             drop(turn);
             if is_last_try || reply.is_closed || reply.has_gap || reply.next != request.after {
                 if let Some(queue) = queue.filter(|_| is_watcher) {
                     self.check_is_still_watchable(directory, reply.next == request.after)?;
                     self.renew_if_due(&queue).await?;
                 }
-                return Ok(reply);
+                return Ok(pb::ReadEventsReply { rev, ..reply });
             }
             is_last_try = tokio::time::timeout_at(waited, rung).await.is_err();
         }
@@ -171,7 +178,7 @@ fn read_page(
         events: page.events.into_iter().map(describe_event).collect(),
         next: Some(describe_position(page.next)),
         has_gap: page.has_gap,
-        is_closed: false,
+        ..Default::default()
     };
     Ok((reply, Some(queue)))
 }

@@ -247,6 +247,10 @@ fn apply_report(
         note::being_written(change, &mut new)?;
     } else if new != old {
         new.more.change = change.change_counter();
+        // An accepted replica may be shorter. A length that was only unknown is no change of the content.
+        if old.more.length.is_some() {
+            note::being_written(change, &mut new)?;
+        }
     }
     if is_complete && new.more.owes_event {
         note::written(change, &mut new)?;

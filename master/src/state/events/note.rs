@@ -2,7 +2,6 @@
 //! above a name needs no further row to know that nobody asks for events.
 
 use gfs_proto::id::EntryId;
-use gfs_proto::path::is_hidden_name;
 
 use crate::state::change::Change;
 use crate::state::events::queues;
@@ -21,6 +20,13 @@ const ANNOUNCED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.director
 const CARRIED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.directory", "trusted.gfs.s3.headers"];
 /// Longer attributes are left out. Those that gateways write are shorter, unless an object has very long headers.
 const RECORD_BYTES_MAX: usize = 4096;
+
+fn is_hidden_name(name: &str) -> bool {
+    let digits = name.strip_prefix(gfs_proto::path::UNFINISHED_PREFIX);
+    name == ".gfs-uploads"
+        || digits
+            .is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
 
 /// A name in the last one of `ancestors`, which begin at the root.
 #[derive(Clone, Copy)]
@@ -54,7 +60,10 @@ impl Name<'_> {
         let directories = self.ancestors.get(depth..).unwrap_or_default();
         let names: Vec<&str> = directories.iter().skip(1).map(Entry::name).chain([self.name]).collect();
         let directories = if webhook.is_empty() { directories } else { &[] };
-        EventName { path: names.join("/"), directories: directories.iter().map(FormerDirectory::of).collect() }
+        EventName {
+            path: names.join("/"),
+            directories: directories.iter().map(FormerDirectory::of).collect(),
+        }
     }
 }
 
@@ -105,7 +114,8 @@ pub(crate) fn attributes_changed<'a>(
     entry: &Entry,
     extended: impl Iterator<Item = &'a str> + Clone,
 ) -> Result<(), Rejected> {
-    let changed_record = ANNOUNCED_RECORDS.into_iter().find(|record| extended.clone().any(|name| name == *record));
+    let changed_record =
+        ANNOUNCED_RECORDS.into_iter().find(|record| extended.clone().any(|name| name == *record));
     note_at_each_name(change, Happening { kind: EventKind::Changed {}, entry, changed_record })
 }
 
@@ -162,7 +172,8 @@ fn tell(
 ) -> Result<(), Rejected> {
     // S3 knows no modes, owners or times.
     let is_for_webhooks = happening.kind != (EventKind::Changed {}) || happening.changed_record.is_some();
-    for webhook in directory.more.event_queues.iter().filter(|webhook| is_for_webhooks || webhook.is_empty()) {
+    for webhook in directory.more.event_queues.iter().filter(|webhook| is_for_webhooks || webhook.is_empty())
+    {
         let event = describe(change, happening, at.seen_from(depth, webhook), webhook)?;
         queues::append(change, directory.id, webhook, &event)?;
     }

@@ -28,7 +28,9 @@ pub(super) fn check(view: &dyn View, entries: &BTreeMap<u64, Entry>) -> Result<(
         }
     }
     ensure(rows == 0, || format!("{rows} events belong to no queue"))?;
-    let named = entries.values().flat_map(|entry| entry.more.event_queues.iter().map(|name| (entry.id, name.clone())));
+    let named = entries
+        .values()
+        .flat_map(|entry| entry.more.event_queues.iter().map(|name| (entry.id, name.clone())));
     let mut named: Vec<_> = named.collect();
     named.sort();
     ensure(named.iter().eq(&open), || format!("directories name {named:?}, but the queues are {open:?}"))?;

@@ -158,8 +158,8 @@ sparse! {
         1 moved_from: Option<EventName>,
         /// Of a directory: whether entries came, went or moved with it.
         2 has_entries: bool,
-        /// In a directory with versions: the id of the version or delete marker; 0 for S3's version `null`.
-        3 version: Option<u64>,
+        /// In a directory with versions: the id of the version or delete marker, as text.
+        3 version: Option<String>,
         /// For webhooks: the extended attributes in which gateways describe the entry.
         4 records: Vec<(String, Vec<u8>)>,
         /// For webhooks: the one of them that the command has changed.

@@ -649,7 +649,9 @@ impl fmt::Display for Limit {
             Self::Ids {} => "the number of reserved ids",
             Self::LockRanges {} => "the number of locked ranges in the file",
             Self::SessionLocks {} => "the number of locked ranges of the client",
-            Self::WatchedDirectories {} => "the number of directories that were watched in the last 20 minutes",
+            Self::WatchedDirectories {} => {
+                "the number of directories that were watched in the last 20 minutes"
+            }
             Self::Webhooks {} => "the number of webhooks of the bucket",
             Self::WebhookQueues {} => "the number of webhooks of all buckets",
             Self::LockHolders {} => "the number of clients that have locks",

@@ -241,6 +241,10 @@ impl Model {
             | Command::Lock { .. }
             | Command::Unlock { .. }
             | Command::FreeLocks { .. }
+            | Command::OpenQueue { .. }
+            | Command::CloseQueue { .. }
+            | Command::NoteDelivery { .. }
+            | Command::TrimEvents { .. }
             | Command::AddVolume { .. }
             | Command::ChangeVolume { .. }
             | Command::BecomeVolume { .. }

@@ -167,8 +167,12 @@ impl fmt::Display for Command {
             Self::NoteRound { .. } => f.write_str("note how far the states are compared"),
             Self::StopDeletions { faults } => write!(f, "stop deletions because of {} faults", faults.len()),
             Self::ResumeDeletions {} => f.write_str("let deletions go on"),
-            Self::OpenQueue { directory, webhook, .. } => write!(f, "keep the events of {directory} for {webhook:?}"),
-            Self::CloseQueue { directory, webhook } => write!(f, "drop the events of {directory} for {webhook:?}"),
+            Self::OpenQueue { directory, webhook, .. } => {
+                write!(f, "keep the events of {directory} for {webhook:?}")
+            }
+            Self::CloseQueue { directory, webhook } => {
+                write!(f, "drop the events of {directory} for {webhook:?}")
+            }
             Self::NoteDelivery { directory, webhook, sent, .. } => {
                 write!(f, "{} events of {directory} are sent to {webhook:?}", sent.number)
             }

@@ -153,6 +153,7 @@ fn locks() -> Vec<Command> {
     ]
     .into_iter()
     .chain(volumes::golden::commands())
+    .chain(crate::state::tests::events::golden::commands())
     .collect()
 }
 fn ranges() -> Vec<LockRange> {
@@ -335,6 +336,10 @@ fn newer_commands_keep_their_golden_bytes() {
         BecomeVolume         016201042f612f76010101010101010101010101010101010103723a318080802003ac0204010501c003
         FollowRoot           016302ac020300
         RetireVolume         0164
+        OpenQueue            016e040161ac0205
+        CloseQueue           016f040161
+        NoteDelivery         017004016107ac020501016202
+        TrimEvents           0171
     "#]]
     .assert_eq(&encoded);
 }
@@ -358,6 +363,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Limit::LockRanges {},
         Limit::SessionLocks {},
         Limit::LockHolders {},
+        Limit::WatchedDirectories {},
+        Limit::Webhooks {},
+        Limit::WebhookQueues {},
     ];
     encoded += &golden_enum(&Limit::TAGS[8..], &limits, Limit::tag);
     let quotas = [Quota::Entries {}, Quota::Bytes {}, Quota::EntriesWithTrash {}, Quota::BytesWithTrash {}];
@@ -407,6 +415,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         LockRanges           0113
         SessionLocks         0114
         LockHolders          0115
+        WatchedDirectories   011e
+        Webhooks             011f
+        WebhookQueues        0120
         Entries              0101
         Bytes                0102
         EntriesWithTrash     0103

@@ -1,0 +1,123 @@
+//! `gfs watch`
+
+use std::io::ErrorKind as IoErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use gfs_client::fs::{ErrorKind, Event, EventBookmark, EventKind, Events, Kind};
+use gfs_proto::text::escape_controls;
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+
+use crate::args::Watch;
+use crate::connection::session::Session;
+use crate::exit::{USAGE, error_with_advice};
+use crate::files::entry_json::kind_name;
+use crate::files::local_temp_file::TemporaryFile;
+use crate::files::remote_path::normalize_path;
+use crate::process::stop_signal::StopSignal;
+use crate::values::date::{show_date, to_unix_ms};
+
+/// The pause before the masters are asked again after they were unavailable.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) async fn run(session: &Session, args: &Watch) -> Result<()> {
+    let after = match &args.bookmark {
+        Some(file) => read_bookmark(file).await?,
+        None => args.after.as_deref().map(str::parse).transpose()?,
+    };
+    let watch = session.fs.watch(normalize_path(&args.directory));
+    let mut events = after.into_iter().fold(watch, |watch, after| watch.after(after)).await?;
+    let mut stop = StopSignal::listen()?;
+    let mut saved = None;
+    for _ in 0..args.count.unwrap_or(u64::MAX) {
+        if events.ready() == 0 {
+            save_bookmark(args, &events, &mut saved).await?;
+        }
+        let event = tokio::select! {
+            biased;
+            () = stop.wait() => None,
+            event = next_event(&mut events, args) => event?,
+        };
+        let Some(event) = event else { break };
+        print_event(session, &event, &events.bookmark())?;
+    }
+    save_bookmark(args, &events, &mut saved).await
+}
+
+/// A watcher that waits outlasts the time without masters.
+async fn next_event(events: &mut Events, args: &Watch) -> Result<Option<Event>> {
+    while !args.no_wait
+        && let Err(error) = events.wait().await
+    {
+        if error.kind() != ErrorKind::Unavailable {
+            return Err(error.into());
+        }
+        tracing::warn!(%error, "can't read changes; asking again");
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Ok(events.next().await?)
+}
+
+fn print_event(session: &Session, event: &Event, bookmark: &EventBookmark) -> Result<()> {
+    let value = json!({
+        "event": event.kind.name(),
+        "path": event.path,
+        "moved_from": event.moved_from,
+        "kind": kind_name(event.entry_kind),
+        "id": event.id.raw(),
+        "bytes": event.length,
+        "has_entries": event.has_entries,
+        "version": event.version,
+        "time_ms": to_unix_ms(event.time),
+        "bookmark": bookmark,
+    });
+    session.print(&value, || {
+        let slash = if event.entry_kind == Kind::Directory { "/" } else { "" };
+        let show = |path: &str| format!("{}{slash}", escape_controls(path.trim_end_matches('/')));
+        let from = event.moved_from.as_deref().map(|from| format!("{} -> ", show(from))).unwrap_or_default();
+        let note = match &event.version {
+            _ if event.kind == EventKind::Gap => {
+                "  (changes are missing here: list the directory)".to_owned()
+            }
+            Some(version) => format!("  ({})", escape_controls(version)),
+            None => String::new(),
+        };
+        format!("{}  {:<7}  {from}{}{note}", show_date(event.time), event.kind.name(), show(&event.path))
+    })
+}
+
+async fn read_bookmark(file: &Path) -> Result<Option<EventBookmark>> {
+    let bytes = match tokio::fs::read(file).await {
+        Err(error) if error.kind() == IoErrorKind::NotFound => return Ok(None),
+        read => read.with_context(|| file.display().to_string())?,
+    };
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    String::from_utf8_lossy(&bytes).parse().map(Some).map_err(|error| {
+        error_with_advice(
+            USAGE,
+            format!("{}: {error}", file.display()),
+            "name a new file to watch from now on",
+        )
+    })
+}
+
+/// Call this only when all events before the bookmark are printed. After a crash, the next run repeats some.
+async fn save_bookmark(args: &Watch, events: &Events, saved: &mut Option<EventBookmark>) -> Result<()> {
+    let bookmark = events.bookmark();
+    let Some(file) = args.bookmark.as_deref().filter(|_| saved.as_ref() != Some(&bookmark)) else {
+        return Ok(());
+    };
+    let write = async {
+        let (temporary, mut sink) = TemporaryFile::create(file, 0o666)?;
+        sink.write_all(format!("{bookmark}\n").as_bytes()).await?;
+        sink.flush().await?;
+        temporary.sync_and_rename(&sink, file, true).await
+    };
+    write.await.with_context(|| format!("can't save the bookmark in {}", file.display()))?;
+    *saved = Some(bookmark);
+    Ok(())
+}

@@ -1,0 +1,374 @@
+//! Posts JSON to a webhook or a collector, by HTTP or HTTPS. The path of such an address is often a secret, so errors name
+//! only the host.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
+use hyper::{Request, Response, Uri};
+use hyper_util::rt::TokioIo;
+use rustls::CertificateError;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_util::task::AbortOnDropHandle;
+
+/// This much of a refusal is read, and its beginning is shown.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+const SHOWN_CHARS_MAX: usize = 200;
+/// How long the body of an answer may take after its status.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+#[error("{what}")]
+pub struct PostError {
+    what: String,
+    /// What the user can do about it.
+    pub step: &'static str,
+}
+
+#[derive(Clone)]
+pub struct HttpTarget {
+    /// Without the brackets of an IPv6 address.
+    host: String,
+    port: u16,
+    /// Host and port as the address has them.
+    authority: String,
+    path: String,
+    authorization: Option<HeaderValue>,
+    tls: Option<TlsConnector>,
+}
+
+/// The connection of the last post, if it can take another one. Use it for one target only.
+#[derive(Default)]
+pub(crate) struct KeptConnection(Option<Connection>);
+
+struct Connection {
+    requests: SendRequest<Full<Bytes>>,
+    _driver: AbortOnDropHandle<hyper::Result<()>>,
+}
+
+impl HttpTarget {
+    /// HTTPS trusts the authorities of this system, or those in `SSL_CERT_FILE`.
+    pub fn parse(url: &str) -> Result<Self, PostError> {
+        Self::parse_trusting(url, None)
+    }
+
+    /// With `authorities` in PEM, HTTPS trusts only those.
+    pub(crate) fn parse_trusting(url: &str, authorities: Option<&str>) -> Result<Self, PostError> {
+        let (target, scheme) = Self::parse_without_tls(url).ok_or_else(|| PostError {
+            what: "the address is no URL".to_owned(),
+            step: "write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH",
+        })?;
+        if scheme == "http" && authorities.is_some() {
+            let what = "certificates mean nothing for http://".to_owned();
+            return Err(PostError { what, step: "write https://, or leave them out" });
+        }
+        Ok(Self { tls: (scheme == "https").then(|| tls_trusting(authorities)).transpose()?, ..target })
+    }
+
+    fn parse_without_tls(url: &str) -> Option<(Self, &'static str)> {
+        let uri: Uri = url.trim().parse().ok()?;
+        let scheme = ["http", "https"].into_iter().find(|scheme| uri.scheme_str() == Some(scheme))?;
+        let whole = uri.authority()?;
+        let (login, authority) = whole
+            .as_str()
+            .rsplit_once('@')
+            .map_or((None, whole.as_str()), |(login, rest)| (Some(login), rest));
+        let port = match whole.port_u16() {
+            _ if whole.host().is_empty() => return None,
+            Some(port) => port,
+            None if authority != whole.host() => return None,
+            None if scheme == "https" => 443,
+            None => 80,
+        };
+        let basic = |login: &str| {
+            let login = base64::engine::general_purpose::STANDARD
+                .encode(urlencoding::decode_binary(login.as_bytes()));
+            HeaderValue::try_from(format!("Basic {login}")).ok()
+        };
+        let target = Self {
+            host: whole.host().trim_matches(['[', ']']).to_owned(),
+            port,
+            authority: authority.to_owned(),
+            path: uri
+                .query()
+                .map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
+            authorization: login.and_then(basic),
+            tls: None,
+        };
+        Some((target, scheme))
+    }
+
+    /// Scheme, host and port.
+    pub(crate) fn origin_of(url: &str) -> Option<String> {
+        Self::parse_without_tls(url).map(|(target, scheme)| format!("{scheme}://{}", target.authority))
+    }
+
+    /// Sends a bearer token. One with a space is the whole header, as in MinIO.
+    pub(crate) fn with_token(self, token: Option<&str>) -> Result<Self, PostError> {
+        let Some(token) = token else { return Ok(self) };
+        let header = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
+        let header = HeaderValue::try_from(header).map_err(|_| PostError {
+            what: "the token has a character that no header may have".to_owned(),
+            step: "write it as one line of text",
+        })?;
+        Ok(Self { authorization: Some(header), ..self })
+    }
+
+    /// Succeeds if the answer has a status of 2xx. Follows no redirection, and uses no proxy.
+    pub async fn post_json(&self, json: impl Into<Bytes>, patience: Duration) -> Result<(), PostError> {
+        self.post_json_on(&mut KeptConnection::default(), json.into(), patience).await
+    }
+
+    /// Like [`HttpTarget::post_json`], for many posts in a row.
+    pub(crate) async fn post_json_on(
+        &self,
+        kept: &mut KeptConnection,
+        json: Bytes,
+        patience: Duration,
+    ) -> Result<(), PostError> {
+        let error = match tokio::time::timeout(patience, self.post(kept, json)).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error,
+            Err(_) => format!("no answer within {} s", patience.as_secs()).into(),
+        };
+        let (why, step) = explain(&error);
+        let what = gfs_proto::text::escape_controls(&format!("can't post to {}: {why}", self.authority));
+        Err(PostError { what, step })
+    }
+
+    async fn post(&self, kept: &mut KeptConnection, json: Bytes) -> Result<(), Failure> {
+        // The receiver may have closed a kept connection meanwhile.
+        let mut answered = None;
+        if let Some(mut connection) = kept.0.take() {
+            answered = self.send(&mut connection, json.clone()).await.ok().map(|answer| (answer, connection));
+        }
+        let (answer, connection) = match answered {
+            Some(answered) => answered,
+            None => {
+                let mut connection = self.connect().await?;
+                (self.send(&mut connection, json).await?, connection)
+            }
+        };
+        let status = answer.status();
+        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
+        let body = tokio::time::timeout(ANSWER_PATIENCE, body).await.ok().and_then(Result::ok);
+        kept.0 = body.is_some().then_some(connection);
+        if status.is_success() {
+            return Ok(());
+        }
+        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+        let text = String::from_utf8_lossy(&body);
+        // Some servers repeat the path or the token in their refusal.
+        let token = self.authorization.as_ref().and_then(|header| header.to_str().ok()?.rsplit(' ').next());
+        let mut secrets = self.path.get(1..).into_iter().chain(token).filter(|secret| !secret.is_empty());
+        let shown = if secrets.any(|secret| text.contains(secret)) { 0 } else { SHOWN_CHARS_MAX };
+        let text: String = text.trim().chars().take(shown).collect();
+        Err(format!("it answers {status} {text}").trim_end().into())
+    }
+
+    async fn connect(&self) -> Result<Connection, Failure> {
+        let socket = TcpStream::connect((&*self.host, self.port)).await?;
+        socket.set_nodelay(true)?;
+        match &self.tls {
+            Some(tls) => {
+                begin_http(tls.connect(ServerName::try_from(self.host.clone())?, socket).await?).await
+            }
+            None => begin_http(socket).await,
+        }
+    }
+
+    async fn send(
+        &self,
+        connection: &mut Connection,
+        json: Bytes,
+    ) -> Result<Response<hyper::body::Incoming>, Failure> {
+        let mut request = Request::post(&self.path)
+            .header(HOST, &self.authority)
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, concat!("gfs/", env!("CARGO_PKG_VERSION")));
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let request = request.body(Full::new(json))?;
+        connection.requests.ready().await?;
+        Ok(connection.requests.send_request(request).await?)
+    }
+}
+
+async fn begin_http(
+    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<Connection, Failure> {
+    let (requests, driver) = handshake(TokioIo::new(socket)).await?;
+    Ok(Connection { requests, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) })
+}
+
+/// Why a post has failed, and the next step.
+fn explain(error: &Failure) -> (String, &'static str) {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    let text = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
+    let of_tls = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
+    match of_tls {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => (
+            "its certificate is from an unknown authority".to_owned(),
+            "name the certificate of that authority in SSL_CERT_FILE, or for `gfs webhook add` in --ca",
+        ),
+        // rustls has no variant of its own for this error.
+        Some(rustls::Error::InvalidCertificate(other))
+            if format!("{other:?}").contains("CaUsedAsEndEntity") =>
+        {
+            (
+                "its certificate is that of an authority, as self-signed ones often are".to_owned(),
+                "give the receiver a certificate made with `openssl req -x509 -addext basicConstraints=critical,CA:FALSE ..`, \
+             and name that in SSL_CERT_FILE, or for `gfs webhook add` in --ca",
+            )
+        }
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            (text, "the receiver needs a certificate that is valid today, for the host in the address")
+        }
+        Some(_) | None => (text, "check the address, and the log of the receiver"),
+    }
+}
+
+/// Verifies certificates in the ordinary way, unlike the connections inside a cluster.
+fn tls_trusting(authorities: Option<&str>) -> Result<TlsConnector, PostError> {
+    let mut roots = rustls::RootCertStore::empty();
+    let (what, step) = match authorities {
+        Some(pem) => {
+            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+            ("the file has no certificate", "give one in PEM, which begins with -----BEGIN CERTIFICATE-----")
+        }
+        None => {
+            if let Some(file) = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()) {
+                std::fs::File::open(&file).map_err(|error| PostError {
+                    what: format!("SSL_CERT_FILE {}: {error}", file.display()),
+                    step: "name a file with certificates in PEM",
+                })?;
+            }
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            ("this system has no certificate authorities", "install ca-certificates, or set SSL_CERT_FILE")
+        }
+    };
+    if roots.is_empty() {
+        return Err(PostError { what: what.to_owned(), step });
+    }
+    let config = rustls::ClientConfig::builder_with_provider(Arc::new(gfs_proto::access::crypto_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| PostError {
+            what: format!("can't set up TLS: {error}"),
+            step: "report this as a bug",
+        })?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(TlsConnector::from(Arc::new(config)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Posts to a server that gives this answer. Returns the request that it got, and the outcome.
+    async fn post_to(answer: &str) -> (String, Result<(), PostError>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = HttpTarget::parse(&format!(
+            "http://ann:p%40ss@{}/hooks/secret?a=1",
+            listener.local_addr().unwrap()
+        ))
+        .unwrap();
+        let serve = async {
+            let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            while !request.ends_with(b"{}") {
+                request.push(socket.read_u8().await.unwrap());
+            }
+            socket.write_all(answer.as_bytes()).await.unwrap();
+            String::from_utf8(request).unwrap()
+        };
+        tokio::join!(serve, target.post_json("{}", Duration::from_secs(30)))
+    }
+
+    #[tokio::test]
+    async fn request_has_path_and_login_and_errors_have_neither() {
+        let (request, posted) = post_to("HTTP/1.1 204 No Content\r\n\r\n").await;
+        posted.unwrap();
+        assert!(
+            request.starts_with("POST /hooks/secret?a=1 ") && request.contains("Basic YW5uOnBAc3M="),
+            "{request}"
+        );
+        for (answer, said) in [
+            ("HTTP/1.1 404 Not Found\r\n\r\nno /hooks/secret?a=1 here", "it answers 404 Not Found"),
+            ("HTTP/1.1 400 Bad Request\r\n\r\nno_text\x1b", r"400 Bad Request no_text\u{1b}"),
+            ("garbage\r\n\r\n", "invalid HTTP"),
+        ] {
+            let error = post_to(answer).await.1.unwrap_err().to_string();
+            assert!(error.contains(said) && !error.contains("secret") && !error.contains("ann"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn connection_is_kept_and_replaced_when_it_ends() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = HttpTarget::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let target = target.with_token(Some("secret")).unwrap();
+        let serve = async {
+            for answers in [&["200 OK", "200 OK"][..], &["401 Unauthorized"]] {
+                let mut socket = listener.accept().await.unwrap().0;
+                for status in answers {
+                    let mut request = Vec::new();
+                    while !request.ends_with(b"{}") {
+                        request.push(socket.read_u8().await.unwrap());
+                    }
+                    assert!(String::from_utf8(request).unwrap().contains("authorization: Bearer secret"));
+                    let answer = format!("HTTP/1.1 {status}\r\ncontent-length: 6\r\n\r\nsecret");
+                    socket.write_all(answer.as_bytes()).await.unwrap();
+                }
+            }
+        };
+        let post = async {
+            let (mut kept, mut errors) = (KeptConnection::default(), Vec::new());
+            for _ in 0..3 {
+                errors
+                    .extend(target.post_json_on(&mut kept, "{}".into(), Duration::from_secs(30)).await.err());
+            }
+            errors
+        };
+        let errors = tokio::join!(serve, post).1;
+        assert!(errors.len() == 1 && errors[0].what.ends_with("401 Unauthorized"), "{errors:?}");
+    }
+
+    #[test]
+    fn only_certificates_get_advice_about_certificates() {
+        let unknown =
+            std::io::Error::other(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer));
+        assert!(explain(&unknown.into()).1.contains("SSL_CERT_FILE"));
+        assert!(!explain(&"it answers 404 Not Found".into()).1.contains("SSL_CERT_FILE"));
+    }
+
+    #[test]
+    fn bad_addresses_are_refused_and_not_repeated() {
+        for url in [
+            "",
+            "example.org/secret",
+            "ftp://h/secret",
+            "http:///secret",
+            "http://h:99999/secret",
+            "http://h/a secret",
+        ] {
+            let error = HttpTarget::parse(url).err().unwrap().to_string();
+            assert!(error.contains("no URL") && !error.contains("secret"), "{url}");
+        }
+        let target = HttpTarget::parse(" http://[::1]?x \r\n").unwrap();
+        assert_eq!((&*target.host, target.port, &*target.path), ("::1", 80, "/?x"));
+    }
+}

@@ -1,0 +1,198 @@
+//! Gateways post the events of buckets.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::ensure;
+use gfs_client::fs::{Changes, Gfs};
+use gfs_tests::{Cluster, Shape, eventually};
+use serde_json::Value;
+
+use super::receiver::{PATIENCE, Receiver};
+use crate::access::{closed, json_of, operate};
+use crate::findings::seen::{see, see_no_more, until_finding};
+use crate::gateway_keys::{Gateway, Key};
+use crate::{complaint, until_printed};
+
+const ALL: &str = "<Event>s3:ObjectCreated:*</Event><Event>s3:ObjectRemoved:*</Event>";
+
+/// Replaces the rules of a bucket by one for the webhook `app`.
+fn put_rule(s3: &Gateway, key: &Key, bucket: &str, rule: &str) -> String {
+    let body = format!(
+        "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::app:webhook</Queue>{rule}\
+         </QueueConfiguration></NotificationConfiguration>"
+    );
+    s3.ask(key, &format!("PUT /{bucket}?notification="), &["--header", "content-type: text/xml", "--data-binary", &body])
+}
+
+#[track_caller]
+fn assert_answer(answer: &str, status: u16, part: &str) {
+    let answer = answer.trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n");
+    assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{answer}");
+}
+
+/// A gateway, and the bucket `b` with a rule for all its events.
+async fn subscribe(cluster: &Cluster, receiver: &Receiver) -> Option<Gateway> {
+    let s3 = Gateway::start(cluster).await?;
+    operate(cluster, &["mkdir", "/b"]);
+    operate(cluster, &["webhook", "add", "app", &receiver.url, "--for", "/b"]);
+    assert_answer(&put_rule(&s3, &Key::new(cluster, &[]), "b", ALL), 200, "");
+    Some(s3)
+}
+
+fn lines(messages: &[Value]) -> Vec<String> {
+    let line = |message: &Value| {
+        format!("{} {}", message["EventName"].as_str().unwrap().rsplit(':').next().unwrap(), message["Key"].as_str().unwrap())
+    };
+    messages.iter().map(line).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
+    let mut cluster = Cluster::start(Shape { chunkservers: 2, ..closed() }).await.unwrap();
+    cluster.add_volume("/photos", 1).await.unwrap();
+    let Some(s3) = Gateway::start(&cluster).await else { return };
+    let (fs, receiver) = (cluster.connect().await.unwrap(), Receiver::start().await);
+    operate(&cluster, &["user", "add", "ann", "--uid", "1501"]);
+    fs.change("/photos", Changes::new().owner(1501)).await.unwrap();
+    fs.create_dir("/other").await.unwrap();
+    let (key, ann) = (Key::new(&cluster, &[]), Key::new(&cluster, &["--user", "ann"]));
+    operate(&cluster, &["webhook", "add", "app", &receiver.url, "--for", "/photos"]);
+
+    assert_answer(&put_rule(&s3, &key, "other", ALL), 400, "gfs webhook add app URL --for /other");
+    assert_answer(&put_rule(&s3, &ann, "photos", "<Event>s3:ObjectAccessed:*</Event>"), 501, "--event put,delete");
+    let filter = "<Filter><S3Key><FilterRule><Name>prefix</Name><Value>in/</Value></FilterRule></S3Key></Filter>";
+    assert_answer(&put_rule(&s3, &ann, "photos", &format!("{ALL}{filter}")), 200, "");
+    assert_answer(&s3.ask(&ann, "GET /photos?notification=", &[]), 200, "<Value>in/</Value>");
+
+    assert_answer(&s3.ask(&ann, "PUT /photos/in/a", &["--data-binary", "text"]), 200, "etag");
+    assert_answer(&s3.ask(&ann, "PUT /photos/out/a", &[]), 200, "etag");
+    fs.write("/photos/in/large", vec![7; 3 << 20]).await.unwrap();
+    assert_answer(&s3.ask(&ann, "DELETE /photos/in/a", &[]), 204, "");
+    operate(&cluster, &["truncate", "--size", "5", "/photos/in/large"]);
+    operate(&cluster, &["mv", "/photos/out", "/photos/in/tree"]);
+    receiver.messages_until("photos/in/tree/a", PATIENCE).await;
+    fs.remove("/photos/in/tree").recursive().await.unwrap();
+    fs.write("/photos/in/last", "").await.unwrap();
+    let messages = receiver.messages_until("photos/in/last", PATIENCE).await;
+    let expected = "Put in/a, Put in/large, Delete in/a, Put in/large, Put in/tree/a, Delete in/tree/, Delete in/tree/a, Put in/last";
+    assert_eq!(lines(&messages).join(", ").replace("photos/", ""), expected);
+    let object = |at: usize| &messages[at]["Records"][0]["s3"]["object"];
+    assert_eq!(object(0)["eTag"], "1cb251ec0d568de6a929b520c4aed8d1");
+    assert_eq!([0, 1, 3].map(|at| object(at)["size"].as_u64().unwrap()), [4, 3 << 20, 5]);
+
+    let listed = until_printed(&cluster, "webhook list", &["/photos  all sent"]).await;
+    assert!(!listed.contains("secret"), "{listed}");
+    assert!(complaint(&cluster.run_gfs(&["webhook", "remove", "app"]).unwrap()).contains("--force"));
+    operate(&cluster, &["webhook", "remove", "app", "--force"]);
+    assert!(!s3.ask(&ann, "GET /photos?notification=", &[]).contains("QueueConfiguration"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_bucket_leaves_its_webhook_behind_until_it_returns() {
+    let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let receiver = Receiver::start().await;
+    let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
+    operate(&cluster, &["mv", "/b", "/private"]);
+    operate(&cluster, &["touch", "/private/a"]);
+    until_printed(&cluster, "webhook list", &["/private  1 waiting", "the bucket is not in /b"]).await;
+    assert_eq!(receiver.count(), 0);
+    operate(&cluster, &["mv", "/private", "/b"]);
+    receiver.messages_until("b/a", PATIENCE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn webhook_that_is_behind_or_has_lost_events_is_found() {
+    let mut cluster = Cluster::prepare(Shape { chunkservers: 3, ..Shape::default() }).unwrap();
+    cluster.set_variables(&[("GFS_TUNED", "webhook_behind_ms=1000,event_bytes_max=2000")]);
+    cluster.expect_error("events");
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
+    let (fs, receiver) = (cluster.connect().await.unwrap(), Receiver::start().await);
+    let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
+    receiver.set_dead(true);
+    fs.write("/b/first", "").await.unwrap();
+    see(&cluster, "webhook", &["GfsFinding"]).await;
+    until_printed(&cluster, "webhook list", &["1 waiting", "last error: can't post to 127.0.0.1"]).await;
+
+    for number in 0..60 {
+        fs.write(format!("/b/{number}"), "").await.unwrap();
+    }
+    until_finding(&cluster, "webhook", |finding| finding["color"] == "red").await;
+    receiver.set_dead(false);
+    until_printed(&cluster, "webhook list", &["all sent", "the changed objects were sent"]).await;
+    let keys: BTreeSet<String> = lines(&receiver.messages_until("b/59", PATIENCE).await).into_iter().collect();
+    assert_eq!(keys.len(), 61, "{keys:?}");
+    operate(&cluster, &["webhook", "remove", "app", "--force"]);
+    see_no_more(&cluster, "webhook").await;
+}
+
+/// Makes and removes files, 200 changes a second if the cluster is that fast. Returns the messages that they must cause.
+async fn change_for(fs: Gfs, seconds: usize) -> Vec<String> {
+    let (mut expected, mut pace) = (Vec::new(), tokio::time::interval(Duration::from_millis(100)));
+    for round in 0..10 * seconds {
+        pace.tick().await;
+        let keys: Vec<String> = (0..10).map(|number| format!("b/{round}-{number}")).collect();
+        let make_and_remove = async |key: &String| {
+            fs.write(format!("/{key}"), "").only_new().await.unwrap();
+            fs.remove(format!("/{key}")).forever().await.unwrap();
+        };
+        futures::future::join_all(keys.iter().map(make_and_remove)).await;
+        expected.extend(keys.iter().flat_map(|key| [format!("Put {key}"), format!("Delete {key}")]));
+    }
+    expected
+}
+
+async fn no_event_is_missed(dead_seconds: usize) {
+    let mut cluster = Cluster::start(Shape { masters: 3, chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let (fs, receiver) = (cluster.connect().patience(PATIENCE).await.unwrap(), Receiver::start().await);
+    let Some(first_sender) = subscribe(&cluster, &receiver).await else { return };
+    fs.write("/b/first", "").await.unwrap();
+    receiver.messages_until("b/first", PATIENCE).await;
+    receiver.set_dead(true);
+    let changing = tokio::spawn(change_for(fs.clone(), dead_seconds));
+    until_printed(&cluster, "webhook list", &["last error"]).await;
+    let leader = cluster.leader().await.unwrap();
+    cluster.kill(&leader).unwrap();
+    let Some(second_sender) = Gateway::start(&cluster).await else { return };
+    drop(first_sender);
+    cluster.restart(&leader).unwrap();
+    let mut expected = changing.await.unwrap();
+    fs.write("/b/last", "").await.unwrap();
+
+    // The next ones die while the waiting events are sent, unless that is over at once.
+    receiver.set_dead(false);
+    let is_sending = async || {
+        ensure!(receiver.count() > 100, "{}", json_of(&cluster, &["webhook", "list"]));
+        Ok(())
+    };
+    eventually("the second gateway sends", PATIENCE, is_sending).await.unwrap();
+    drop(second_sender);
+    cluster.kill(&cluster.leader().await.unwrap()).unwrap();
+    let _third_sender = Gateway::start(&cluster).await;
+    let messages = receiver.messages_until("b/last", PATIENCE + Duration::from_secs(dead_seconds as u64)).await;
+
+    let (mut seen, mut last) = (BTreeSet::new(), "");
+    for (line, message) in lines(&messages).into_iter().zip(&messages) {
+        let sequencer = message["Records"][0]["s3"]["object"]["sequencer"].as_str().unwrap();
+        if seen.insert(line) {
+            assert!(sequencer >= last, "{message} comes after {last}");
+            last = sequencer;
+        }
+    }
+    expected.extend(["Put b/first", "Put b/last"].map(str::to_owned));
+    let differences: Vec<_> = seen.symmetric_difference(&expected.into_iter().collect()).take(9).cloned().collect();
+    assert_eq!(differences, [""; 0]);
+    eprintln!("{} events, and {} repeats", seen.len(), messages.len() - seen.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_receiver_misses_no_event_when_leader_and_sender_die() {
+    no_event_is_missed(6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes twelve minutes; make proof runs it"]
+async fn receiver_that_is_dead_for_ten_minutes_misses_no_event() {
+    no_event_is_missed(600).await;
+}
