@@ -10,7 +10,7 @@ use gfs_fuzz::{Dice, Target};
 use http_body_util::BodyExt;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Uri};
-use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, TimestampFormat};
+use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, NotificationConfiguration, TimestampFormat};
 use s3s::xml::Deserialize as _;
 use s3s::{S3Error, S3ErrorCode};
 use serde::Serialize;
@@ -27,6 +27,7 @@ use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeader
 use crate::operations::multipart::part_files::{PartRecord, UploadRecord, upload_directory};
 use crate::operations::multipart::uploads;
 use crate::operations::{get_object, list_objects, object_attributes, tagging};
+use crate::notification_rules::Notifications;
 use crate::s3s_fixes::aws_chunked::ChunkSplitter;
 use crate::s3s_fixes::xml_bodies::BODIES;
 use crate::s3s_fixes::{requests, responses};
@@ -209,6 +210,13 @@ fn xml_of_settings(data: &[u8]) {
         let text = String::from_utf8_lossy(data);
         rules.rule_for(&text, "GET", &text);
         assert_eq!(CorsRules::from_s3(rules.clone().into_s3()).unwrap(), rules);
+    }
+    let notifications = NotificationConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
+    if let Some(rules) = notifications.ok().and_then(|sent| Notifications::parse(sent).ok()) {
+        let text = String::from_utf8_lossy(data);
+        rules.rule_for("a", &text, &text);
+        let shown = NotificationConfiguration { queue_configurations: Some(rules.to_s3()), ..Default::default() };
+        assert_eq!(Notifications::parse(shown).unwrap(), rules);
     }
     let sent = BucketLifecycleConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
     let Some(sent) = sent.ok().filter(|_| is_accepted) else { return };

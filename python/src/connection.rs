@@ -265,8 +265,7 @@ impl Connection {
     }
 
     fn watch(&self, py: Python<'_>, path: Path, bookmark: Option<&str>) -> PyResult<Events> {
-        let after: Option<fs::EventBookmark> =
-            bookmark.map(str::parse).transpose().map_err(raise)?;
+        let after: Option<fs::EventBookmark> = bookmark.map(str::parse).transpose().map_err(raise)?;
         let watch = after.into_iter().fold(self.0.get()?.watch(path.0), |watch, after| watch.after(after));
         Events::new(py, block_on(py, watch)?, self.1.clone())
     }

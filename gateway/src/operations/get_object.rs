@@ -26,7 +26,6 @@ use crate::storage::file_permissions::{Right, may};
 use crate::transfer::checksums::{S3Checksum, set_checksum};
 use crate::transfer::download::Download;
 
-
 pub(crate) struct Object {
     /// The content; `None` if the object represents a directory.
     pub(crate) file: Option<File>,

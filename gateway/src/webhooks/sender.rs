@@ -54,11 +54,14 @@ impl Route {
         let (settings, webhook) = tokio::join!(settings::read(fs, bucket), registry::find(fs, name));
         let rules = settings.map_err(|error| error.to_string())?.notifications.unwrap_or_default();
         let webhook = webhook.map_err(|error| error.to_string())?;
-        let webhook = webhook.ok_or_else(|| format!("there is no webhook {name}: `gfs webhook add` makes it"))?;
+        let webhook =
+            webhook.ok_or_else(|| format!("there is no webhook {name}: `gfs webhook add` makes it"))?;
         // Guard webhook_of_other_path: a bucket must not take its webhook along to where that is not allowed.
         if !webhook.is_for(&queue.path) {
             let path = &webhook.for_path;
-            return Err(format!("the bucket is not in {path}: move it back, or change --for with `gfs webhook add --replace`"));
+            return Err(format!(
+                "the bucket is not in {path}: move it back, or change --for with `gfs webhook add --replace`"
+            ));
         }
         if let Some(former) = former.filter(|former| former.webhook == webhook) {
             return Ok(Self { rules, ..former });

@@ -28,7 +28,7 @@ pub(crate) use chunks::ChunkFaults;
 pub(crate) use masters::{FailingTask, MasterFaults};
 pub(crate) use volumes::figures::calls_at_masters;
 pub(crate) use volumes::{HeardVolume, ServedVolume};
-pub(crate) use webhooks::{WEBHOOK_BEHIND, WebhookFacts};
+pub(crate) use webhooks::WebhookFacts;
 
 /// Maximum number of findings of one kind. One more counts the rest.
 const PER_LIGHT_MAX: usize = 10;
@@ -55,8 +55,6 @@ pub(crate) struct Facts {
     pub(crate) full_quotas: u64,
     /// By the webhook's name.
     pub(crate) webhooks: BTreeMap<String, WebhookFacts>,
-    /// How long an event may wait for its webhook without a finding.
-    pub(crate) webhook_patience: Duration,
     pub(crate) checks: CheckStatus,
     pub(crate) doors: Vec<DoorReport>,
     /// In the root group: the volumes in the tree.

@@ -7,8 +7,10 @@ use gfs_proto::text::show_rough_duration;
 
 use super::{Facts, Found, verb};
 
-/// A webhook is far behind if an event waits this long. A receiver's restart and the longest pause of the sender take less.
-pub(crate) const WEBHOOK_BEHIND: Duration = Duration::from_secs(300);
+/// A webhook is far behind if an event waits this long.
+const BEHIND: Duration = Duration::from_secs(300);
+/// The same while its posts fail. The restart of a receiver takes less.
+const FAILING_BEHIND: Duration = Duration::from_secs(30);
 /// A loss is shown for this long after the sender has made up for it, because removals stay lost.
 const LOSS_SHOWN: Duration = Duration::from_secs(24 * 3600);
 
@@ -18,6 +20,7 @@ pub(crate) struct WebhookFacts {
     pub(crate) waiting: u64,
     /// The age of the oldest waiting event.
     pub(crate) behind: Duration,
+    pub(crate) is_failing: bool,
     pub(crate) lost: u64,
     pub(crate) since_loss: Option<Duration>,
     /// Whether no sender has made up for the last loss.
@@ -30,7 +33,7 @@ pub(super) fn judge(facts: &Facts, found: &mut Found) {
         let (color, text, advice) = if webhook.has_open_loss {
             let text = format!("The masters had no room for {lost} of the events for the webhook {name}.");
             (Color::Red, text, "Start its receiver, and a gateway. This shows why nothing is sent:")
-        } else if waiting > 0 && webhook.behind >= facts.webhook_patience {
+        } else if webhook.behind >= if webhook.is_failing { FAILING_BEHIND } else { BEHIND } {
             let text = format!(
                 "{waiting} {} for the webhook {name}, the oldest for {}.",
                 verb(waiting, "event waits", "events wait"),

@@ -10,7 +10,7 @@ use gfs_proto::overview::{ClusterOverview, Color, Finding, FindingChange, Traffi
 use gfs_proto::task::every;
 use gfs_proto::time::{Moment, UnixMs};
 use gfs_proto::trail::{self, Place};
-use gfs_proto::{Error, Result, fault, pb};
+use gfs_proto::{Error, Result, pb};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response};
 
@@ -161,8 +161,6 @@ impl Service {
         facts.failing_tasks = self.leader.duties().health.failing();
         facts.full_quotas = self.list_full_quotas().len() as u64;
         facts.webhooks = self.measure_webhooks()?;
-        let patience_ms = fault::tunable_value("webhook_behind_ms", to_millis(findings::WEBHOOK_BEHIND));
-        facts.webhook_patience = Duration::from_millis(patience_ms);
         let stored = events::totals(&self.node.view())?.unwrap_or_default();
         facts.checks = self.check_status()?;
         self.add_facts_of_doors(&mut overview, &mut facts);

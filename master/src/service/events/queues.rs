@@ -108,6 +108,7 @@ impl Service {
             let facts = webhooks.entry(queue.webhook.clone()).or_default();
             facts.waiting += queue.count();
             facts.behind = facts.behind.max(oldest.map(|event| date.since(event.date)).unwrap_or_default());
+            facts.is_failing |= queue.delivery.error.is_some();
             facts.lost += queue.delivery.lost;
             facts.has_open_loss |= queue.delivery.lost_since.is_some();
             let since_loss = queue.delivery.lost_at.map(|at| date.since(at));

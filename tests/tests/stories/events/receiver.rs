@@ -29,7 +29,8 @@ pub(super) struct Receiver {
 impl Receiver {
     pub(super) async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, shared) = (format!("http://{}/secret", listener.local_addr().unwrap()), Arc::<Shared>::default());
+        let (url, shared) =
+            (format!("http://{}/secret", listener.local_addr().unwrap()), Arc::<Shared>::default());
         let for_connections = shared.clone();
         let accepting = tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {

@@ -80,7 +80,7 @@ async fn user_watches_only_what_it_may_list() {
     let fs = cluster.connect().await.unwrap();
     let token = cluster.directory().join("ann.token");
     std::fs::write(&token, operate(&cluster, &["user", "add", "ann", "--uid", "1501"])).unwrap();
-    let ann = Gfs::connect(&cluster.masters()).token_file(token).await.unwrap();
+    let ann = Gfs::connect(cluster.masters()).token_file(token).await.unwrap();
     assert!(ann.watch("/").await.unwrap_err().to_string().contains("watch /team"));
     let (mut of_ann, mut of_admin) = (ann.watch("/team").await.unwrap(), fs.watch("/team").await.unwrap());
 
@@ -88,7 +88,10 @@ async fn user_watches_only_what_it_may_list() {
     fs.write("/team/private/plan", "text").await.unwrap();
     fs.rename("/team/private/plan", "/team/news").await.unwrap();
     assert_eq!(told(&mut of_ann).await, "created /team/private, created /team/news");
-    assert_eq!(told(&mut of_admin).await, "created /team/private, created /team/private/plan, moved /team/news");
+    assert_eq!(
+        told(&mut of_admin).await,
+        "created /team/private, created /team/private/plan, moved /team/news"
+    );
     assert_eq!(ann.watch("/team/private").await.unwrap_err().kind(), ErrorKind::PermissionDenied);
     let queues = gfs_client::fs::WebhookQueues(fs.clone());
     let top = fs.attributes("/team").await.unwrap().id;
@@ -108,7 +111,8 @@ async fn shell_continues_at_its_bookmark_and_sees_a_mount() {
     let arguments = ["watch", "/in", "--no-wait", "--json", "--bookmark", file.to_str().unwrap()];
     let watch = |more: &[&str]| {
         let lines = json_lines(&cluster.run_gfs(&[&arguments, more].concat()).unwrap());
-        let line = |event: &serde_json::Value| format!("{} {} {}", event["event"], event["path"], event["bytes"]);
+        let line =
+            |event: &serde_json::Value| format!("{} {} {}", event["event"], event["path"], event["bytes"]);
         lines.iter().map(line).collect::<Vec<_>>().join(", ").replace('"', "")
     };
     assert_eq!(watch(&[]), "");
@@ -139,7 +143,10 @@ async fn watcher_is_told_why_the_cluster_version_is_too_low() {
     operate(&cluster, &["cluster", "set", "--hold-version", "true"]);
     cluster.upgrade("master-1").await.unwrap();
     let said = refusal(&cluster);
-    assert!(said.contains("cluster version 13") && said.contains("gfs cluster set --hold-version false"), "{said}");
+    assert!(
+        said.contains("cluster version 13") && said.contains("gfs cluster set --hold-version false"),
+        "{said}"
+    );
     operate(&cluster, &["cluster", "set", "--hold-version", "false"]);
     operate(&cluster, &["watch", "/", "--no-wait"]);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use gfs_client::fs::{Changes, Gfs};
-use gfs_tests::{Cluster, Shape, eventually};
+use gfs_tests::{Cluster, Shape, eventually, gfs_has_faults};
 use serde_json::Value;
 
 use super::receiver::{PATIENCE, Receiver};
@@ -22,7 +22,11 @@ fn put_rule(s3: &Gateway, key: &Key, bucket: &str, rule: &str) -> String {
         "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::app:webhook</Queue>{rule}\
          </QueueConfiguration></NotificationConfiguration>"
     );
-    s3.ask(key, &format!("PUT /{bucket}?notification="), &["--header", "content-type: text/xml", "--data-binary", &body])
+    s3.ask(
+        key,
+        &format!("PUT /{bucket}?notification="),
+        &["--header", "content-type: text/xml", "--data-binary", &body],
+    )
 }
 
 #[track_caller]
@@ -42,7 +46,11 @@ async fn subscribe(cluster: &Cluster, receiver: &Receiver) -> Option<Gateway> {
 
 fn lines(messages: &[Value]) -> Vec<String> {
     let line = |message: &Value| {
-        format!("{} {}", message["EventName"].as_str().unwrap().rsplit(':').next().unwrap(), message["Key"].as_str().unwrap())
+        format!(
+            "{} {}",
+            message["EventName"].as_str().unwrap().rsplit(':').next().unwrap(),
+            message["Key"].as_str().unwrap()
+        )
     };
     messages.iter().map(line).collect()
 }
@@ -60,8 +68,13 @@ async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
     operate(&cluster, &["webhook", "add", "app", &receiver.url, "--for", "/photos"]);
 
     assert_answer(&put_rule(&s3, &key, "other", ALL), 400, "gfs webhook add app URL --for /other");
-    assert_answer(&put_rule(&s3, &ann, "photos", "<Event>s3:ObjectAccessed:*</Event>"), 501, "--event put,delete");
-    let filter = "<Filter><S3Key><FilterRule><Name>prefix</Name><Value>in/</Value></FilterRule></S3Key></Filter>";
+    assert_answer(
+        &put_rule(&s3, &ann, "photos", "<Event>s3:ObjectAccessed:*</Event>"),
+        501,
+        "--event put,delete",
+    );
+    let filter =
+        "<Filter><S3Key><FilterRule><Name>prefix</Name><Value>in/</Value></FilterRule></S3Key></Filter>";
     assert_answer(&put_rule(&s3, &ann, "photos", &format!("{ALL}{filter}")), 200, "");
     assert_answer(&s3.ask(&ann, "GET /photos?notification=", &[]), 200, "<Value>in/</Value>");
 
@@ -102,29 +115,42 @@ async fn moved_bucket_leaves_its_webhook_behind_until_it_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn webhook_that_is_behind_or_has_lost_events_is_found() {
-    let mut cluster = Cluster::prepare(Shape { chunkservers: 3, ..Shape::default() }).unwrap();
-    cluster.set_variables(&[("GFS_TUNED", "webhook_behind_ms=1000,event_bytes_max=2000")]);
-    cluster.expect_error("events");
+async fn webhook_whose_receiver_fails_is_found() {
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    let receiver = Receiver::start().await;
+    let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
+    receiver.set_dead(true);
+    operate(&cluster, &["touch", "/b/a"]);
+    until_printed(&cluster, "webhook list", &["1 waiting", "last error: can't post to 127.0.0.1"]).await;
+    see(&cluster, "webhook", &["GfsFinding"]).await;
+    let other = Receiver::start().await;
+    operate(&cluster, &["webhook", "add", "app", &other.url, "--for", "/b", "--replace"]);
+    other.messages_until("b/a", PATIENCE).await;
+    see_no_more(&cluster, "webhook").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sender_makes_up_for_events_that_had_no_room() {
+    if !gfs_has_faults().unwrap() {
+        return eprintln!("skipped: this takes 384 MiB of events without the feature `faults`");
+    }
+    let mut cluster = Cluster::prepare(Shape::default()).unwrap();
+    cluster.set_variables(&[("GFS_TUNED", "event_bytes_max=2000")]);
+    cluster.expect_error("dropped unsent events");
     cluster.restart_all().unwrap();
     cluster.wait_until_up().await.unwrap();
     let (fs, receiver) = (cluster.connect().await.unwrap(), Receiver::start().await);
     let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
     receiver.set_dead(true);
-    fs.write("/b/first", "").await.unwrap();
-    see(&cluster, "webhook", &["GfsFinding"]).await;
-    until_printed(&cluster, "webhook list", &["1 waiting", "last error: can't post to 127.0.0.1"]).await;
-
     for number in 0..60 {
         fs.write(format!("/b/{number}"), "").await.unwrap();
     }
     until_finding(&cluster, "webhook", |finding| finding["color"] == "red").await;
     receiver.set_dead(false);
     until_printed(&cluster, "webhook list", &["all sent", "the changed objects were sent"]).await;
-    let keys: BTreeSet<String> = lines(&receiver.messages_until("b/59", PATIENCE).await).into_iter().collect();
-    assert_eq!(keys.len(), 61, "{keys:?}");
-    operate(&cluster, &["webhook", "remove", "app", "--force"]);
-    see_no_more(&cluster, "webhook").await;
+    let keys: BTreeSet<String> =
+        lines(&receiver.messages_until("b/59", PATIENCE).await).into_iter().collect();
+    assert_eq!(keys.len(), 60, "{keys:?}");
 }
 
 /// Makes and removes files, 200 changes a second if the cluster is that fast. Returns the messages that they must cause.
@@ -144,7 +170,8 @@ async fn change_for(fs: Gfs, seconds: usize) -> Vec<String> {
 }
 
 async fn no_event_is_missed(dead_seconds: usize) {
-    let mut cluster = Cluster::start(Shape { masters: 3, chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let mut cluster =
+        Cluster::start(Shape { masters: 3, chunkservers: 1, ..Shape::default() }).await.unwrap();
     let (fs, receiver) = (cluster.connect().patience(PATIENCE).await.unwrap(), Receiver::start().await);
     let Some(first_sender) = subscribe(&cluster, &receiver).await else { return };
     fs.write("/b/first", "").await.unwrap();
@@ -170,7 +197,8 @@ async fn no_event_is_missed(dead_seconds: usize) {
     drop(second_sender);
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     let _third_sender = Gateway::start(&cluster).await;
-    let messages = receiver.messages_until("b/last", PATIENCE + Duration::from_secs(dead_seconds as u64)).await;
+    let messages =
+        receiver.messages_until("b/last", PATIENCE + Duration::from_secs(dead_seconds as u64)).await;
 
     let (mut seen, mut last) = (BTreeSet::new(), "");
     for (line, message) in lines(&messages).into_iter().zip(&messages) {
@@ -181,7 +209,8 @@ async fn no_event_is_missed(dead_seconds: usize) {
         }
     }
     expected.extend(["Put b/first", "Put b/last"].map(str::to_owned));
-    let differences: Vec<_> = seen.symmetric_difference(&expected.into_iter().collect()).take(9).cloned().collect();
+    let differences: Vec<_> =
+        seen.symmetric_difference(&expected.into_iter().collect()).take(9).cloned().collect();
     assert_eq!(differences, [""; 0]);
     eprintln!("{} events, and {} repeats", seen.len(), messages.len() - seen.len());
 }

@@ -18,7 +18,8 @@ type Tree = BTreeMap<String, Entry>;
 fn list_tree(view: &dyn View) -> Tree {
     let (mut tree, mut open) = (Tree::new(), vec![(String::new(), EntryId::ROOT)]);
     while let Some((above, id)) = open.pop() {
-        for entry in read::list_entries(view, &Address::of_id(id), NameFilter::default(), 999).unwrap().items {
+        for entry in read::list_entries(view, &Address::of_id(id), NameFilter::default(), 999).unwrap().items
+        {
             let path = format!("{above}{}", entry.name());
             open.extend(entry.is_directory().then(|| (format!("{path}/"), entry.id)));
             tree.insert(path, entry);
@@ -29,7 +30,8 @@ fn list_tree(view: &dyn View) -> Tree {
 
 /// Takes a path and all below it out of a tree. The keys of the result are the rests of the paths.
 fn cut(tree: &mut Tree, top: &str) -> Tree {
-    let is_within = |path: &str| path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    let is_within =
+        |path: &str| path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     let taken = tree.extract_if(.., |path, _| is_within(path));
     taken.map(|(path, entry)| (path[top.len()..].to_owned(), entry)).collect()
 }

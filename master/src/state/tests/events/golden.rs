@@ -21,7 +21,14 @@ pub(in crate::state::tests) fn commands() -> Vec<Command> {
     vec![
         Command::OpenQueue { directory, webhook: webhook(), opened_by: 300, bytes_max: 5 },
         Command::CloseQueue { directory, webhook: webhook() },
-        Command::NoteDelivery { directory, webhook: webhook(), sender: 7, sent: POSITION, error, made_up_for: 2 },
+        Command::NoteDelivery {
+            directory,
+            webhook: webhook(),
+            sender: 7,
+            sent: POSITION,
+            error,
+            made_up_for: 2,
+        },
         Command::TrimEvents {},
     ]
 }
@@ -39,7 +46,14 @@ fn rows_of_events_keep_their_golden_bytes() {
         bytes: 7,
         opened_by: 8,
         used_at: TIME,
-        delivery: Delivery { sender: 1, taken_at: date, error: text(), lost: 2, lost_at: date, lost_since: date },
+        delivery: Delivery {
+            sender: 1,
+            taken_at: date,
+            error: text(),
+            lost: 2,
+            lost_at: date,
+            lost_since: date,
+        },
     };
     let above = FormerDirectory { id: DIRECTORY, owner: 1, group: 2, mode: 0o755, had_quota: false };
     let name = EventName { path: "f".to_owned(), directories: vec![above] };
@@ -51,9 +65,20 @@ fn rows_of_events_keep_their_golden_bytes() {
         changed_record: text(),
     };
     let (entry, entry_kind, length) = (EntryId::from_raw(3), EntryKind::File {}, Some(300));
-    let event = Event { kind: Moved {}, change: 6, date: TIME, name, entry, entry_kind, length, modified_ns: -1, more };
+    let event = Event {
+        kind: Moved {},
+        change: 6,
+        date: TIME,
+        name,
+        entry,
+        entry_kind,
+        length,
+        modified_ns: -1,
+        more,
+    };
     let kinds = [Created {}, Written {}, Changed {}, Removed {}, Moved {}, Marked {}, VersionRemoved {}];
-    let attributes = Attributes { event_queues: vec!["a".to_owned()], owes_event: true, ..Attributes::default() };
+    let attributes =
+        Attributes { event_queues: vec!["a".to_owned()], owes_event: true, ..Attributes::default() };
     let encoded = [
         golden(&hex(&TOTALS), &EventTotals { queues: 1, watched_bytes: 2, webhook_bytes: 3, bytes_max: 300 }),
         golden(&hex(&queue.key()), &queue),

@@ -118,7 +118,8 @@ fn queues_that_nobody_reads_leave_no_rows() {
 #[test]
 fn user_at_the_limit_replaces_only_an_idle_queue() {
     let mut users = Users::new();
-    let watch = |directory| Command::OpenQueue { directory, webhook: String::new(), opened_by: 7, bytes_max: ROOM };
+    let watch =
+        |directory| Command::OpenQueue { directory, webhook: String::new(), opened_by: 7, bytes_max: ROOM };
     let directories: Vec<_> = (0..=100).map(|number| users.add(&format!("/d{number}/"), 7, 0o755)).collect();
     for (ms, directory) in (1..).zip(&directories[..100]) {
         at_date(&mut users, ms, watch(*directory)).unwrap();

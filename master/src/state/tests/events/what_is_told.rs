@@ -23,7 +23,10 @@ fn each_change_of_a_name_gives_one_event() {
     assert!(users.world.line("make file /w/b").contains("rejected"));
     let names = "moved a to b/.., created c/.., created g, removed g, removed c/..";
     let memory = &users.world.memory;
-    assert_eq!(told(memory, w, ""), format!("created a, created a/f, created g, changed a/f, changed g, {names}"));
+    assert_eq!(
+        told(memory, w, ""),
+        format!("created a, created a/f, created g, changed a/f, changed g, {names}")
+    );
     assert_eq!(told(memory, w, "h"), format!("created a, created a/f, created g, {names}"));
 }
 
@@ -49,7 +52,9 @@ fn refused_file_of_a_group_leaves_no_event() {
         let (handle, changes) = (ChunkHandle::from_raw(99), Changes::default());
         Framed(SmallFile { at: at(path), id: None, length, handle, members, changes })
     };
-    users.admin(Command::PublishAll { files: vec![file("/w/a", 0), file("/w/b", 1), file("/w/c", 0)] }).unwrap();
+    users
+        .admin(Command::PublishAll { files: vec![file("/w/a", 0), file("/w/b", 1), file("/w/c", 0)] })
+        .unwrap();
     assert_eq!(told(&users.world.memory, w, ""), "created a, created c");
 }
 
@@ -57,7 +62,10 @@ fn refused_file_of_a_group_leaves_no_event() {
 fn write_in_place_is_told_once_when_its_writer_is_done() {
     let (mut users, w) = with_queues(ROOM);
     let file = users.add("/w/f", 7, 0o644);
-    run_lines(&mut users.world, &format!("add {file} 0 1 1; confirm c1 v1 0; note c1 v1/1 5; note c1 v1/2 9"));
+    run_lines(
+        &mut users.world,
+        &format!("add {file} 0 1 1; confirm c1 v1 0; note c1 v1/1 5; note c1 v1/2 9"),
+    );
     assert_eq!(told(&users.world.memory, w, "h"), "created f");
     // The leader has heard of all writes before the writer closes the file.
     let point = Point { version: gfs_proto::id::ChunkVersion::from_raw(1), serial: 2 };
@@ -74,7 +82,10 @@ fn write_in_place_is_told_once_when_its_writer_is_done() {
 #[test]
 fn webhook_gets_the_records_that_an_object_had() {
     let (mut users, w) = with_queues(ROOM);
-    run_lines(&mut users.world, "make file /w/f; xattr /w/f user.a 1; xattr /w/f trusted.gfs.s3 x; remove /w/f");
+    run_lines(
+        &mut users.world,
+        "make file /w/f; xattr /w/f user.a 1; xattr /w/f trusted.gfs.s3 x; remove /w/f",
+    );
     let events = stored(&users.world.memory, w, "h");
     assert_eq!(told(&users.world.memory, w, "h"), "created f, changed f, removed f");
     assert_eq!(events[1].more.records, [("trusted.gfs.s3".to_owned(), b"x".to_vec())]);
@@ -95,7 +106,10 @@ fn user_sees_only_names_that_it_could_and_can_list() {
     assert_eq!(seen_by(&users, 2), format!("{first}, created open/c, created a, removed a"));
     let of_owner = "moved own/a to a, moved a to own/again, removed own/again";
     assert_eq!(seen_by(&users, 1), format!("{first}, created own/a, created open/c, {of_owner}"));
-    run_lines(&mut users.world, "change /w/own mode=755; change /w/open mode=700; remove -r /w/blind; now 9000; collect 99");
+    run_lines(
+        &mut users.world,
+        "change /w/own mode=755; change /w/open mode=700; remove -r /w/blind; now 9000; collect 99",
+    );
     let later = "changed own, changed open, removed blind/..";
     assert_eq!(seen_by(&users, 2), format!("{first}, created a, removed a, {later}"));
 }
