@@ -24,10 +24,10 @@ use crate::http::routing;
 use crate::lifecycle::{Rule, s3_form};
 use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
 use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
+use crate::notification_rules::Notifications;
 use crate::operations::multipart::part_files::{PartRecord, UploadRecord, upload_directory};
 use crate::operations::multipart::uploads;
 use crate::operations::{get_object, list_objects, object_attributes, tagging};
-use crate::notification_rules::Notifications;
 use crate::s3s_fixes::aws_chunked::ChunkSplitter;
 use crate::s3s_fixes::xml_bodies::BODIES;
 use crate::s3s_fixes::{requests, responses};
@@ -215,7 +215,8 @@ fn xml_of_settings(data: &[u8]) {
     if let Some(rules) = notifications.ok().and_then(|sent| Notifications::parse(sent).ok()) {
         let text = String::from_utf8_lossy(data);
         rules.rule_for("a", &text, &text);
-        let shown = NotificationConfiguration { queue_configurations: Some(rules.to_s3()), ..Default::default() };
+        let shown =
+            NotificationConfiguration { queue_configurations: Some(rules.to_s3()), ..Default::default() };
         assert_eq!(Notifications::parse(shown).unwrap(), rules);
     }
     let sent = BucketLifecycleConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
