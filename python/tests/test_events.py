@@ -35,8 +35,7 @@ def test_cancelled_task_loses_no_event(fs, home):
     events = fs.watch(home)
 
     async def first():
-        async for event in events:
-            return event
+        return await anext(aiter(events))
 
     async def main():
         with pytest.raises(TimeoutError):

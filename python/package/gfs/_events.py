@@ -54,8 +54,8 @@ class Event:
 class Events:
     """The events of a watched directory. One thread or task at a time may use it.
 
-    A `for` loop over it ends when there is no further event now. `follow` and `async for` wait for more. After
-    an error, the next loop continues at the same event.
+    A `for` loop over it ends when there is no further event now. `follow` and `async for` wait for more.
+    After an error, the next loop continues at the same event.
 
     Raises:
         NotFoundError: The directory was removed.
