@@ -3,21 +3,32 @@
 //! Each key is an empty file below [`DIRECTORY`], with its secret and rights in an extended attribute. So
 //! keys are part of the masters' replicated state, and all gateways find them. The secret itself is stored,
 //! not a hash, because it is needed to check signatures.
+//!
+//! Older gateways ignore policies. So the first `Deny` moves all keys to [`HIDDEN_DIRECTORY`], and puts a file in the
+//! place of [`DIRECTORY`]. Older programs then find no key, and can't make one.
 
 use std::fmt;
 use std::time::SystemTime;
 
-use futures::stream::{BoxStream, StreamExt};
-use gfs_client::fs::{Cause, Changes, Gfs, New, Result, User, UserKind};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use gfs_client::fs::{At, Attributes, Cause, Changes, Gfs, New, Result, User, UserKind};
 use gfs_proto::path::FilePath;
 use gfs_proto::random::{Random, SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use crate::error::failed_with;
 use crate::mapping::stored_metadata::{decode_record, encode_record};
+use crate::policy::document::{self, Subject};
 
-/// The reserved directory that contains the keys.
+/// The reserved directory that contains the keys, until a bucket's policy has a `Deny`.
 pub const DIRECTORY: &str = "/.gfs/keys";
+const HIDDEN_DIRECTORY: &str = "/.gfs/keys-under-policies";
+/// In the order in which keys move, so that a search misses none.
+const DIRECTORIES: [&str; 2] = [DIRECTORY, HIDDEN_DIRECTORY];
+/// How often a change of the directories is tried while other programs change them too.
+const ATTEMPTS: u32 = 16;
+/// Maximum number of keys that are moved at a time.
+const MOVES: usize = 16;
 /// The extended attribute with a key's secret and rights. Through a mount, only an administrator can read
 /// attributes whose names begin with `trusted.`.
 const RECORD: &str = "trusted.gfs.key";
@@ -77,51 +88,113 @@ impl fmt::Debug for Key {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+/// A key with all of its rights.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FullKey {
+    pub key: Key,
+    /// The paths at and below which the key may change the settings of buckets. Each is also a grant to write.
+    pub managed: Vec<String>,
+    /// The JSON of a policy that the key has in place of grants.
+    pub policy: Option<String>,
+    /// Whether older gateways can't find the key, because some bucket has had a `Deny`.
+    pub(crate) is_hidden: bool,
+}
+
+impl FullKey {
+    /// Whether the grants let the key change the settings of the bucket at this path.
+    pub(crate) fn manages(&self, bucket: &str) -> bool {
+        self.key.grants.iter().any(|grant| grant.write && grant.path == "/")
+            || self.managed.iter().any(|path| is_at_or_above(path, bucket))
+    }
+}
+
+/// The rights of a key that is to be made. The fields are those of [`FullKey`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct NewKey {
+    pub grants: Vec<Grant>,
+    pub managed: Vec<String>,
+    pub policy: Option<String>,
+    /// The name of the user for whom the key acts.
+    pub user: Option<String>,
+}
+
+/// Older gateways skip `managed` and `policy`. Both only add to the grants, so these gateways allow no more.
+#[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq, Debug))]
 pub(crate) struct KeyRecord {
     pub(crate) secret: String,
     pub(crate) grants: Vec<Grant>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<KeyUser>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) managed: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) policy: Option<String>,
 }
 
-impl Key {
-    pub(crate) fn may_read(&self, path: &str) -> bool {
-        self.grants.iter().any(|grant| is_at_or_above(&grant.path, path))
-    }
-    pub(crate) fn may_write(&self, path: &str) -> bool {
-        self.grants.iter().any(|grant| grant.write && is_at_or_above(&grant.path, path))
-    }
-    /// Whether the key has any right at this path, below it or above it.
-    pub(crate) fn has_rights_above_or_below(&self, path: &str) -> bool {
-        self.grants.iter().any(|grant| is_at_or_above(&grant.path, path) || is_at_or_above(path, &grant.path))
-    }
-    /// The names in `directory` that lie on the way to a deeper path for which the key has rights.
-    pub(crate) fn granted_names_in(&self, directory: &str) -> Vec<String> {
-        let below = |grant: &Grant| {
-            let rest = grant.path.strip_prefix(directory.trim_end_matches('/'))?.strip_prefix('/')?;
-            rest.split('/').next().map(str::to_owned)
-        };
-        let mut names: Vec<String> = self.grants.iter().filter_map(below).collect();
-        names.sort();
-        names.dedup();
-        names
+impl KeyRecord {
+    fn into_key(self, id: String, created: SystemTime, directory: &str) -> FullKey {
+        let Self { secret, grants, user, managed, policy } = self;
+        let key = Key { id, secret, grants, user, created };
+        FullKey { key, managed, policy, is_hidden: directory == HIDDEN_DIRECTORY }
     }
 }
 
-fn is_at_or_above(above: &str, path: &str) -> bool {
+pub(crate) fn is_at_or_above(above: &str, path: &str) -> bool {
     let above = above.trim_end_matches('/');
     path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Makes a key with these rights.
 pub async fn create(fs: &Gfs, grants: Vec<Grant>) -> Result<Key> {
-    store_new_key(fs, grants, None).await
+    Ok(create_with(fs, NewKey { grants, ..NewKey::default() }).await?.key)
 }
 
 /// Makes a key that acts for a user. Its rights are `grants`, limited by the user's own permissions.
 pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result<Key> {
+    Ok(create_with(fs, NewKey { grants, user: Some(name.to_owned()), ..NewKey::default() }).await?.key)
+}
+
+/// Makes a key with grants, or with a policy.
+pub async fn create_with(fs: &Gfs, new: NewKey) -> Result<FullKey> {
+    let NewKey { mut grants, managed, policy, user } = new;
+    grants.extend(managed.iter().map(|path| Grant { path: path.clone(), write: true }));
+    match &policy {
+        Some(_) if !grants.is_empty() => {
+            return Err(Cause::bad_argument("a key has either a policy or rights for paths").into());
+        }
+        Some(text) => {
+            document::parse(text, Subject::Key)
+                .map_err(|refusal| Cause::bad_argument(refusal.to_string()))?;
+        }
+        None if grants.is_empty() || grants.len() > GRANTS_MAX => {
+            return Err(Cause::bad_argument(format!("a key needs 1 to {GRANTS_MAX} rights")).into());
+        }
+        None => {}
+    }
+    for grant in &grants {
+        FilePath::parse(&grant.path).map_err(|reason| Cause::bad_path(&grant.path, reason))?;
+    }
+    let user = match user {
+        Some(name) => Some(find_ordinary_user(fs, &name).await?),
+        None => None,
+    };
+    let policy = policy.map(|text| document::without_bom(&text).to_owned());
+    store_key(fs, random_id(), KeyRecord { secret: random_secret(), grants, user, managed, policy }).await
+}
+
+/// Makes a key whose id and secret the caller has chosen.
+pub(crate) async fn create_with_secret(fs: &Gfs, id: &str, secret: &str, grants: Vec<Grant>) -> Result<Key> {
+    if !is_valid_key_id(id) {
+        return Err(Cause::bad_argument(format!("{id:?} can't be the id of a key")).into());
+    }
+    let record = KeyRecord { secret: secret.to_owned(), grants, ..KeyRecord::default() };
+    Ok(store_key(fs, id.to_owned(), record).await?.key)
+}
+
+async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
     let user = fs.admin().list_users().await?.into_iter().find(|user| user.name == name);
     let user = user.ok_or_else(|| Cause::NotFound { what: format!("user {name:?}") })?;
     if user.kind != UserKind::User {
@@ -131,61 +204,108 @@ pub async fn create_for_user(fs: &Gfs, grants: Vec<Grant>, name: &str) -> Result
         ))
         .into());
     }
-    store_new_key(fs, grants, Some(KeyUser { name: user.name, uid: user.uid })).await
+    Ok(KeyUser { name: user.name, uid: user.uid })
 }
 
-/// Makes a key whose id and secret the caller has chosen.
-pub(crate) async fn create_with_secret(fs: &Gfs, id: &str, secret: &str, grants: Vec<Grant>) -> Result<Key> {
-    if !is_valid_key_id(id) {
-        return Err(Cause::bad_argument(format!("{id:?} can't be the id of a key")).into());
-    }
-    store_key(fs, id.to_owned(), KeyRecord { secret: secret.to_owned(), grants, user: None }).await
-}
-
-async fn store_new_key(fs: &Gfs, grants: Vec<Grant>, user: Option<KeyUser>) -> Result<Key> {
-    if grants.is_empty() || grants.len() > GRANTS_MAX {
-        return Err(Cause::bad_argument(format!("a key needs 1 to {GRANTS_MAX} rights")).into());
-    }
-    for grant in &grants {
-        FilePath::parse(&grant.path).map_err(|reason| Cause::bad_path(&grant.path, reason))?;
-    }
-    store_key(fs, random_id(), KeyRecord { secret: random_secret(), grants, user }).await
-}
-
-async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<Key> {
+async fn store_key(fs: &Gfs, id: String, record: KeyRecord) -> Result<FullKey> {
     let attribute = if record.user.is_some() { USER_RECORD } else { RECORD };
-    let private = Changes::new().mode(0o700);
-    fs.make(DIRECTORY, New::directory().parents().changes(private)).await?;
     let changes = Changes::new().mode(0o600).extended(attribute, encode_record(&record));
-    let made = fs.make(key_path(&id), New::file().changes(changes)).await?;
-    Ok(Key { id, secret: record.secret, grants: record.grants, user: record.user, created: made.created })
+    for _ in 0..ATTEMPTS {
+        let directory = match make_private_directory(fs, DIRECTORY).await {
+            Err(error) if failed_with!(error, AlreadyExists | NotADirectory) => {
+                make_private_directory(fs, HIDDEN_DIRECTORY).await.map(|()| HIDDEN_DIRECTORY)?
+            }
+            made => made.map(|()| DIRECTORY)?,
+        };
+        match fs.make(format!("{directory}/{id}"), New::file().changes(changes.clone())).await {
+            // The keys have just been hidden.
+            Err(error) if failed_with!(error, NotFound | NotADirectory) => {}
+            made => return Ok(record.into_key(id, made?.created, directory)),
+        }
+    }
+    Err(keys_keep_changing().into())
+}
+
+async fn make_private_directory(fs: &Gfs, path: &str) -> Result<()> {
+    fs.make(path, New::directory().parents().changes(Changes::new().mode(0o700))).await.map(drop)
+}
+
+fn keys_keep_changing() -> Cause {
+    Cause::unavailable(format!("other programs keep changing {DIRECTORY}: try again"))
+}
+
+/// Makes all present and future keys unknown to the gateways of releases without policies.
+pub(crate) async fn hide_from_older_gateways(fs: &Gfs) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        let step = match fs.attributes(At::from(DIRECTORY).itself()).await {
+            Ok(found) if found.is_file() => return Ok(()),
+            Ok(_) => move_keys_and_remove_directory(fs).await,
+            Err(error) if failed_with!(error, NotFound) => {
+                make_private_directory(fs, HIDDEN_DIRECTORY).await?;
+                fs.make(DIRECTORY, New::file().changes(Changes::new().mode(0o600))).await.map(drop)
+            }
+            Err(error) => return Err(error),
+        };
+        match step {
+            Err(error) if failed_with!(error, NotFound | NotADirectory | NotEmpty | AlreadyExists) => {}
+            step => step?,
+        }
+    }
+    Err(keys_keep_changing().into())
+}
+
+async fn move_keys_and_remove_directory(fs: &Gfs) -> Result<()> {
+    make_private_directory(fs, HIDDEN_DIRECTORY).await?;
+    let move_one = |file: Attributes| async move {
+        let [from, to] = DIRECTORIES.map(|directory| format!("{directory}/{}", file.name));
+        match fs.rename(from, to).replace().await {
+            Err(error) if failed_with!(error, NotFound) => Ok(()),
+            moved => moved.map(drop),
+        }
+    };
+    fs.list(DIRECTORY).stream().try_for_each_concurrent(MOVES, move_one).await?;
+    fs.remove(DIRECTORY).only_directory().forever().await
 }
 
 pub async fn find(fs: &Gfs, id: &str) -> Result<Option<Key>> {
-    if !is_valid_key_id(id) {
-        return Ok(None);
+    Ok(find_full(fs, id).await?.map(|full| full.key))
+}
+
+pub async fn find_full(fs: &Gfs, id: &str) -> Result<Option<FullKey>> {
+    for directory in DIRECTORIES.into_iter().filter(|_| is_valid_key_id(id)) {
+        let found = fs.attributes_with_extended(format!("{directory}/{id}"), &[RECORD, USER_RECORD]).await;
+        if let Some(key) = key_from_lookup(found, directory)? {
+            return Ok(Some(key));
+        }
     }
-    key_from_lookup(fs.attributes_with_extended(key_path(id), &[RECORD, USER_RECORD]).await)
+    Ok(None)
 }
 
 /// A failed lookup doesn't mean that the key is gone: removing a user must not overlook it.
-fn key_from_lookup(found: Result<gfs_client::fs::Attributes>) -> Result<Option<Key>> {
-    match found {
-        Ok(file) => Ok(key_from_attributes(&file)),
-        Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(None),
-        Err(error) => Err(error),
-    }
+fn key_from_lookup(found: Result<Attributes>, directory: &str) -> Result<Option<FullKey>> {
+    let file = match found {
+        Err(error) if failed_with!(error, NotFound | NotADirectory) => return Ok(None),
+        found => found?,
+    };
+    let of_user = decode_record(&file, USER_RECORD).filter(|record: &KeyRecord| record.user.is_some());
+    let record = of_user.or_else(|| decode_record(&file, RECORD));
+    Ok(record.map(|record| record.into_key(file.name, file.created, directory)))
 }
 
 pub fn list(fs: &Gfs) -> BoxStream<'static, Result<Key>> {
+    list_full(fs).map_ok(|full| full.key).boxed()
+}
+
+pub fn list_full(fs: &Gfs) -> BoxStream<'static, Result<FullKey>> {
     let fs = fs.clone();
-    let keys = fs.list(DIRECTORY).stream().filter_map(move |file| {
+    let files = stream::iter(DIRECTORIES.map(|directory| fs.list(directory).stream())).flatten();
+    let keys = files.filter_map(move |file| {
         let fs = fs.clone();
         async move {
             match file {
                 // Look up each key separately, because a listing leaves out long attributes.
-                Ok(file) => find(&fs, &file.name).await.transpose(),
-                Err(error) if failed_with!(error, NotFound) => None,
+                Ok(file) => find_full(&fs, &file.name).await.transpose(),
+                Err(error) if failed_with!(error, NotFound | NotADirectory) => None,
                 Err(error) => Some(Err(error)),
             }
         }
@@ -198,7 +318,11 @@ pub async fn remove(fs: &Gfs, id: &str) -> Result<()> {
     if !is_valid_key_id(id) {
         return Err(Cause::NotFound { what: format!("key {id:?}") }.into());
     }
-    fs.remove(key_path(id)).only_file().forever().await
+    let remove_in = |directory: &str| fs.remove(format!("{directory}/{id}")).only_file().forever();
+    match remove_in(DIRECTORY).await {
+        Err(error) if failed_with!(error, NotFound | NotADirectory) => remove_in(HIDDEN_DIRECTORY).await,
+        removed => removed,
+    }
 }
 
 /// Removes all keys of a user, and returns their number.
@@ -212,16 +336,6 @@ pub async fn remove_of_user(fs: &Gfs, name: &str) -> Result<usize> {
         }
     }
     Ok(count)
-}
-
-fn key_from_attributes(file: &gfs_client::fs::Attributes) -> Option<Key> {
-    let of_user = decode_record(file, USER_RECORD).filter(|record: &KeyRecord| record.user.is_some());
-    let KeyRecord { secret, grants, user } = of_user.or_else(|| decode_record(file, RECORD))?;
-    Some(Key { id: file.name.clone(), secret, grants, user, created: file.created })
-}
-
-fn key_path(id: &str) -> String {
-    format!("{DIRECTORY}/{id}")
 }
 
 /// Whether this text is a valid key id, which can be used safely in a path.
@@ -256,35 +370,24 @@ mod tests {
     #[test]
     fn failed_lookup_of_a_key_is_an_error() {
         let missing = Cause::NotFound { what: "a key".to_owned() };
-        assert!(key_from_lookup(Err(missing.into())).unwrap().is_none());
-        assert!(key_from_lookup(Err(Cause::NotLeader { leader: None }.into())).is_err());
-    }
-
-    #[test]
-    fn rights_cover_a_path_and_everything_below() {
-        let some = key(&[("/a/b", false), ("/c", true)]);
-        assert!(some.may_read("/a/b") && some.may_read("/a/b/x") && some.may_read("/c/x"));
-        assert!(
-            !some.may_read("/a")
-                && !some.may_read("/a/bc")
-                && !some.may_write("/a/b")
-                && some.may_write("/c/x")
-        );
-        assert!(
-            some.has_rights_above_or_below("/a")
-                && some.has_rights_above_or_below("/a/b/x")
-                && !some.has_rights_above_or_below("/d")
-        );
-        let all = key(&[("/", true)]);
-        assert!(all.may_write("/") && all.may_write("/x/y") && all.has_rights_above_or_below("/x"));
+        assert!(key_from_lookup(Err(missing.into()), DIRECTORY).unwrap().is_none());
+        assert!(key_from_lookup(Err(Cause::NotLeader { leader: None }.into()), DIRECTORY).is_err());
     }
 
     #[test]
     fn stored_keys_keep_their_format() {
-        let record = |user| KeyRecord { secret: "s".into(), grants: key(&[("/", true)]).grants, user };
+        let record = |user| KeyRecord {
+            secret: "s".into(),
+            grants: key(&[("/", true)]).grants,
+            user,
+            ..KeyRecord::default()
+        };
         assert_eq!(encode_record(&record(None)), r#"{"secret":"s","grants":[{"path":"/","write":true}]}"#);
         let of_user = r#"{"secret":"s","grants":[{"path":"/","write":true}],"user":{"name":"ann","uid":7}}"#;
         assert_eq!(encode_record(&record(Some(KeyUser { name: "ann".into(), uid: 7 }))), of_user);
+        let later =
+            KeyRecord { managed: vec!["/b".into()], policy: Some("{}".into()), ..KeyRecord::default() };
+        assert_eq!(encode_record(&later), r#"{"secret":"","grants":[],"managed":["/b"],"policy":"{}"}"#);
     }
 
     #[test]

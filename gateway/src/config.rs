@@ -6,6 +6,7 @@ use std::time::Duration;
 use gfs_client::fs::{Cause, Connect, Gfs};
 use gfs_proto::path::FilePath;
 
+use crate::policy::network::Network;
 use crate::transfer::memory_pool::{MEMORY_BYTES_MIN, WINDOW};
 
 /// About how long S3 clients wait for an answer to begin.
@@ -39,6 +40,8 @@ pub struct Config {
     pub cors: CorsDefault,
     /// Whether the operator declares that all disks of the cluster are encrypted. Only then is `AES256` confirmed.
     pub disks_encrypted: bool,
+    /// The peers whose `X-Forwarded-For` and `X-Forwarded-Proto` policies believe.
+    pub proxies: Vec<Network>,
 }
 
 impl Config {
@@ -55,6 +58,7 @@ impl Config {
             tls_min: TlsVersion::V1_2,
             cors: CorsDefault::Signed,
             disks_encrypted: false,
+            proxies: Vec::new(),
         }
     }
 

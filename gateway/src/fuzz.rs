@@ -16,7 +16,7 @@ use s3s::{S3Error, S3ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::access_keys::{Key, KeyRecord};
+use crate::access_keys::KeyRecord;
 use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::signature_v2::UrlV2;
 use crate::auth::signed_headers::{SignedHeaders, parameters_of};
@@ -34,6 +34,7 @@ use crate::s3s_fixes::{requests, responses};
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::fields::{LIMITS, Settings};
 use crate::storage::object_store::WriteCondition;
+use crate::storage::rights::Rights;
 use crate::storage::staging;
 use crate::transfer::checksums::{BodyHasher, S3Checksum};
 use crate::unsupported_headers;
@@ -44,6 +45,7 @@ const TARGETS: &[Target] = &[
     Target::new("s3_forms", crate::forms::tests::fuzz),
     Target::new("s3_records", records),
     Target::new("s3_answers", answers),
+    Target::new("s3_policies", crate::policy::tests::fuzz_policies).holding(4 << 20),
     Target::new("s3_settings", stored_settings),
     Target::new("s3_xml", xml_of_settings),
 ];
@@ -169,11 +171,10 @@ fn records(data: &[u8]) {
             S3Checksum::combine_parts([(Some(&sum), length); 2].into_iter(), sum.algorithm, is_whole);
         }
     }
-    if let Some(KeyRecord { secret, grants, user }) = read_back(data) {
-        let key = Key { id: String::new(), secret, grants, user, created: UNIX_EPOCH };
-        let path = &key.secret;
-        assert!(!key.may_write(path) || key.may_read(path));
-        assert!(key.granted_names_in(path).iter().all(|name| !name.contains('/')));
+    if let Some(KeyRecord { secret: path, grants, .. }) = read_back(data) {
+        let rights = Rights::new(grants);
+        assert!(!rights.may_write(&path) || rights.may_read(&path));
+        assert!(rights.granted_names_in(&path).iter().all(|name| !name.contains('/')));
     }
     staging::place_of_pointer(&String::from_utf8_lossy(data));
 }

@@ -20,6 +20,8 @@ mod mapping;
 mod metrics;
 mod notification_rules;
 mod operations;
+mod policy;
+pub mod public_access;
 pub mod root_key;
 mod s3s_fixes;
 pub mod settings;
@@ -43,8 +45,9 @@ pub use crate::access_keys as keys;
 pub use crate::config::{CertificateSource, Config, CorsDefault, TlsVersion};
 pub use crate::http::https::tls_from_files;
 pub use crate::mapping::object_paths::is_bucket_name;
+pub use crate::policy::network::Network;
 
-use crate::auth::access_check::KeyCache;
+use crate::auth::access_check::{Authority, KeyCache, RequestCheck};
 use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::{IDLE_MAX, UserConnections};
@@ -107,12 +110,14 @@ pub async fn run(
         patient,
         memory,
         acting: None,
+        confinement: None,
+        guarded: Arc::default(),
         new_objects_in_a_row: 0.into(),
     };
     let settings = SettingsCache::new(&fs, &root);
     let gateway = Arc::new(Gateway { store, metrics: metrics.clone(), settings });
     let users = Arc::new(UserConnections::new(config.clone(), gateway.clone()));
-    let keys = KeyCache::new(&fs, &root, &identity);
+    let keys = KeyCache::new(&fs, &identity);
     let router = Arc::new(Router {
         service: build_service(&config, users.clone(), keys.clone()),
         keys,
@@ -153,10 +158,12 @@ async fn close_idle_connections(users: Arc<UserConnections>) {
 /// Builds two chained s3s services: the first verifies a request's signature, the second executes the request.
 fn build_service(config: &Config, users: Arc<UserConnections>, keys: KeyCache) -> S3Service {
     let mut executing = service_builder(config, keys.clone());
-    executing.set_access(keys.clone());
+    let authority = Arc::new(Authority::new(users, config.proxies.clone()));
+    executing.set_access(RequestCheck);
     let mut verifying = service_builder(config, keys.clone());
     let scheme = config.scheme();
-    verifying.set_route(CorrectingRoute { keys, users, service: executing.build(), scheme });
+    let domains = BucketDomains::new(&config.domains);
+    verifying.set_route(CorrectingRoute { keys, authority, domains, service: executing.build(), scheme });
     verifying.build()
 }
 

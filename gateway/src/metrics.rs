@@ -28,6 +28,9 @@ pub(crate) struct Metrics {
     pub(crate) webhook_posts: Counter,
     pub(crate) webhook_failures: Counter,
     pub(crate) abandoned_uploads: Counter,
+    pub(crate) denied: Counter,
+    pub(crate) lent: Counter,
+    pub(crate) audit_skipped_lines: Counter,
 }
 
 impl Metrics {
@@ -58,6 +61,18 @@ impl Metrics {
             webhook_failures: counter(
                 "gfs_s3_webhook_failures_total",
                 "Attempts to send an event that failed.",
+            ),
+            denied: counter(
+                "gfs_s3_policy_denied_total",
+                "Requests and keys of batches that a Deny refused.",
+            ),
+            lent: counter(
+                "gfs_s3_policy_lent_total",
+                "Requests and keys of batches that only a bucket's Allow let in.",
+            ),
+            audit_skipped_lines: counter(
+                "gfs_s3_audit_skipped_lines_total",
+                "Unsigned requests that got no audit line.",
             ),
             abandoned_uploads: counter(
                 "gfs_s3_abandoned_uploads_removed_total",

@@ -200,7 +200,7 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
         Rights => s3_error!(
             AccessControlListNotSupported,
             "The bucket does not allow ACLs: {name} is only accepted as `private` or `bucket-owner-full-control`. \
-             `gfs key create --read PATH` makes a key that can read a part of the buckets"
+             `gfs set /BUCKET public=read` makes a bucket public, and a bucket policy a part of it"
         ),
     }
 }

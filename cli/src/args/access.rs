@@ -253,12 +253,14 @@ pub(crate) struct AccessRenewCa {
 }
 
 const KEY_CREATE_HELP: &str = "\
-A right is for a path of the cluster and everything below it. Without --read and --write, the key may write everything.
+A right is for a path of the cluster and everything below it. Without --read, --write, --manage and --policy, the key may do everything.
 The secret can't be shown again. The masters store it unencrypted, because signatures can't be checked without it. Backups contain it, too.
 
 Examples:
   gfs key create
   gfs key create --read /photos --write /photos/new
+  gfs key create --manage /photos
+  gfs key create --policy readonly.json
   gfs key create --user alice";
 
 #[derive(Subcommand, Debug)]
@@ -280,6 +282,12 @@ pub(crate) struct KeyCreate {
     /// The key may read and write this path
     #[arg(long, value_name = "PATH")]
     pub(crate) write: Vec<String>,
+    /// The key may write this path, and change the settings of its buckets: policies, CORS, lifecycles, versions
+    #[arg(long, value_name = "PATH")]
+    pub(crate) manage: Vec<String>,
+    /// The key may do what this policy allows; JSON, as for a user of MinIO
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["read", "write", "manage"])]
+    pub(crate) policy: Option<PathBuf>,
     /// The key acts for this user: owners and modes hold, too
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,

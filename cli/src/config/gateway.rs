@@ -22,6 +22,7 @@ pub(super) struct GatewayFile {
     metrics: Option<String>,
     root: Option<String>,
     domain: Vec<String>,
+    proxies: Vec<String>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
     tls_names: Vec<String>,
@@ -42,6 +43,7 @@ impl GatewayFile {
             metrics: file.take_text("metrics")?,
             root: file.take_text("root")?,
             domain: file.take_texts("domain"),
+            proxies: file.take_texts("proxies"),
             tls_cert: file.take_one("tls-cert", |text| Ok(PathBuf::from(text)))?,
             tls_key: file.take_one("tls-key", |text| Ok(PathBuf::from(text)))?,
             tls_names: file.take_texts("tls-names"),
@@ -82,6 +84,9 @@ pub(crate) fn gateway_settings(
             FilePath::parse(root.trim()).map_err(|rule| usage_error(format!("--root {root}: {rule}")))?;
     }
     config.domains = split_names(if flags.domain.is_empty() { &file.domain } else { &flags.domain });
+    for proxy in split_names(if flags.proxies.is_empty() { &file.proxies } else { &flags.proxies }) {
+        config.proxies.push(proxy.parse().map_err(|why| usage_error(format!("--proxies: {why}")))?);
+    }
     config.tls_min = flags.tls_min.or(file.tls_min).unwrap_or(config.tls_min);
     config.cors = flags.cors.or(file.cors).unwrap_or(config.cors);
     config.disks_encrypted = flags.disks_encrypted || file.disks_encrypted;

@@ -5,18 +5,25 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use gfs_client::fs::{Error, Gfs, Identity};
-use hyper::Method;
+use hyper::{Method, Uri};
 use parking_lot::Mutex;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 use s3s::path::S3Path;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-use crate::access_keys::{self, Key};
+use crate::access_keys;
+use crate::auth::audit::Audit;
+use crate::auth::decision::Asked;
+use crate::auth::operations::{Need, Operation};
 use crate::auth::request_context::{RequestContext, access_denied};
-use crate::error::{failed_with, to_s3_error};
-use crate::mapping::object_paths::BucketRoot;
+use crate::auth::ruling::KnownKey;
+use crate::auth::signed_headers::parameters_of;
+use crate::auth::user_connections::UserConnections;
+use crate::error::{failed_with, no_such_key, to_s3_error};
 use crate::mapping::volumes;
+use crate::policy::actions::Action;
+use crate::policy::network::Network;
 use crate::unsupported_headers;
 
 /// How long a key is cached. A removed key is still accepted for this time.
@@ -41,12 +48,11 @@ impl OperationName {
 }
 
 /// The time of a lookup, and the key that it found, if any.
-type CachedKey = (Instant, Option<Arc<Key>>);
+type CachedKey = (Instant, Option<Arc<KnownKey>>);
 
 #[derive(Clone)]
 pub(crate) struct KeyCache {
     fs: Gfs,
-    root: BucketRoot,
     /// Whether the gateway has a token. If so, errors reveal nothing about the cluster to unauthenticated clients.
     has_token: bool,
     /// Looked-up keys by id. Locked briefly, never across `.await`.
@@ -54,11 +60,11 @@ pub(crate) struct KeyCache {
 }
 
 impl KeyCache {
-    pub(crate) fn new(fs: &Gfs, root: &BucketRoot, identity: &Identity) -> Self {
-        Self { fs: fs.clone(), root: root.clone(), has_token: identity.user.is_some(), cache: Arc::default() }
+    pub(crate) fn new(fs: &Gfs, identity: &Identity) -> Self {
+        Self { fs: fs.clone(), has_token: identity.user.is_some(), cache: Arc::default() }
     }
 
-    pub(crate) async fn find_key(&self, id: &str) -> S3Result<Arc<Key>> {
+    pub(crate) async fn find_key(&self, id: &str) -> S3Result<Arc<KnownKey>> {
         let unknown = || {
             s3_error!(InvalidAccessKeyId, "The AWS Access Key Id you provided does not exist in our records.")
         };
@@ -68,8 +74,14 @@ impl KeyCache {
         {
             return key.ok_or_else(unknown);
         }
-        let key =
-            access_keys::find(&self.fs, id).await.map_err(|error| self.lookup_error(error))?.map(Arc::new);
+        let key = access_keys::find_full(&self.fs, id).await.map_err(|error| self.lookup_error(error))?;
+        let key = key.map(KnownKey::new).transpose().map_err(|_| {
+            s3_error!(
+                ServiceUnavailable,
+                "the policy of this access key is of a newer release: upgrade this gateway"
+            )
+        })?;
+        let key = key.map(Arc::new);
         let mut cache = self.cache.lock();
         if cache.len() >= KNOWN_MAX {
             cache.clear();
@@ -95,47 +107,124 @@ impl KeyCache {
 #[async_trait::async_trait]
 impl S3Auth for KeyCache {
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
-        Ok(SecretKey::from(self.find_key(id).await?.secret.as_str()))
+        Ok(SecretKey::from(self.find_key(id).await?.secret()))
     }
 }
 
+/// What the decisions of all requests share.
+pub(crate) struct Authority {
+    pub(crate) users: Arc<UserConnections>,
+    pub(super) proxies: Vec<Network>,
+    pub(super) audit: Audit,
+}
+
+impl Authority {
+    pub(crate) fn new(users: Arc<UserConnections>, proxies: Vec<Network>) -> Self {
+        Self { users, proxies, audit: Audit::default() }
+    }
+}
+
+/// Decides each request before its body is read, and puts the gateway that serves it into its context.
+pub(crate) struct RequestCheck;
+
 #[async_trait::async_trait]
-impl S3Access for KeyCache {
+impl S3Access for RequestCheck {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> S3Result<()> {
         let name = request.s3_op().name().to_owned();
         if let Some(operation) = request.extensions_mut().get::<OperationName>() {
             // Report the name of the operation to the metrics.
             operation.set(&name);
         }
-        let context =
-            request.extensions_mut().get::<Arc<RequestContext>>().cloned().ok_or_else(access_denied)?;
-        let key = &context.rights;
-        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let is_allowed = match request.s3_path() {
-            // Every key may list buckets. The list contains only those in which the key has rights.
-            S3Path::Root => is_read,
-            // Allow the request if the key has any rights in the bucket. Lists leave out objects that the key
-            // may not read, and `DeleteObjects` checks each object itself.
-            S3Path::Bucket { bucket } if is_read || name == "DeleteObjects" => {
-                key.has_rights_above_or_below(&self.root.bucket_path(bucket))
-            }
-            S3Path::Bucket { bucket } => key.may_write(&self.root.bucket_path(bucket)),
-            S3Path::Object { bucket, key: object } => {
-                let path = self.root.address_of(bucket, object).path();
-                if is_read { key.may_read(&path) } else { key.may_write(&path) }
-            }
+        let mut shared =
+            request.extensions_mut().remove::<Arc<RequestContext>>().ok_or_else(access_denied)?;
+        let context = Arc::get_mut(&mut shared).ok_or_else(access_denied)?;
+        let refuse_unsupported = || {
+            unsupported_headers::refuse_unsupported(
+                &name,
+                request.method(),
+                request.headers(),
+                request.uri().query(),
+            )
         };
-        if !is_allowed {
-            return Err(access_denied());
+        match (request.s3_path().get_bucket_name(), Operation::named(&name)) {
+            (None, _) if name == "ListBuckets" => {
+                context.rights = context.decide_list_of_buckets()?.unwrap_or_else(|| context.rights.clone());
+            }
+            (Some(bucket), Some(operation)) => {
+                admit(context, operation, bucket, request.s3_path().get_object_key(), request.uri()).await?;
+            }
+            _ if !context.is_signed() => return Err(context.no_right(Need::Bucket)),
+            _ => {
+                refuse_unsupported()?;
+                return Err(s3_error!(NotImplemented, "{name} is not supported"));
+            }
         }
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         if !is_read && let S3Path::Object { bucket, key } = request.s3_path() {
-            volumes::check_changeable(&context.gateway.store.fs, &self.root.address_of(bucket, key))?;
+            let store = &context.gateway.store;
+            volumes::check_changeable(&store.fs, &store.root.address_of(bucket, key))?;
         }
-        unsupported_headers::refuse_unsupported(
-            &name,
-            request.method(),
-            request.headers(),
-            request.uri().query(),
-        )
+        refuse_unsupported()?;
+        request.extensions_mut().insert(shared);
+        Ok(())
     }
+}
+
+async fn admit(
+    context: &mut RequestContext,
+    operation: Operation,
+    bucket: &str,
+    object: Option<&str>,
+    uri: &Uri,
+) -> S3Result<()> {
+    let (mut version, mut prefix, mut delimiter) = (None, None, None);
+    for (name, value) in parameters_of(uri) {
+        let parameter = match name.as_str() {
+            "versionId" => &mut version,
+            "prefix" if operation.need.is_list() => &mut prefix,
+            "delimiter" if operation.need.is_list() => &mut delimiter,
+            _ if name.starts_with("response-") && !context.is_signed() => {
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "only signed requests may have parameters response-.."
+                ));
+            }
+            _ => continue,
+        };
+        // Guard two_prefixes: the decision and the operation must see the same value.
+        if parameter.replace(value).is_some() {
+            return Err(s3_error!(InvalidArgument, "the parameter {name} is given twice"));
+        }
+    }
+    let sets_lock = operation.is(Action::PutObjectRetention) || operation.is(Action::PutObjectLegalHold);
+    if !context.is_signed() && (sets_lock || context.lock_actions().next().is_some()) {
+        return Err(s3_error!(AccessDenied, "only signed requests may set locks"));
+    }
+    context.settings = context.caller.gateway.settings.of_bucket(bucket).await?;
+    bucket.clone_into(&mut context.bucket);
+    let [prefix, delimiter] = [&prefix, &delimiter].map(|text| text.as_deref().unwrap_or_default());
+    let asked =
+        Asked { operation: operation.of_version(version.as_deref()), bucket, object, prefix, delimiter };
+    let decision = match (context.decide(asked, context.settings.as_ref()).await, object) {
+        (Err(error), Some(key))
+            if asked.operation.is(Action::GetObject) && *error.code() == S3ErrorCode::AccessDenied =>
+        {
+            return Err(if Box::pin(context.may_know_it_is_missing(bucket, key)).await {
+                no_such_key()
+            } else {
+                error
+            });
+        }
+        (decision, _) => decision?,
+    };
+    context.gateway = decision.gateway;
+    if let Some(rights) = decision.rights {
+        context.rights = rights;
+    }
+    let block = context.settings.as_ref().and_then(|known| known.settings.public_access_block);
+    let is_public = |acl: &str| acl.starts_with("public-") || acl == "authenticated-read";
+    if block.is_some_and(|block| block.block_acls) && context.header("x-amz-acl").is_some_and(is_public) {
+        return Err(s3_error!(AccessDenied, "the bucket's public access block forbids public ACLs"));
+    }
+    Ok(())
 }

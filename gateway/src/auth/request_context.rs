@@ -1,16 +1,21 @@
 //! What is known about a request once it is authenticated: its rights, its headers, and the connection that serves it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hyper::HeaderMap;
+use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, TrailingHeaders, s3_error};
 
-use crate::access_keys::Key;
+use crate::auth::access_check::Authority;
+use crate::auth::origin::Peer;
+use crate::auth::ruling::KnownKey;
 use crate::auth::signed_headers::SignedHeaders;
 use crate::mapping::stored_metadata::RequestId;
 use crate::metrics::Metrics;
-use crate::settings::cache::SettingsCache;
+use crate::settings::cache::{Bucket, SettingsCache};
+use crate::storage::confinement::Confinement;
 use crate::storage::object_store::{ObjectStore, WriteCondition};
+use crate::storage::rights::Rights;
 
 /// Serves the requests of one user, or those of all access keys that have no user.
 pub(crate) struct Gateway {
@@ -19,15 +24,55 @@ pub(crate) struct Gateway {
     pub(crate) settings: SettingsCache,
 }
 
+impl Gateway {
+    /// A gateway with the same connection, for one request.
+    pub(super) fn confined(&self, confinement: Arc<Confinement>) -> Arc<Self> {
+        let mut store = self.store.share();
+        store.confinement = Some(confinement);
+        Arc::new(Self { store, metrics: self.metrics.clone(), settings: self.settings.clone() })
+    }
+}
+
+/// Keeps the connections of a request's user and lenders open until the answer has been sent.
+#[derive(Clone, Default)]
+pub(crate) struct GatewaysInUse(Arc<Mutex<Vec<Arc<Gateway>>>>);
+
+impl GatewaysInUse {
+    pub(crate) fn hold(&self, gateway: &Arc<Gateway>) {
+        let mut held = self.0.lock();
+        if gateway.store.user().is_some() && !held.iter().any(|one| Arc::ptr_eq(one, gateway)) {
+            held.push(gateway.clone());
+        }
+    }
+}
+
+/// Who sends a request.
+pub(crate) struct Caller {
+    /// `None` for an unsigned request.
+    pub(crate) key: Option<Arc<KnownKey>>,
+    /// The gateway whose connection to the cluster acts for the key's user.
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) peer: Peer,
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) in_use: GatewaysInUse,
+    /// Whether the key's user owns the request's bucket. It is set if a decision needs it.
+    pub(crate) owns_bucket: OnceLock<bool>,
+}
+
 /// In the extensions of a `PutObject` that a form has become. Its `Content-Length` is only an upper limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FromForm;
 
 /// The rights and headers of a request, without its parameters.
 pub(crate) struct RequestContext {
-    pub(crate) rights: Arc<Key>,
-    /// The gateway whose connection to the cluster acts for the user of the request's access key.
+    pub(crate) caller: Caller,
+    /// What the request's lists may show.
+    pub(crate) rights: Arc<Rights>,
+    /// The gateway that serves the request: the caller's, or that of the bucket's owner.
     pub(crate) gateway: Arc<Gateway>,
+    /// The name and the settings of the request's bucket. Both are set when the request is decided.
+    pub(crate) bucket: String,
+    pub(crate) settings: Option<Arc<Bucket>>,
     /// The headers as the client has sent them.
     pub(crate) headers: HeaderMap,
     pub(crate) signed: SignedHeaders,
@@ -49,16 +94,18 @@ impl RequestContext {
     pub(crate) fn write_condition(&self) -> S3Result<WriteCondition> {
         WriteCondition::parse(self.header("if-match"), self.header("if-none-match"))
     }
-    /// Checks the right to read a path that the request names, such as the source of a copy.
-    pub(crate) fn check_may_read(&self, path: &str) -> S3Result<()> {
-        if self.rights.may_read(path) { Ok(()) } else { Err(access_denied()) }
-    }
-    /// Checks the right to write a path that the request names, such as an object in `DeleteObjects`.
-    pub(crate) fn check_may_write(&self, path: &str) -> S3Result<()> {
-        if self.rights.may_write(path) { Ok(()) } else { Err(access_denied()) }
+    pub(crate) fn is_signed(&self) -> bool {
+        self.caller.key.is_some()
     }
 }
 
 pub(crate) fn access_denied() -> S3Error {
     s3_error!(AccessDenied, "the access key lacks the right to do this: `gfs key list` shows its rights")
+}
+
+pub(crate) fn unsigned_refusal() -> S3Error {
+    s3_error!(
+        AccessDenied,
+        "requests must be signed, unless a bucket's policy allows them: `gfs key create` makes a key"
+    )
 }

@@ -102,15 +102,8 @@ impl UserConnections {
         };
         let own = &self.own.store;
         let to_close = [fs.clone(), patient.clone()];
-        let acting = Some(Acting { user: Arc::new(user), own: own.fs.clone(), to_close, _place: place });
-        let store = ObjectStore {
-            root: own.root.clone(),
-            fs,
-            patient,
-            memory: own.memory.clone(),
-            acting,
-            new_objects_in_a_row: 0.into(),
-        };
+        let acting = Some(Arc::new(Acting { user, own: own.fs.clone(), to_close, _place: place }));
+        let store = ObjectStore { fs, patient, acting, ..own.share() };
         Ok(Arc::new(Gateway {
             store,
             metrics: self.own.metrics.clone(),

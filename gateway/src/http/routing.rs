@@ -124,7 +124,7 @@ impl Router {
                 let target = self.domains.target_of(&request);
                 let url = UrlV2::take_from(&mut request, target.as_ref(), SystemTime::now())?;
                 let key = self.keys.find_key(&url.key_id).await?;
-                request.extensions_mut().insert(url.verify(&key.secret)?);
+                request.extensions_mut().insert(url.verify(key.secret())?);
             }
             RequestKind::Form => {
                 operation.set("PostObject");
@@ -150,7 +150,7 @@ impl Router {
             Some(id) => Some(self.keys.find_key(&id).await?),
             None => None,
         };
-        let secret = key.as_ref().map(|key| key.secret.as_str());
+        let secret = key.as_ref().map(|key| key.secret());
         let (upload, answer) = form.into_upload(secret, self.scheme, SystemTime::now())?;
         Ok(answer.finish(self.call_service(upload).await?))
     }

@@ -23,13 +23,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::access_check::OperationName;
+use crate::auth::origin::Peer;
+use crate::auth::request_context::GatewaysInUse;
 use crate::http::health_paths::{Health, HealthChecks};
 use crate::http::https::{Accepted, Https};
 use crate::http::routing::{Router, error_to_response};
 use crate::http::trails::{self, TrailedBody};
 use crate::http::{cors, incoming_body};
 use crate::metrics::{GaugeGuard, Metrics};
-use crate::s3s_fixes::requests::GatewayInUse;
 use crate::s3s_fixes::responses;
 
 /// How long a connection may be idle between requests, and how long the head of a request may take.
@@ -103,26 +104,31 @@ impl Server {
         stop: CancellationToken,
     ) -> Result<(), StdError> {
         set_socket_options(&socket)?;
+        let peer = Peer { address: socket.peer_addr()?.ip(), has_tls: self.https.is_some() };
         let Some(https) = &self.https else {
-            return self.serve_requests(socket, Protocol::Expected, stop).await;
+            return self.serve_requests(socket, peer, Protocol::Expected, stop).await;
         };
         let accepted = tokio::select! {
             accepted = https.accept(socket) => accepted?,
             () = stop.cancelled() => return Ok(()),
         };
         match accepted {
-            Accepted::Encrypted(stream) => self.serve_requests(stream, Protocol::Expected, stop).await,
-            Accepted::Plain(socket) => self.serve_requests(socket, Protocol::HttpInsteadOfHttps, stop).await,
+            Accepted::Encrypted(stream) => self.serve_requests(stream, peer, Protocol::Expected, stop).await,
+            Accepted::Plain(socket) => {
+                self.serve_requests(socket, peer, Protocol::HttpInsteadOfHttps, stop).await
+            }
         }
     }
 
     async fn serve_requests(
         self: Arc<Self>,
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        peer: Peer,
         protocol: Protocol,
         stop: CancellationToken,
     ) -> Result<(), StdError> {
-        let service = service_fn(move |request| {
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(peer);
             let server = self.clone();
             async move { Ok::<_, Infallible>(server.handle_request(request, protocol).await) }
         });
@@ -148,7 +154,7 @@ impl Server {
         let timing = trails::begin_request(&self.door, request.headers());
         let active = GaugeGuard::new(&self.metrics.active);
         let operation = OperationName::default();
-        let in_use = GatewayInUse::default();
+        let in_use = GatewaysInUse::default();
         let received = self.metrics.clone();
         let expects = request.headers().contains_key(EXPECT);
         let is_read = Arc::new(AtomicBool::new(false));

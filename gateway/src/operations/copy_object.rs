@@ -1,4 +1,5 @@
-//! `CopyObject`. Source and copy share their data until one of them is written. Between volumes the data is streamed.
+//! `CopyObject`. Source and copy share their data until one of them is written. Between volumes, and with lent
+//! rights, the data is streamed.
 
 use gfs_client::fs::{Attributes, Changes, New};
 use s3s::dto::{
@@ -24,6 +25,12 @@ use crate::storage::staging::Staging;
 use crate::transfer::checksums::BodyHasher;
 use crate::transfer::download::Download;
 use crate::transfer::upload::{UploadBody, write_body_to_file};
+
+pub(crate) struct Source {
+    address: ObjectAddress,
+    /// Whether it is read with the rights of its bucket's owner.
+    is_lent: bool,
+}
 
 /// What a request wants of its source, and what it changes in the copy.
 struct CopyRequest {
@@ -102,7 +109,7 @@ impl Gateway {
         let (source, object) = self.open_copy_source(&input.copy_source, context).await?;
         // A copy can't be answered with "not modified": every unmet condition is a failed precondition.
         request.conditions.check(&object).map_err(|_| precondition_failed())?;
-        let result = if source == target {
+        let result = if source.address == target {
             // Clients copy an object to itself with one of these headers to update its date, so each counts as a
             // change.
             let is_change = ["x-amz-storage-class", "x-amz-server-side-encryption", REDIRECT];
@@ -115,13 +122,13 @@ impl Gateway {
                 ));
             }
             condition.check(Some(&object.attributes))?;
-            let change =
-                self.store.fs.change(target.path(), request.changes_for(&object, &context.request_id));
+            let at = self.store.at(&target.path()).await.map_err(to_replaced_or_s3_error)?;
+            let change = self.store.fs.change(at, request.changes_for(&object, &context.request_id));
             result_of_copy(
                 &object,
                 &change.if_unchanged(&object.attributes).await.map_err(to_replaced_or_s3_error)?,
             )
-        } else if target.is_directory() || source.is_directory() {
+        } else if target.is_directory() || source.address.is_directory() {
             if object.length > 0 || !target.is_directory() {
                 return Err(s3_error!(
                     InvalidArgument,
@@ -143,25 +150,24 @@ impl Gateway {
         &self,
         source: &CopySource,
         context: &RequestContext,
-    ) -> S3Result<(ObjectAddress, Object)> {
-        let address = self.readable_source_address(source, context)?;
-        let opened = self.open_object(&address).await;
+    ) -> S3Result<(Source, Object)> {
+        let opened = self.open_source_if_allowed(source, context).await;
         // Some programs encode the key like a web form, with a plus instead of a space.
         let plain = context.header("x-amz-copy-source").filter(|text| text.contains('+'));
         match (opened, plain) {
             (Err(error), Some(plain)) if *error.code() == S3ErrorCode::NoSuchKey => {
                 let source = CopySource::parse(&plain.replace('+', "%20")).map_err(|_| no_such_key())?;
-                let address = self.readable_source_address(&source, context)?;
-                Ok((address.clone(), self.open_object(&address).await?))
+                self.open_source_if_allowed(&source, context).await
             }
-            (opened, _) => Ok((address, opened?)),
+            (opened, _) => opened,
         }
     }
-    fn readable_source_address(
+
+    async fn open_source_if_allowed(
         &self,
         source: &CopySource,
         context: &RequestContext,
-    ) -> S3Result<ObjectAddress> {
+    ) -> S3Result<(Source, Object)> {
         let CopySource::Bucket { bucket, key, version_id } = source else {
             return Err(s3_error!(NotImplemented, "copies from access points are not supported"));
         };
@@ -170,13 +176,15 @@ impl Gateway {
         if !address.can_exist() {
             return Err(no_such_key());
         }
-        context.check_may_read(&address.path())?;
-        Ok(address)
+        // Guard copy_source: the source is decided in its own bucket, and read with the rights that it gets there.
+        let reader = context.decide_object("GetObject", bucket, key, version_id.as_deref()).await?;
+        let object = reader.open_object(&address).await?;
+        Ok((Source { address, is_lent: reader.store.borrower().is_some() }, object))
     }
 
     async fn copy_file(
         &self,
-        source: &ObjectAddress,
+        source: &Source,
         mut object: Object,
         write: ObjectWrite<'_>,
         request: &CopyRequest,
@@ -191,12 +199,15 @@ impl Gateway {
         let hidden = format!("{directory}/data");
         let copied = async {
             let mut kept = Changes::new();
-            match fs.copy(source.path(), &hidden).await {
-                Err(error) if failed_with!(error, CrossesVolumes) => {
-                    kept = Box::pin(self.stream_content(&object, &staging, &hidden)).await?;
-                }
-                Err(error) => return Err(to_replaced_or_s3_error(error)),
-                Ok(_) => {
+            // A snapshot would find its source by the path, through links, and with the rights of the target.
+            let is_lent = source.is_lent || self.store.borrower().is_some();
+            let snapshot = if is_lent { None } else { Some(fs.copy(source.address.path(), &hidden).await) };
+            match snapshot
+                .filter(|made| !made.as_ref().is_err_and(|error| failed_with!(error, CrossesVolumes)))
+            {
+                None => kept = Box::pin(self.stream_content(&object, &staging, &hidden)).await?,
+                Some(Err(error)) => return Err(to_replaced_or_s3_error(error)),
+                Some(Ok(())) => {
                     let opened = fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await;
                     let (file, copy) = opened.map_err(to_s3_error)?;
                     if copy.modified != object.attributes.modified {
@@ -219,25 +230,29 @@ impl Gateway {
         copied
     }
 
-    /// Copies the content to a new file in another volume. Returns the records of the source that describe the copy, too.
+    /// Copies the content to a new file. Returns the records of the source that describe the copy, too.
     async fn stream_content(&self, source: &Object, staging: &Staging, hidden: &str) -> S3Result<Changes> {
         let (store, length) = (&self.store, source.length);
         if length > PUT_BYTES_MAX {
             return Err(s3_error!(
                 InvalidRequest,
-                "The specified copy source is larger than the maximum allowable size for a copy between volumes, \
+                "The specified copy source is larger than the maximum allowable size for this copy, \
                  {PUT_BYTES_MAX}: use a multipart upload"
             ));
         }
         store.check_quotas(staging, None, length).await?;
-        let copy = store.fs.create(hidden).await.map_err(to_s3_error)?;
+        let copy =
+            store.fs.create(store.at(hidden).await.map_err(to_s3_error)?).await.map_err(to_s3_error)?;
         let file = source.file.clone().ok_or_else(no_such_key)?;
         let stream = Download::begin(file, 0..length, store.memory.clone(), None).await?;
         let body = UploadBody::new(stream, length, BodyHasher::new(None));
         write_body_to_file(&copy, 0, body, &store.memory).await?;
         store.check_quotas(staging, Some(copy.id()), length).await?;
-        let parts =
-            store.fs.extended_value(source.attributes.id, PARTS).await.map_err(to_replaced_or_s3_error)?;
+        let parts = store
+            .own_fs()
+            .extended_value(source.attributes.id, PARTS)
+            .await
+            .map_err(to_replaced_or_s3_error)?;
         Ok(parts.map_or_else(Changes::new, |parts| Changes::new().extended(PARTS, parts)))
     }
 }

@@ -1,6 +1,7 @@
 //! `DeleteObject` and `DeleteObjects`. Deleted objects go to the trash.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use gfs_client::fs::{At, Attributes, Changes, Error};
@@ -60,7 +61,8 @@ impl Gateway {
             async move {
                 let condition = object.e_tag.map(ETagCondition::ETag);
                 let removed = async {
-                    context.check_may_write(&address.path())?;
+                    let version = object.version_id.as_deref();
+                    let gateway = context.decide_object("DeleteObject", &context.bucket, &address.key, version).await?;
                     volumes::check_changeable(&self.store.fs, &address)?;
                     refuse_other_versions(object.version_id.as_deref())?;
                     if object.size.is_some() || object.last_modified_time.is_some() {
@@ -72,7 +74,7 @@ impl Gateway {
                     if let Some(link) = address.parent_paths().iter().find(|parent| links.contains(*parent)) {
                         return Err(symlinks::behind_link_error(link));
                     }
-                    self.remove_if_present(&address, condition.as_ref()).await
+                    Ok(gateway.remove_if_present(&address, condition.as_ref()).await?.then_some(gateway))
                 };
                 (removed.await, address)
             }
@@ -80,12 +82,16 @@ impl Gateway {
         let mut deletions = stream::iter(deletions).buffered(DELETIONS);
         let mut deleted = Vec::new();
         let mut errors = Vec::new();
-        let mut parents = BTreeSet::new();
+        // The directories that may be empty now, for lent rights and for own ones.
+        let mut emptied: BTreeMap<bool, (Arc<Self>, BTreeSet<String>)> = BTreeMap::new();
         while let Some((removed, address)) = deletions.next().await {
             let key = Some(to_xml_safe(&address.key));
             match removed {
-                Ok(existed) => {
-                    parents.extend(address.parent_paths().into_iter().filter(|_| existed));
+                Ok(remover) => {
+                    if let Some(remover) = remover {
+                        let entry = emptied.entry(remover.store.borrower().is_some());
+                        entry.or_insert_with(|| (remover, BTreeSet::new())).1.extend(address.parent_paths());
+                    }
                     deleted.push(DeletedObject { key, ..DeletedObject::default() });
                 }
                 Err(error) => errors.push(dto::Error {
@@ -97,7 +103,9 @@ impl Gateway {
             }
         }
         drop(deletions);
-        self.remove_empty_implied_directories(parents.into_iter().collect()).await;
+        for (remover, parents) in emptied.into_values() {
+            remover.remove_empty_implied_directories(parents.into_iter().collect()).await;
+        }
         let is_quiet = input.delete.quiet == Some(true);
         Ok(DeleteObjectsOutput {
             deleted: Some(deleted).filter(|_| !is_quiet),
@@ -119,7 +127,10 @@ impl Gateway {
             return self.remove_or_unmark_dir_object(address, condition).await;
         }
         for _ in 0..ATTEMPTS {
-            let mut remove = self.store.fs.remove(address.path()).only_file();
+            let Some(at) = self.at_if_directory_exists(&address.path()).await? else {
+                return condition.map_or(Ok(false), |_| Err(no_such_key()));
+            };
+            let mut remove = self.store.fs.remove(at).only_file();
             if let Some(condition) = condition {
                 remove = remove.if_unchanged(&self.check_etag(address, condition).await?);
             }
@@ -133,6 +144,13 @@ impl Gateway {
             }
         }
         Err(too_many_conflicts())
+    }
+
+    async fn at_if_directory_exists(&self, path: &str) -> S3Result<Option<At>> {
+        match self.store.at(path).await {
+            Err(error) if failed_with!(error, NotFound | NotADirectory) => Ok(None),
+            at => at.map(Some).map_err(to_s3_error),
+        }
     }
 
     /// Checks that an object exists and has the wanted ETag.
@@ -158,7 +176,9 @@ impl Gateway {
         condition: Option<&ETagCondition>,
     ) -> S3Result<bool> {
         let fs = &self.store.fs;
-        let path = address.path();
+        let Some(path) = self.at_if_directory_exists(&address.path()).await? else {
+            return condition.map_or(Ok(false), |_| Err(no_such_key()));
+        };
         for _ in 0..ATTEMPTS {
             let wanted = match condition {
                 None => None,
@@ -212,7 +232,7 @@ impl Gateway {
     }
 
     async fn remove_if_empty_and_implied(&self, path: &str) -> Result<(), Error> {
-        let fs = &self.store.fs;
+        let (fs, path) = (&self.store.fs, &self.store.at(path).await?);
         let mut entries = fs.list(path).page_size(1).stream();
         if entries.next().await.transpose()?.is_some() {
             return Ok(());

@@ -13,7 +13,7 @@ use crate::operations::list_objects::fixed_owner;
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::encryption::DefaultEncryption;
 
-/// Fails if the request was not signed.
+/// Fails if the request was not decided.
 fn context_of<T>(request: &S3Request<T>) -> S3Result<Arc<RequestContext>> {
     request.extensions.get().cloned().ok_or_else(access_denied)
 }
@@ -267,6 +267,59 @@ impl S3 for S3Api {
         ok_response(PutBucketNotificationConfigurationOutput::default())
     }
 
+    async fn put_bucket_policy(
+        &self,
+        request: S3Request<PutBucketPolicyInput>,
+    ) -> Answer<PutBucketPolicyOutput> {
+        let (gateway, input) = (gateway_of(&request)?, &request.input);
+        Box::pin(gateway.put_policy(&input.bucket, &input.policy, self.disks_encrypted)).await?;
+        ok_response(PutBucketPolicyOutput::default())
+    }
+    async fn get_bucket_policy(
+        &self,
+        request: S3Request<GetBucketPolicyInput>,
+    ) -> Answer<GetBucketPolicyOutput> {
+        ok_response(GetBucketPolicyOutput {
+            policy: Some(gateway_of(&request)?.get_policy(&request.input.bucket).await?),
+        })
+    }
+    async fn delete_bucket_policy(
+        &self,
+        request: S3Request<DeleteBucketPolicyInput>,
+    ) -> Answer<DeleteBucketPolicyOutput> {
+        gateway_of(&request)?.delete_policy(&request.input.bucket).await?;
+        ok_response(DeleteBucketPolicyOutput::default())
+    }
+    async fn get_bucket_policy_status(
+        &self,
+        request: S3Request<GetBucketPolicyStatusInput>,
+    ) -> Answer<GetBucketPolicyStatusOutput> {
+        let status = gateway_of(&request)?.policy_status(&request.input.bucket).await?;
+        ok_response(GetBucketPolicyStatusOutput { policy_status: Some(status) })
+    }
+    async fn put_public_access_block(
+        &self,
+        request: S3Request<PutPublicAccessBlockInput>,
+    ) -> Answer<PutPublicAccessBlockOutput> {
+        let block = Some(&request.input.public_access_block_configuration);
+        gateway_of(&request)?.put_public_access_block(&request.input.bucket, block).await?;
+        ok_response(PutPublicAccessBlockOutput::default())
+    }
+    async fn get_public_access_block(
+        &self,
+        request: S3Request<GetPublicAccessBlockInput>,
+    ) -> Answer<GetPublicAccessBlockOutput> {
+        let block = gateway_of(&request)?.get_public_access_block(&request.input.bucket).await?;
+        ok_response(GetPublicAccessBlockOutput { public_access_block_configuration: Some(block) })
+    }
+    async fn delete_public_access_block(
+        &self,
+        request: S3Request<DeletePublicAccessBlockInput>,
+    ) -> Answer<DeletePublicAccessBlockOutput> {
+        gateway_of(&request)?.put_public_access_block(&request.input.bucket, None).await?;
+        ok_response(DeletePublicAccessBlockOutput::default())
+    }
+
     // Buckets have none of the following features. Clients ask for them, and expect these answers.
 
     async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {
@@ -287,20 +340,6 @@ impl S3 for S3Api {
     ) -> Answer<GetBucketVersioningOutput> {
         check_bucket(&request, &request.input.bucket).await?;
         ok_response(GetBucketVersioningOutput::default())
-    }
-    async fn get_bucket_policy(
-        &self,
-        request: S3Request<GetBucketPolicyInput>,
-    ) -> Answer<GetBucketPolicyOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
-    }
-    async fn get_bucket_policy_status(
-        &self,
-        request: S3Request<GetBucketPolicyStatusInput>,
-    ) -> Answer<GetBucketPolicyStatusOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(NoSuchBucketPolicy, "The bucket policy does not exist"))
     }
     async fn get_bucket_tagging(
         &self,

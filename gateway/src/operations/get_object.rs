@@ -22,7 +22,6 @@ use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DIRECTORY, DirectoryKind, HEADERS, StoredHeaders, TAGS, Tags, decode_record,
     etag_of, truncate_to_seconds,
 };
-use crate::storage::file_permissions::{Right, may};
 use crate::transfer::checksums::{S3Checksum, set_checksum};
 use crate::transfer::download::Download;
 
@@ -220,28 +219,35 @@ impl Gateway {
         if !address.can_exist() {
             return Err(no_such_key());
         }
+        let at = self.store.at(&address.path()).await.map_err(to_no_such_key_or_s3_error)?;
         if address.is_directory() {
-            let looked =
-                self.store.fs.attributes_with_extended(address.path(), &[DIRECTORY, HEADERS, TAGS]).await;
+            let looked = self.store.fs.attributes_with_extended(at, &[DIRECTORY, HEADERS, TAGS]).await;
             let attributes = looked.map_err(to_no_such_key_or_s3_error)?;
             if !attributes.is_directory()
                 || DirectoryKind::stored_with(&attributes) != Some(DirectoryKind::Object)
             {
                 return Err(no_such_key());
             }
+            self.check_may_open(address, &attributes).await?;
             return Ok(Object { file: None, attributes, length: 0, content: None });
         }
-        let opened = self.store.fs.open_with_attributes(address.path(), &[CONTENT, HEADERS, TAGS]).await;
+        let opened = self.store.fs.open_with_attributes(at, &[CONTENT, HEADERS, TAGS]).await;
         let (file, attributes) = match opened {
             Ok(opened) => opened,
-            // The entry is a FIFO or a device, not an object.
+            // The entry is a FIFO, a device, or a link that is not followed: not an object.
             Err(error) if failed_with!(error, BadArgument) => return Err(no_such_key()),
             Err(error) => return Err(self.missing_bucket_or_read_error(address, error).await),
         };
-        if !may(self.store.user(), &attributes, Right::Read) {
-            return Err(s3_error!(AccessDenied, "the mode of this file does not let the key's user read it"));
-        }
+        self.check_may_open(address, &attributes).await?;
         Object::of_file(file, attributes).await
+    }
+
+    async fn check_may_open(&self, address: &ObjectAddress, entry: &Attributes) -> S3Result<()> {
+        self.store.check_readable(entry)?;
+        if self.store.has_limits() {
+            self.store.check_is_behind_no_deny(&address.bucket, entry).await?;
+        }
+        Ok(())
     }
 
     /// If an object is missing, checks whether its whole bucket is missing, and returns that error instead.

@@ -84,7 +84,9 @@ impl Gateway {
         let path = address.path();
         let marked = || DirectoryKind::Object.add_to(Changes::new());
         for _ in 0..ATTEMPTS {
-            let existing = match fs.attributes_with_extended(&path, &[DIRECTORY]).await {
+            let at = || self.store.at(&path);
+            let existing = match async { fs.attributes_with_extended(at().await?, &[DIRECTORY]).await }.await
+            {
                 Err(error) if failed_with!(error, NotFound) => None,
                 looked => Some(looked.map_err(to_s3_error)?),
             };
@@ -98,16 +100,19 @@ impl Gateway {
                     let parent = self.store.create_parent_directories(address).await?;
                     let changes =
                         self.store.changes_for_directory_in(&parent).and(description.add_to(marked()));
-                    fs.make(&path, New::directory().changes(changes)).await
+                    async { fs.make(at().await?, New::directory().changes(changes)).await }.await
                 }
                 Some(existing) if !existing.is_directory() => {
                     return Err(to_s3_error(Cause::AlreadyExists { path }));
                 }
                 Some(_) if *condition == WriteCondition::Always => {
-                    fs.change(&path, description.replace_in(marked())).await
+                    async { fs.change(at().await?, description.replace_in(marked())).await }.await
                 }
                 Some(existing) => {
-                    fs.change(&path, description.replace_in(marked())).if_unchanged(existing).await
+                    async {
+                        fs.change(at().await?, description.replace_in(marked())).if_unchanged(existing).await
+                    }
+                    .await
                 }
             };
             match stored {

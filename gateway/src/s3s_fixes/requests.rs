@@ -21,10 +21,10 @@ use s3s::{
     Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, TrailingHeaders, s3_error,
 };
 
-use crate::auth::access_check::KeyCache;
-use crate::auth::request_context::{FromForm, Gateway, RequestContext};
+use crate::auth::access_check::{Authority, KeyCache};
+use crate::auth::bucket_domains::BucketDomains;
+use crate::auth::request_context::{Caller, FromForm, RequestContext, access_denied, unsigned_refusal};
 use crate::auth::signed_headers::{SignedHeaders, VerifiedSignature, parameters_of};
-use crate::auth::user_connections::UserConnections;
 use crate::mapping::stored_metadata::RequestId;
 use crate::s3s_fixes::xml_bodies::{SETTING_XML_BYTES_MAX, expected_bodies};
 use crate::transfer::checksums::BodyHasher;
@@ -43,18 +43,65 @@ const DATED_CONDITIONS: [&str; 4] = [
     "x-amz-copy-source-if-unmodified-since",
 ];
 
-/// Keeps the connection of a request's user open until the answer has been sent.
-#[derive(Clone, Default)]
-pub(crate) struct GatewayInUse(Arc<OnceLock<Arc<Gateway>>>);
-
 /// Receives all requests with a valid signature, or without any.
 pub(crate) struct CorrectingRoute {
     pub(crate) keys: KeyCache,
-    pub(crate) users: Arc<UserConnections>,
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) domains: BucketDomains,
     /// Executes the requests.
     pub(crate) service: S3Service,
     /// `http` or `https`: what the gateway's port speaks.
     pub(crate) scheme: &'static str,
+}
+
+impl CorrectingRoute {
+    async fn identify(&self, key_id: Option<&str>, extensions: &Extensions) -> S3Result<Caller> {
+        let key = match key_id {
+            Some(id) => Some(self.keys.find_key(id).await?),
+            None => None,
+        };
+        let user = key.as_ref().and_then(|key| key.full.key.user.as_ref());
+        let gateway = self.authority.users.gateway_for(user).await?;
+        if key.as_ref().is_some_and(|key| key.full.is_hidden) && !gateway.store.guarded.is_active() {
+            gateway.store.guarded.activate();
+        }
+        let (peer, in_use) =
+            extensions.get().copied().zip(extensions.get().cloned()).ok_or_else(access_denied)?;
+        let caller = Caller {
+            key,
+            gateway,
+            peer,
+            authority: self.authority.clone(),
+            in_use,
+            owns_bucket: OnceLock::new(),
+        };
+        caller.in_use.hold(&caller.gateway);
+        Ok(caller)
+    }
+
+    /// Refuses a stranger before any body is read, unless the bucket allows something to everybody.
+    async fn check_unsigned(&self, caller: &Caller, uri: &Uri, headers: &HeaderMap) -> S3Result<()> {
+        let mut head = hyper::Request::new(());
+        (*head.uri_mut(), *head.headers_mut()) = (uri.clone(), headers.clone());
+        let target = self.domains.target_of(&head).ok_or_else(unsigned_refusal)?;
+        let known = caller.gateway.settings.of_bucket(&target.bucket).await?;
+        let policy =
+            known.as_ref().and_then(|known| known.settings.policy.as_ref()).ok_or_else(unsigned_refusal)?;
+        if !policy.rules.statements.iter().any(|statement| statement.is_allow_for_everybody()) {
+            return Err(unsigned_refusal());
+        }
+        // s3s decodes chunks only after a signature. They would be stored as the content.
+        let has = |name, part: &str| {
+            headers.get_all(name).iter().any(|value| value.to_str().is_ok_and(|text| text.contains(part)))
+        };
+        if has("x-amz-content-sha256", "STREAMING-") || has("content-encoding", "aws-chunked") {
+            return Err(s3_error!(
+                NotImplemented,
+                "unsigned uploads in aws-chunked are not supported: set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+            ));
+        }
+        Ok(())
+    }
 }
 
 #[async_trait::async_trait]
@@ -77,18 +124,17 @@ impl S3Route for CorrectingRoute {
             }),
             None => extensions.remove(),
         };
-        let VerifiedSignature { key_id, signed } = signature.ok_or_else(|| {
-            s3_error!(AccessDenied, "requests must be signed: `gfs key create` makes a key")
-        })?;
-        // Guard unsigned_headers: before anything reads a header.
-        signed.enforce(&mut headers)?;
-        let rights = self.keys.find_key(&key_id).await?;
-        let gateway = self.users.gateway_for(rights.user.as_ref()).await?;
-        if let Some(in_use) = extensions.get::<GatewayInUse>() {
-            in_use.0.get_or_init(|| gateway.clone());
+        let (key_id, signed) = signature.map(|signature| (signature.key_id, signature.signed)).unzip();
+        if let Some(signed) = &signed {
+            // Guard unsigned_headers: before anything reads a header.
+            signed.enforce(&mut headers)?;
         }
+        let caller = self.identify(key_id.as_deref(), &extensions).await?;
         headers.remove(AUTHORIZATION);
         let uri = move_parameters_to_headers(&uri, &mut headers)?;
+        if signed.is_none() {
+            Box::pin(self.check_unsigned(&caller, &uri, &headers)).await?;
+        }
         if needs_xml_checksum_check(&method, &uri) {
             verify_xml_checksums(&mut body, &headers, trailing_headers.clone(), XML_BYTES_MAX).await?;
         }
@@ -98,15 +144,18 @@ impl S3Route for CorrectingRoute {
                 .check(&verify_xml_checksums(&mut body, &headers, trailers, SETTING_XML_BYTES_MAX).await?)?;
         }
         let context = RequestContext {
-            rights,
-            gateway,
+            rights: caller.key.as_ref().map(|key| key.rights.clone()).unwrap_or_default(),
+            gateway: caller.gateway.clone(),
+            caller,
+            bucket: String::new(),
+            settings: None,
             request_id: RequestId::new(headers.get("amz-sdk-invocation-id").and_then(|id| id.to_str().ok())),
             trailers: trailing_headers,
             is_form: extensions.get::<FromForm>().is_some(),
             region: request.region.map(|region| region.as_str().to_owned()),
             location: url_without_query(self.scheme, &uri, &headers),
             headers: headers.clone(),
-            signed,
+            signed: signed.unwrap_or_else(|| SignedHeaders::of_names(std::iter::empty())),
         };
         remove_headers_s3s_refuses(&method, &mut headers);
         correct_dates_of_conditions(&method, &mut headers);
@@ -211,7 +260,7 @@ pub(crate) fn url_without_query(own_scheme: &str, uri: &Uri, headers: &HeaderMap
 /// Whether the request has an XML body whose checksum headers the gateway must verify: s3s does not.
 fn needs_xml_checksum_check(method: &Method, uri: &Uri) -> bool {
     let is = |wanted: &str| parameters_of(uri).any(|(name, _)| name == wanted);
-    (*method == Method::POST && is("delete")) || (*method == Method::PUT && is("tagging"))
+    (*method == Method::POST && is("delete")) || (*method == Method::PUT && (is("tagging") || is("policy")))
 }
 
 /// Returns the body, which can be read again.

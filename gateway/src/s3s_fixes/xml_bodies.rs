@@ -28,6 +28,11 @@ pub(crate) const FORM_TAGS: XmlBody =
 
 pub(crate) const BODIES: &[XmlBody] = &[
     XmlBody {
+        parameter: "publicAccessBlock",
+        root: "PublicAccessBlockConfiguration",
+        leaves: &["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"],
+    },
+    XmlBody {
         parameter: "lifecycle",
         root: "LifecycleConfiguration",
         leaves: &[

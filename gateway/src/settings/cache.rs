@@ -24,7 +24,6 @@ const KNOWN_MAX: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct Bucket {
     /// As old as the settings.
-    #[allow(dead_code, reason = "policies need the owner")]
     pub(crate) directory: Attributes,
     pub(crate) settings: Settings,
 }

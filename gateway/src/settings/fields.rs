@@ -52,6 +52,8 @@ settings! {
     pub(crate) cors: super::cors_rules::CorsRules = "cors", 8 << 10;
     pub(crate) encryption: super::encryption::DefaultEncryption = "encryption", 256;
     pub(crate) notifications: crate::notification_rules::Notifications = "notifications", 4 << 10;
+    pub(crate) policy: crate::policy::stored::BucketPolicy = "policy", 24 << 10;
+    pub(crate) public_access_block: crate::policy::stored::PublicAccessBlock = "public-access-block", 256;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -130,6 +132,11 @@ impl Settings {
             differences.push((attribute, value));
         }
         Ok(differences)
+    }
+
+    /// Whether the public statements of the policy are off.
+    pub(crate) fn restricts_public_access(&self) -> bool {
+        self.public_access_block.is_some_and(|block| block.restrict)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -4,7 +4,7 @@
 //! So settings follow a directory that is renamed or restored from the trash, and neither a snapshot of it nor a later
 //! directory of the same name inherits them. Only administrators and gateways can use these files.
 //!
-//! May use: `error`, `lifecycle`, `mapping`, `notification_rules`.
+//! May use: `error`, `lifecycle`, `mapping`, `notification_rules`, `policy`.
 
 pub(crate) mod cache;
 pub(crate) mod cors_rules;

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use gfs_client::fs::{At, Attributes, Error, Gfs, Result, User};
+use gfs_client::fs::{Attributes, Error, Result};
 use gfs_proto::path::{NAME_BYTES_MAX, Name};
 
-use crate::access_keys::Key;
 use crate::error::failed_with;
 use crate::mapping::empty_directories;
-use crate::mapping::object_paths::is_hidden_name;
+use crate::mapping::object_paths::{ObjectAddress, is_hidden_name};
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind};
 use crate::mapping::symlinks;
-use crate::storage::file_permissions::{Right, may};
+use crate::storage::file_permissions::Right;
 use crate::storage::object_store::ObjectStore;
+use crate::storage::rights::Rights;
 
 /// Sorts after all other characters.
 const LAST: char = char::MAX;
@@ -54,11 +54,10 @@ pub(crate) struct ListQuery {
 }
 
 pub(crate) struct BucketWalk {
-    fs: Gfs,
+    /// Its user must be able to read the objects, too.
+    store: Arc<ObjectStore>,
     /// The rights of the access key. The walk finds only objects that this key may read.
-    rights: Arc<Key>,
-    /// The user of the key, who must be able to read the objects, too.
-    user: Option<Arc<User>>,
+    rights: Arc<Rights>,
     query: ListQuery,
     /// The open directories, from the top down to the current one.
     levels: Vec<OpenDirectory>,
@@ -67,9 +66,9 @@ pub(crate) struct BucketWalk {
 }
 
 impl BucketWalk {
-    pub(crate) async fn new(store: &ObjectStore, rights: Arc<Key>, query: ListQuery) -> Result<Self> {
-        let user = store.acting.as_ref().map(|acting| acting.user.clone());
-        let mut walk = Self { fs: store.fs.clone(), rights, user, query, levels: Vec::new(), found: None };
+    pub(crate) async fn new(store: &ObjectStore, rights: Arc<Rights>, query: ListQuery) -> Result<Self> {
+        let mut walk =
+            Self { store: Arc::new(store.share()), rights, query, levels: Vec::new(), found: None };
         walk.open_prefix_directory().await?;
         Ok(walk)
     }
@@ -79,9 +78,21 @@ impl BucketWalk {
         self.levels.clear();
         let prefix = self.query.prefix.clone();
         let (directory, beginning) = prefix.split_at(prefix.rfind('/').map_or(0, |slash| slash + 1));
+        if directory.is_empty() && !self.store.may_list_bucket() {
+            return Ok(());
+        }
         if !directory.is_empty() {
-            match self.fs.attributes_with_extended(self.path_of_key(directory), &[DIRECTORY]).await {
+            // Guard prefix_spelling: `a//` must not show the keys of `a/` under other names, nor a prefix hidden files.
+            if !(ObjectAddress { bucket: self.query.bucket.clone(), key: directory.to_owned() }).can_exist() {
+                return Ok(());
+            }
+            let (store, path) = (&self.store, self.path_of_key(directory));
+            match async { store.fs.attributes_with_extended(store.at(&path).await?, &[DIRECTORY]).await }
+                .await
+            {
                 Ok(file) if !file.is_directory() => return Ok(()),
+                Ok(file) if store.borrower().is_some() && !store.may(&file, Right::List) => return Ok(()),
+                Err(error) if store.borrower().is_some() && failed_with!(error, Denied) => return Ok(()),
                 Ok(file) if beginning.is_empty() => self.queue_if_directory_object(directory, file),
                 Ok(_) => {}
                 Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath) => {
@@ -128,7 +139,11 @@ impl BucketWalk {
                 &after,
             )
             .await?;
-            let list = self.fs.list(&path).after(valid_start_name(component).max(earliest)).prefix(prefix);
+            let at = match self.store.at(&path).await {
+                Err(error) if failed_with!(error, NotFound | NotADirectory | Denied) => return Ok(()),
+                at => at?,
+            };
+            let list = self.store.fs.list(at).after(valid_start_name(component).max(earliest)).prefix(prefix);
             let list =
                 list.extended(CONTENT).extended(DIRECTORY).page_size(self.query.count.saturating_add(1));
             let wanted = beginning.to_owned();
@@ -155,13 +170,18 @@ impl BucketWalk {
     }
 
     fn look_up_names(&self, directory: &str, names: Vec<String>) -> BoxStream<'static, Result<Attributes>> {
-        let fs = self.fs.clone();
+        let store = self.store.clone();
         let above = directory.to_owned();
         let look = move |name: String| {
-            let fs = fs.clone();
-            let at = At::from(format!("{above}/{name}")).itself();
+            let (store, path) = (store.clone(), format!("{above}/{name}"));
             async move {
-                match fs.attributes_with_extended(at, &[CONTENT, DIRECTORY]).await {
+                let found = async {
+                    store
+                        .fs
+                        .attributes_with_extended(store.at(&path).await?.itself(), &[CONTENT, DIRECTORY])
+                        .await
+                };
+                match found.await {
                     Ok(entry) => Some(Ok(entry)),
                     Err(error) if failed_with!(error, NotFound | NotADirectory | Denied) => None,
                     Err(error) => Some(Err(error)),
@@ -179,26 +199,25 @@ impl BucketWalk {
         directory: &str,
         entries: BoxStream<'static, Result<Attributes>>,
     ) -> BoxStream<'static, Result<Attributes>> {
-        let fs = self.fs.clone();
-        let directory = Arc::<str>::from(directory);
-        let user = self.user.clone();
+        let store = self.store.clone();
+        let (bucket, directory) = (Arc::<str>::from(&*self.query.bucket), Arc::<str>::from(directory));
         let combines = !self.query.delimiter.is_empty();
         let show = move |entry: Result<Attributes>| {
-            let fs = fs.clone();
-            let directory = directory.clone();
-            let user = user.clone();
+            let (store, bucket, directory) = (store.clone(), bucket.clone(), directory.clone());
             async move {
                 let entry = match entry? {
                     entry if is_hidden_name(&entry.name) => return Ok(None),
-                    entry if entry.is_symlink() => symlinks::visible_target(&fs, &directory, &entry).await?,
+                    entry if entry.is_symlink() => {
+                        Box::pin(target_to_list(&store, &bucket, &directory, &entry)).await?
+                    }
                     entry => Some(entry),
                 };
                 let is_readable = |entry: &Attributes| {
-                    may(user.as_deref(), entry, if entry.is_directory() { Right::List } else { Right::Read })
+                    store.may(entry, if entry.is_directory() { Right::List } else { Right::Read })
                 };
                 match entry.filter(is_readable) {
                     Some(entry) if combines && entry.is_directory() => {
-                        Ok(empty_directories::may_have_objects(&fs, &entry).await?.then_some(entry))
+                        Ok(empty_directories::may_have_objects(&store.fs, &entry).await?.then_some(entry))
                     }
                     entry => Ok(entry),
                 }
@@ -220,10 +239,12 @@ impl BucketWalk {
             };
             let key = format!("{}{}", level.key, entry.name);
             let path = self.path_of_key(&key);
-            if !self.rights.has_rights_above_or_below(&path) {
+            let is_directory = entry.is_directory();
+            if !self.rights.has_rights_above_or_below(&path)
+                || (is_directory && self.rights.hides_directory(&path))
+            {
                 continue;
             }
-            let is_directory = entry.is_directory();
             let key = if is_directory { format!("{key}/") } else { key };
             if !is_directory && (key <= self.query.after || !self.rights.may_read(&path)) {
                 continue;
@@ -261,6 +282,20 @@ impl BucketWalk {
         }
         Ok(is_wanted.then_some(WalkItem::Prefix(common)))
     }
+}
+
+/// What a list shows in the place of a link.
+async fn target_to_list(
+    store: &ObjectStore,
+    bucket: &str,
+    directory: &str,
+    link: &Attributes,
+) -> Result<Option<Attributes>> {
+    if store.is_confined() {
+        return Ok(None);
+    }
+    let Some(target) = symlinks::visible_target(&store.fs, directory, link).await? else { return Ok(None) };
+    Ok((!store.is_behind_deny(bucket, &target).await?).then_some(target))
 }
 
 struct OpenDirectory {

@@ -6,6 +6,7 @@ use gfs_client::fs::{Attributes, User};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Right {
     Search = 0o1,
+    Write = 0o2,
     AddNames = 0o3,
     Read = 0o4,
     List = 0o5,
@@ -25,6 +26,11 @@ pub(crate) fn may(user: Option<&User>, entry: &Attributes, right: Right) -> bool
         false => entry.mode,
     };
     bits & right as u32 == right as u32
+}
+
+/// Whether the mode of an entry gives a right to those who are neither its owner nor in its group.
+pub(crate) fn others_may(entry: &Attributes, right: Right) -> bool {
+    entry.is_stub || entry.mode & right as u32 == right as u32
 }
 
 #[cfg(test)]

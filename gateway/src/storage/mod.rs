@@ -1,9 +1,12 @@
 //! Objects in the cluster: how they are staged, published and listed, with the rights of a user or of the gateway.
 //!
-//! May use: `access_keys`, `error`, `mapping`, `metrics`, `transfer`.
+//! May use: `access_keys`, `error`, `mapping`, `metrics`, `settings`, `transfer`.
 
 mod abandoned_uploads;
 pub(crate) mod bucket_walk;
+pub(crate) mod confinement;
 pub(crate) mod file_permissions;
+pub(crate) mod guarded_buckets;
 pub(crate) mod object_store;
+pub(crate) mod rights;
 pub(crate) mod staging;

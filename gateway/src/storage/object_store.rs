@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use gfs_client::fs::{At, Attributes, Cause, Changes, Error, Gfs, New, User, Version};
+use gfs_client::fs::{Attributes, Cause, Changes, Error, Gfs, New, User, Version};
 use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::OwnedSemaphorePermit;
@@ -15,6 +15,8 @@ use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
     random_id,
 };
+use crate::storage::confinement::Confinement;
+use crate::storage::guarded_buckets::GuardedBuckets;
 use crate::transfer::memory_pool::MemoryPool;
 use crate::transfer::upload::{UploadBody, read_body_into_memory, write_body_to_file};
 
@@ -40,13 +42,16 @@ pub(crate) struct ObjectStore {
     pub(crate) patient: Gfs,
     pub(crate) memory: MemoryPool,
     /// The user for whom this store acts; `None` for access keys without a user.
-    pub(crate) acting: Option<Acting>,
+    pub(crate) acting: Option<Arc<Acting>>,
+    /// Set if the store serves one request that must stay in its bucket.
+    pub(crate) confinement: Option<Arc<Confinement>>,
+    pub(crate) guarded: Arc<GuardedBuckets>,
     pub(crate) new_objects_in_a_row: AtomicU32,
 }
 
 /// What an `ObjectStore` needs to act for a user. Dropping it ends the user's sessions.
 pub(crate) struct Acting {
-    pub(crate) user: Arc<User>,
+    pub(crate) user: User,
     /// The connection with the gateway's own rights. Only for the directory of unfinished uploads.
     pub(crate) own: Gfs,
     pub(crate) to_close: [Gfs; 2],
@@ -134,7 +139,21 @@ pub(crate) enum ContentSource<'a> {
 
 impl ObjectStore {
     pub(crate) fn user(&self) -> Option<&User> {
-        self.acting.as_ref().map(|acting| &*acting.user)
+        self.acting.as_ref().map(|acting| &acting.user)
+    }
+
+    /// Another store with the same connection and rights.
+    pub(crate) fn share(&self) -> Self {
+        Self {
+            root: self.root.clone(),
+            fs: self.fs.clone(),
+            patient: self.patient.clone(),
+            memory: self.memory.clone(),
+            acting: self.acting.clone(),
+            confinement: self.confinement.clone(),
+            guarded: self.guarded.clone(),
+            new_objects_in_a_row: 0.into(),
+        }
     }
 
     pub(crate) async fn store_object(
@@ -188,7 +207,7 @@ impl ObjectStore {
     }
 
     async fn look_up(&self, path: &str) -> Result<Attributes, Error> {
-        self.fs.attributes_with_extended(At::from(path).itself(), &[CONTENT]).await
+        self.fs.attributes_with_extended(self.at(path).await?.itself(), &[CONTENT]).await
     }
     pub(crate) async fn look_up_if_present(&self, path: &str) -> S3Result<Option<Attributes>> {
         match self.look_up(path).await {
@@ -222,7 +241,7 @@ impl ObjectStore {
         let changes = group.into_iter().fold(changes, Changes::group);
         let mut must_look = false;
         for _ in 0..ATTEMPTS {
-            let is_small = matches!(source, ContentSource::Memory(_));
+            let is_small = matches!(source, ContentSource::Memory(_)) && !self.is_confined();
             let is_guess = is_small
                 && !must_look
                 && *condition == WriteCondition::Always
@@ -304,7 +323,7 @@ impl ObjectStore {
         let fs = if *condition == WriteCondition::Always { &self.fs } else { &self.patient };
         match source {
             ContentSource::Memory(bytes) => {
-                let write = fs.write(path, bytes).fresh().changes(changes);
+                let write = fs.write(self.at(path).await?, bytes).fresh().changes(changes);
                 match unchanged {
                     Some(version) => write.if_unchanged(version).await,
                     None if *condition == WriteCondition::Always => write.await,
@@ -312,7 +331,10 @@ impl ObjectStore {
                 }
             }
             ContentSource::Hidden(hidden, length) => {
-                let rename = fs.rename(hidden, path).changes(changes).final_length(length);
+                let rename = fs
+                    .rename(self.at(hidden).await?, self.at(path).await?)
+                    .changes(changes)
+                    .final_length(length);
                 match unchanged {
                     Some(version) => rename.replace_if_unchanged(version).await,
                     None if *condition == WriteCondition::Always => rename.replace().await,
@@ -326,18 +348,19 @@ impl ObjectStore {
     pub(crate) async fn create_parent_directories(&self, address: &ObjectAddress) -> S3Result<Attributes> {
         let mut parent = self.check_bucket(&address.bucket).await?;
         for directory in address.parent_paths() {
-            let found = match self.fs.attributes(&directory).await {
-                Err(error) if failed_with!(error, NotFound) => {
-                    let changes = DirectoryKind::Implied.add_to(self.changes_for_directory_in(&parent));
-                    match self.fs.make(&directory, New::directory().changes(changes)).await {
-                        Err(error) if failed_with!(error, AlreadyExists) => {
-                            self.fs.attributes(&directory).await
-                        }
-                        made => made,
-                    }
+            let found = async {
+                let at = self.at(&directory).await?;
+                match self.fs.attributes(&at).await {
+                    Err(error) if failed_with!(error, NotFound) => {}
+                    found => return found,
                 }
-                found => found,
+                let changes = DirectoryKind::Implied.add_to(self.changes_for_directory_in(&parent));
+                match self.fs.make(&at, New::directory().changes(changes)).await {
+                    Err(error) if failed_with!(error, AlreadyExists) => self.fs.attributes(&at).await,
+                    made => made,
+                }
             };
+            let found = found.await;
             parent = match found {
                 Ok(found) if found.is_directory() => found,
                 Ok(_) => return Err(to_s3_error(Cause::NotADirectory { path: directory })),
@@ -373,7 +396,7 @@ impl ObjectStore {
 
     /// Removes a hidden file or directory. If this fails, the entry is removed later, like an abandoned upload.
     pub(crate) async fn remove_hidden_best_effort(&self, hidden: &str) {
-        if let Err(error) = self.fs.remove(hidden).recursive().forever().await
+        if let Err(error) = async { self.fs.remove(self.at(hidden).await?).recursive().forever().await }.await
             && !failed_with!(error, NotFound)
         {
             tracing::debug!(path = ?hidden, %error, "can't remove an unfinished upload: it is removed later");

@@ -155,7 +155,7 @@ impl ObjectStore {
                 prepared = self.prepare_place(staging, bucket, place).await;
             }
             let made = match prepared {
-                Ok(()) => self.fs.make(&path, new.clone()).await,
+                Ok(()) => async { self.fs.make(self.at(&path).await?, new.clone()).await }.await,
                 Err(error) => Err(error),
             };
             match made {
@@ -256,7 +256,7 @@ impl ObjectStore {
         Ok(Some(parent.group.filter(|_| parent.mode & SET_GID != 0).unwrap_or(user.gid)))
     }
 
-    async fn nearest_directory_above(&self, address: &ObjectAddress) -> S3Result<Attributes> {
+    pub(crate) async fn nearest_directory_above(&self, address: &ObjectAddress) -> S3Result<Attributes> {
         for path in address.parent_paths().iter().rev() {
             match self.fs.attributes(path).await {
                 Ok(found) if found.is_directory() => return Ok(found),

@@ -36,6 +36,9 @@ pub(crate) struct Gateway {
     /// Domain whose subdomains are buckets, as in bucket.s3.example.com
     #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
     pub(crate) domain: Vec<String>,
+    /// Addresses or ranges of the proxies whose X-Forwarded-For and X-Forwarded-Proto policies believe
+    #[arg(long, value_name = "RANGE,..", value_delimiter = ',')]
+    pub(crate) proxies: Vec<String>,
     /// Speak HTTPS with this certificate and its chain, in PEM; it is read again when it changes
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,

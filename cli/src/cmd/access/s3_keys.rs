@@ -1,19 +1,25 @@
 //! `gfs key create`, `gfs key list` and `gfs key remove`
 
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use futures::TryStreamExt;
 use gfs_client::fs::{Error, Gfs};
-use gfs_gateway::keys::{self, Grant, Key};
+use gfs_gateway::keys::{self, FullKey, Grant, NewKey};
 use gfs_proto::text::escape_controls;
 use serde_json::{Value, json};
 
 use crate::args::{self, KeyCreate, KeyList, KeyRemove, TopSettings};
 use crate::connection::session::{Session, run_connected};
-use crate::exit::{self, ErrorWithAdvice, failed_with};
+use crate::exit::{self, ErrorWithAdvice, failed_with, usage_error};
 use crate::files::remote_path::normalize_path;
 use crate::output::print_line;
+
+/// How much of a file is read as a policy. It is more than a policy may have, so that a larger one is refused.
+const POLICY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     match args {
@@ -23,22 +29,31 @@ pub(crate) async fn run(top: &TopSettings, args: args::Key) -> Result<()> {
     }
 }
 
-pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<Key> {
+pub(crate) async fn create_key(fs: &Gfs, args: &KeyCreate) -> Result<FullKey> {
     let grant = |write| move |path: &String| Grant { path: normalize_path(path), write };
-    let grants = args.read.iter().map(grant(false)).chain(args.write.iter().map(grant(true)));
-    let mut grants: Vec<Grant> = grants.collect();
-    if grants.is_empty() {
-        grants.push(Grant { path: "/".to_owned(), write: true });
+    let mut new = NewKey::default();
+    new.grants = args.read.iter().map(grant(false)).chain(args.write.iter().map(grant(true))).collect();
+    new.managed = args.manage.iter().map(|path| normalize_path(path)).collect();
+    new.policy = args.policy.as_deref().map(read_policy).transpose()?;
+    new.user = args.user.as_ref().map(|name| name.trim().to_owned());
+    if new.grants.is_empty() && new.managed.is_empty() && new.policy.is_none() {
+        new.grants.push(Grant { path: "/".to_owned(), write: true });
     }
-    match &args.user {
-        Some(name) => keys::create_for_user(fs, grants, name.trim()).await.map_err(explain_missing_user),
-        None => Ok(keys::create(fs, grants).await?),
-    }
+    keys::create_with(fs, new).await.map_err(explain_missing_user)
+}
+
+fn read_policy(path: &Path) -> Result<String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(POLICY_FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.with_context(|| format!("can't read {}", path.display()))?;
+    let not_text =
+        |_| usage_error(format!("{} is not text in UTF-8: save it in this encoding", path.display()));
+    String::from_utf8(bytes).map_err(not_text)
 }
 
 async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
-    let key = create_key(&session.fs, args).await?;
-    let mut value = as_json(&key);
+    let full = create_key(&session.fs, args).await?;
+    let (mut value, key) = (as_json(&full), full.key);
     value["secret"] = key.secret.clone().into();
     session.print(&value, || {
         format!(
@@ -49,16 +64,12 @@ async fn create(session: &Session, args: &KeyCreate) -> Result<()> {
 }
 
 async fn list(session: &Session, _: &KeyList) -> Result<()> {
-    let mut keys = keys::list(&session.fs);
+    let mut keys = keys::list_full(&session.fs);
     while let Some(key) = keys.try_next().await? {
         if session.json {
             session.print(&as_json(&key), String::new)?;
         } else {
-            let grants: Vec<String> =
-                key.grants.iter().map(|grant| escape_controls(&grant.to_string())).collect();
-            let user =
-                key.user.map(|user| format!("  as {}", escape_controls(&user.name))).unwrap_or_default();
-            print_line(&format!("{}  {}{user}", key.id, grants.join(", ")))?;
+            print_line(&escape_controls(&as_line(&key)))?;
         }
     }
     Ok(())
@@ -91,11 +102,32 @@ fn explain_missing_key(id: &str, error: Error) -> anyhow::Error {
     ErrorWithAdvice { what, step: "`gfs key list` shows all keys".to_owned(), code: exit::NOT_FOUND }.into()
 }
 
+fn as_line(full: &FullKey) -> String {
+    let describe = |grant: &Grant| match manages(full, grant) {
+        true => format!("manage {}", grant.path),
+        false => grant.to_string(),
+    };
+    let policy = policy_of(full).map(|policy| format!("policy {policy}"));
+    let rights: Vec<String> = full.key.grants.iter().map(describe).chain(policy).collect();
+    let user = full.key.user.as_ref().map(|user| format!("  as {}", user.name)).unwrap_or_default();
+    format!("{}  {}{user}", full.key.id, rights.join(", "))
+}
+
+fn manages(full: &FullKey, grant: &Grant) -> bool {
+    grant.write && full.managed.contains(&grant.path)
+}
+
+fn policy_of(full: &FullKey) -> Option<Value> {
+    full.policy.as_ref().map(|text| serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into()))
+}
+
 /// A key as JSON, without its secret.
-fn as_json(key: &Key) -> Value {
+fn as_json(full: &FullKey) -> Value {
+    let key = &full.key;
     let created = key.created.duration_since(UNIX_EPOCH).unwrap_or_default();
     let grants: Vec<Value> =
         key.grants.iter().map(|grant| json!({"path": grant.path, "write": grant.write})).collect();
     let user = key.user.as_ref().map(|user| &user.name);
-    json!({"key": key.id, "rights": grants, "user": user, "created_ms": u64::try_from(created.as_millis()).ok()})
+    json!({"key": key.id, "rights": grants, "manages": full.managed, "policy": policy_of(full), "user": user,
+        "created_ms": u64::try_from(created.as_millis()).ok()})
 }

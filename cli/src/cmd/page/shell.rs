@@ -64,8 +64,9 @@ impl Commands {
             (Command::Locks(args), None) if let Some(holder) = args.end => {
                 list_and_end::end_holder(fs, holder).await?;
             }
-            (Command::Key(args::Key::Create(args)), None) => {
-                let Key { id, secret, .. } = s3_keys::create_key(fs, args).await?;
+            // A policy would be read from a local file.
+            (Command::Key(args::Key::Create(args)), None) if args.policy.is_none() => {
+                let Key { id, secret, .. } = s3_keys::create_key(fs, args).await?.key;
                 return Ok(Outcome::Key { id, secret });
             }
             (Command::Key(args::Key::Remove(args)), None) if let [id] = &args.keys[..] => {

@@ -171,10 +171,13 @@ impl Gateway {
         let fs = &self.store.fs;
         let (path, data) = self.open_data_file(upload).await?;
         let is_in_place = |piece: &SelectedPart| piece.data.is_none_or(|offset| offset == piece.offset);
-        let (path, file, kind) = if !pieces.iter().all(is_in_place) {
+        // With lent rights no snapshot is made: it would follow links.
+        let is_lent = self.store.borrower().is_some();
+        let (path, file, kind) = if !pieces.iter().all(is_in_place) || (has_unfinished && is_lent) {
             // Some part numbers are missing, or a part in the middle is short: copy all parts to a new file.
             let path = format!("{}/whole-{}", upload.path, random_id());
-            (path.clone(), fs.create(&path).await.map_err(to_s3_error)?, JoinTarget::New)
+            let at = self.store.at(&path).await.map_err(to_s3_error)?;
+            (path, fs.create(at).await.map_err(to_s3_error)?, JoinTarget::New)
         } else if has_unfinished {
             // An unfinished request may still write to the file. Use a copy, which that request can't change.
             let copy = format!("{}/copy-{}", upload.path, random_id());

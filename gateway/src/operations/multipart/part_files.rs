@@ -18,6 +18,7 @@ use crate::auth::request_context::Gateway;
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{StoredHeaders, Tags, decode_record, encode_record, random_id, to_hex};
+use crate::storage::confinement::Borrower;
 use crate::storage::staging::Staging;
 use crate::transfer::checksums::{Algorithm, S3Checksum};
 use crate::transfer::upload::{UploadBody, write_body_to_file};
@@ -67,6 +68,16 @@ pub(crate) struct UploadRecord {
     /// The id of the bucket, if the upload is staged in another directory. Several buckets can lead to that one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) bucket: Option<u64>,
+    /// The key that has begun the upload with lent rights, or `*` for an unsigned request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) borrower: Option<String>,
+}
+
+impl UploadRecord {
+    /// Guard uploads_of_others: lent rights reach the owner's directory, which has the uploads of all borrowers.
+    pub(crate) fn is_open_to(&self, borrower: Option<&Borrower>) -> bool {
+        borrower.is_none_or(|borrower| self.borrower.as_deref() == Some(borrower.name()))
+    }
 }
 
 pub(crate) struct Upload {
@@ -146,13 +157,20 @@ impl Gateway {
         let address = self.store.root.address_of(bucket, key);
         for place in [vec![address.bucket.clone()], address.parent_paths()].concat() {
             let path = upload_directory(&self.store.uploads_path(&place), id)?;
-            let attributes = match self.store.fs.attributes_with_extended(&path, &[UPLOAD, PART_BYTES]).await
-            {
+            let looked = async {
+                self.store
+                    .fs
+                    .attributes_with_extended(self.store.at(&path).await?, &[UPLOAD, PART_BYTES])
+                    .await
+            };
+            let attributes = match looked.await {
                 Err(error) if failed_with!(error, NotFound | NotADirectory | BadPath | Denied) => continue,
                 looked => looked.map_err(to_s3_error)?,
             };
             let record: Option<UploadRecord> = decode_record(&attributes, UPLOAD);
-            let record = record.filter(|record| record.key == key).ok_or_else(no_such_upload)?;
+            let record = record
+                .filter(|record| record.key == key && record.is_open_to(self.store.borrower()))
+                .ok_or_else(no_such_upload)?;
             let part_bytes = decode_record(&attributes, PART_BYTES);
             return Ok(Upload { id: id.to_owned(), address, path, record, part_bytes, attributes });
         }
@@ -284,6 +302,7 @@ mod tests {
     #[test]
     fn stored_records_keep_their_format() {
         let record = UploadRecord {
+            borrower: None,
             key: "a".into(),
             headers: StoredHeaders::default(),
             tags: Tags::default(),

@@ -70,6 +70,7 @@ impl Gateway {
             matching: header("if-match"),
             none: header("if-none-match"),
             bucket: (!staging.is_in_bucket()).then_some(bucket.id.raw()),
+            borrower: self.store.borrower().map(|borrower| borrower.name().to_owned()),
         };
         let id = self.create_upload_directory(&staging, &record).await?;
         Ok(CreateMultipartUploadOutput {
@@ -190,7 +191,9 @@ impl Gateway {
         let mut first: BTreeMap<(String, String), Option<SystemTime>> = BTreeMap::new();
         while let Some((place, upload)) = entries.try_next().await.map_err(to_s3_error)? {
             let Some((record, id)) = self.record_and_id_of_upload(&upload).await? else { continue };
-            if record.bucket.unwrap_or(place.raw()) != bucket_id.raw() {
+            // Unsigned callers can't be told apart, so each would see the uploads of the others.
+            let is_shown = context.is_signed() && record.is_open_to(self.store.borrower());
+            if !is_shown || record.bucket.unwrap_or(place.raw()) != bucket_id.raw() {
                 continue;
             }
             let key = record.key;
