@@ -1,13 +1,15 @@
 //! The root key: the one access key whose id and secret an operator chooses, as in the variables of `gfs single`.
 //!
-//! It is an ordinary key that may write `/`. The directory of the keys names it, so that the next root key revokes it.
+//! It is an ordinary key that may write `/`. The reserved directory names it, so that the next root key revokes it.
 
 use gfs_client::fs::{Changes, Gfs, New, Result};
 
-use crate::access_keys::{self, DIRECTORY, Grant, Key};
+use crate::access_keys::{self, Grant, Key};
 use crate::error::failed_with;
 use crate::mapping::stored_metadata::{decode_record, encode_record};
 
+/// Not the directory of the keys, which the first `Deny` of a policy replaces.
+const DIRECTORY: &str = "/.gfs";
 /// The extended attribute of [`DIRECTORY`] with the id of the root key.
 const RECORD: &str = "trusted.gfs.root-key";
 
@@ -30,7 +32,7 @@ pub async fn replace(fs: &Gfs, id: &str, secret: &str) -> Result<()> {
             removed => removed?,
         }
     }
-    fs.make(DIRECTORY, New::directory().parents().changes(Changes::new().mode(0o700))).await?;
+    fs.make(DIRECTORY, New::directory().parents()).await?;
     fs.change(DIRECTORY, Changes::new().extended(RECORD, encode_record(&id))).await?;
     let everything = Grant { path: "/".to_owned(), write: true };
     access_keys::create_with_secret(fs, id, secret, vec![everything]).await.map(drop)
