@@ -1,5 +1,6 @@
 //! The settings of a gateway, and how it connects to the cluster.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ pub(crate) const CLIENT_PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a conditional change waits for the cluster, see `ObjectStore::patient`.
 pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(600);
+/// Each removal is a line in the audit log, which this rate fills in half a day.
+const EXPIRY_RATE: NonZeroU32 = NonZeroU32::new(100).unwrap();
 const _: () = assert!(
     PATIENCE.as_secs() < CLIENT_PATIENCE.as_secs() && CLIENT_PATIENCE.as_secs() < LONG_PATIENCE.as_secs()
 );
@@ -30,6 +33,8 @@ pub struct Config {
     pub domains: Vec<String>,
     /// Uploads that have not changed for this long are removed.
     pub abandoned: Duration,
+    /// How many objects lifecycles remove in a second at most.
+    pub expiry_rate: NonZeroU32,
     pub connections: usize,
     /// Memory for the bodies of all requests, in bytes.
     pub memory: u64,
@@ -52,6 +57,7 @@ impl Config {
             root: FilePath::root(),
             domains: Vec::new(),
             abandoned: Duration::from_secs(7 * 86_400),
+            expiry_rate: EXPIRY_RATE,
             connections: 1000,
             memory: 192 << 20,
             certificate: None,

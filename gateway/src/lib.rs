@@ -10,6 +10,7 @@ pub mod access_keys;
 mod auth;
 mod config;
 mod error;
+pub mod expiry;
 mod forms;
 #[cfg(test)]
 mod fuzz;
@@ -52,6 +53,7 @@ use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::request_context::Gateway;
 use crate::auth::user_connections::{IDLE_MAX, UserConnections};
 use crate::config::{LONG_PATIENCE, PATIENCE, connect};
+use crate::expiry::schedule::Schedule;
 use crate::http::health_paths::HealthChecks;
 use crate::http::https::Https;
 pub use crate::http::monitoring_port::Pages;
@@ -139,9 +141,11 @@ pub async fn run(
     let connections = Arc::new(Semaphore::new(config.connections));
     let server = Arc::new(Server { router, metrics, door: door.clone(), checks, connections, https });
 
+    let expiring = tokio::spawn(Schedule::new(gateway.clone(), users.clone(), config.expiry_rate).run());
     let sweeping = tokio::spawn(sweep_abandoned_uploads(gateway, config.abandoned));
     let closing = tokio::spawn(close_idle_connections(users.clone()));
     server.run(listener, stop).await;
+    expiring.abort();
     sweeping.abort();
     closing.abort();
     tokio::join!(users.close_all(), door.close());

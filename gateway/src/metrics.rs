@@ -31,6 +31,11 @@ pub(crate) struct Metrics {
     pub(crate) denied: Counter,
     pub(crate) lent: Counter,
     pub(crate) audit_skipped_lines: Counter,
+    pub(crate) expired_objects: Counter,
+    pub(crate) expired_versions: Counter,
+    pub(crate) expired_uploads: Counter,
+    pub(crate) expiry_runs: Counter,
+    pub(crate) expiry_failures: Counter,
 }
 
 impl Metrics {
@@ -78,6 +83,14 @@ impl Metrics {
                 "gfs_s3_abandoned_uploads_removed_total",
                 "Abandoned uploads that were removed.",
             ),
+            expired_objects: counter("gfs_s3_expired_objects_total", "Objects that lifecycles have removed."),
+            expired_versions: counter(
+                "gfs_s3_expired_versions_total",
+                "Older versions and delete markers that lifecycles have removed.",
+            ),
+            expired_uploads: counter("gfs_s3_expired_uploads_total", "Uploads that lifecycles have aborted."),
+            expiry_runs: counter("gfs_s3_lifecycle_runs_total", "Runs of lifecycles that have ended."),
+            expiry_failures: counter("gfs_s3_lifecycle_failures_total", "Failed removals and stalled runs."),
             recorder,
         })
     }

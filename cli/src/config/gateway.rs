@@ -1,5 +1,6 @@
 //! The settings of `gfs gateway`.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::{first_master_list, first_token_file, read_server_settings};
 use crate::args;
 use crate::config::toml_file::{ProgramKind, SettingsFile};
 use crate::exit::usage_error;
-use crate::values::units::{parse_bytes, parse_number, parse_switch, parse_unambiguous_duration};
+use crate::values::units::{parse_bytes, parse_number, parse_rate, parse_switch, parse_unambiguous_duration};
 use crate::values::{address, local_path};
 
 pub(super) struct GatewayFile {
@@ -32,6 +33,7 @@ pub(super) struct GatewayFile {
     connections: Option<usize>,
     memory: Option<u64>,
     abandoned: Option<Duration>,
+    expiry_rate: Option<NonZeroU32>,
 }
 
 impl GatewayFile {
@@ -53,6 +55,7 @@ impl GatewayFile {
             connections: file.take_one("connections", parse_number)?,
             memory: file.take_one("memory", parse_bytes)?,
             abandoned: file.take_one("abandoned", parse_unambiguous_duration)?,
+            expiry_rate: file.take_one("expiry-rate", parse_rate)?,
         };
         file.refuse_unused()?;
         Ok(parsed)
@@ -93,6 +96,7 @@ pub(crate) fn gateway_settings(
     config.connections = flags.connections.or(file.connections).unwrap_or(config.connections);
     config.memory = flags.memory.or(file.memory).unwrap_or(config.memory);
     config.abandoned = flags.abandoned.or(file.abandoned).unwrap_or(config.abandoned);
+    config.expiry_rate = flags.expiry_rate.or(file.expiry_rate).unwrap_or(config.expiry_rate);
     let of_flags = CertificateSettings { chain: flags.tls_cert, key: flags.tls_key, names: flags.tls_names };
     let of_file = CertificateSettings { chain: file.tls_cert, key: file.tls_key, names: file.tls_names };
     config.certificate = of_flags.or(of_file).source()?;

@@ -1,6 +1,7 @@
 //! Sizes, times, numbers and switches as people type them: `64MiB`, `1h30m`, `3`, `yes`. Flags, variables and
 //! settings files use the same parsers.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -110,6 +111,11 @@ pub(crate) fn parse_number<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let number: u64 =
         text.trim().parse().map_err(|_| format!("{text:?} is not a whole number: write one such as 3"))?;
     T::try_from(number).map_err(|_| format!("{number} is too large"))
+}
+
+/// Parses how often something may happen in a second.
+pub(crate) fn parse_rate(text: &str) -> Result<NonZeroU32, String> {
+    NonZeroU32::new(parse_number(text)?).ok_or_else(|| "0 would stop all work: write at least 1".to_owned())
 }
 
 pub(crate) fn parse_switch(text: &str) -> Result<bool, String> {

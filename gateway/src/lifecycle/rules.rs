@@ -1,9 +1,12 @@
 //! The rules of a lifecycle in their stored form (docs/develop/formats.md), and what they select.
 
+use std::num::NonZeroU32;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use gfs_client::fs::Attributes;
 use serde::{Deserialize, Serialize};
 
+use crate::access_keys::KeyUser;
 use crate::mapping::stored_metadata::Tags;
 
 pub(super) const DAY_SECONDS: u64 = 86_400;
@@ -19,6 +22,9 @@ pub struct Lifecycle {
     /// reads back what it has sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) transition_minimum: Option<String>,
+    /// The user whose key has stored the rules. They run with this user's rights, or else with the gateway's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<KeyUser>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -112,6 +118,12 @@ pub(crate) struct Object<'a> {
     pub(crate) since: SystemTime,
 }
 
+/// The time from which the age of an object counts. It is not the modification time: clients set that, so the files of
+/// `gfs put -p` would expire at once. A directory doesn't become younger when its entries change.
+pub(crate) fn start_of_age(entry: &Attributes) -> SystemTime {
+    if entry.is_directory() && entry.modified == entry.changed { entry.created } else { entry.changed }
+}
+
 /// Divides time into days. Tests use shorter ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Calendar {
@@ -120,6 +132,17 @@ pub(crate) struct Calendar {
 
 impl Calendar {
     pub(crate) const UTC: Self = Self { day_seconds: DAY_SECONDS };
+
+    pub(crate) fn with_day_of(seconds: NonZeroU32) -> Self {
+        Self { day_seconds: seconds.get().into() }
+    }
+    pub(crate) fn day(self) -> Duration {
+        Duration::from_secs(self.day_seconds)
+    }
+    /// The number of a day, counted from 1970.
+    pub(crate) fn day_of(self, time: SystemTime) -> u64 {
+        time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / self.day_seconds
+    }
 
     /// The first midnight at which something has this age, as in S3.
     fn midnight_after(self, since: SystemTime, days: u32) -> SystemTime {
@@ -155,6 +178,15 @@ impl Rule {
     pub fn expiring_all(id: &str, days: u32) -> Self {
         Self { id: id.to_owned(), expiry: Some(Expiry::Days(days)), ..Self::default() }
     }
+
+    /// When the current version of an object expires by this rule.
+    pub(crate) fn expiry_of(&self, object: &Object<'_>, calendar: Calendar) -> Option<SystemTime> {
+        match self.expiry.filter(|_| self.filter.selects(object))? {
+            Expiry::Days(days) => Some(calendar.midnight_after(object.since, days)),
+            Expiry::Date(seconds) => Some(from_seconds(seconds)),
+            Expiry::Markers(_) => None,
+        }
+    }
 }
 
 impl Lifecycle {
@@ -165,13 +197,48 @@ impl Lifecycle {
 
     /// When the current version of an object expires, and by which rule. The earliest date wins.
     pub(crate) fn expiry_of(&self, object: &Object<'_>, calendar: Calendar) -> Option<(SystemTime, &Rule)> {
-        let dates = self.enabled_rules().filter(|rule| rule.filter.selects(object)).filter_map(|rule| {
-            match rule.expiry? {
-                Expiry::Days(days) => Some((calendar.midnight_after(object.since, days), rule)),
-                Expiry::Date(seconds) => Some((from_seconds(seconds), rule)),
-                Expiry::Markers(_) => None,
-            }
-        });
+        let dates = self.enabled_rules().filter_map(|rule| Some((rule.expiry_of(object, calendar)?, rule)));
         dates.min_by_key(|(date, _)| *date)
+    }
+
+    /// When a multipart upload is aborted.
+    pub(crate) fn abort_date(&self, key: &str, began: SystemTime, calendar: Calendar) -> Option<SystemTime> {
+        let rules = self.enabled_rules().filter(|rule| key.starts_with(rule.filter.prefix()));
+        rules.filter_map(|rule| Some(calendar.midnight_after(began, rule.upload_days?))).min()
+    }
+
+    /// Whether an older version has expired. `newer` older versions of its key are newer than it, not counting markers.
+    pub(crate) fn has_version_expired(
+        &self,
+        version: &Object<'_>,
+        newer: u64,
+        now: SystemTime,
+        calendar: Calendar,
+    ) -> bool {
+        let limits = self
+            .enabled_rules()
+            .filter(|rule| rule.filter.selects(version))
+            .filter_map(|rule| rule.noncurrent);
+        limits.into_iter().any(|Noncurrent { days, kept }| {
+            kept.is_none_or(|kept| newer >= kept.into())
+                && days.is_none_or(|days| calendar.midnight_after(version.since, days) <= now)
+        })
+    }
+
+    /// Whether a delete marker that is the only version of its key has expired. As in S3, it also does when it is as old
+    /// as an expired object.
+    pub(crate) fn has_lone_marker_expired(
+        &self,
+        key: &str,
+        made: SystemTime,
+        now: SystemTime,
+        calendar: Calendar,
+    ) -> bool {
+        let marker = Object { key, length: None, tags: &Tags::new(), since: made };
+        self.enabled_rules().any(|rule| match rule.expiry {
+            Some(Expiry::Markers(removes)) => removes && rule.filter.selects(&marker),
+            Some(Expiry::Days(_)) => rule.expiry_of(&marker, calendar).is_some_and(|date| date <= now),
+            Some(Expiry::Date(_)) | None => false,
+        })
     }
 }

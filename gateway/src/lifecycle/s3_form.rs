@@ -31,7 +31,7 @@ pub(crate) fn parse(rules: Vec<LifecycleRule>, transition_minimum: Option<&str>)
         return Err(s3_error!(InvalidArgument, "two rules have the same ID"));
     }
     let transition_minimum = transition_minimum.filter(|sent| *sent != TRANSITION_MINIMUMS[0]);
-    Ok(Lifecycle { rules, transition_minimum: transition_minimum.map(str::to_owned) })
+    Ok(Lifecycle { rules, transition_minimum: transition_minimum.map(str::to_owned), user: None })
 }
 
 fn parse_rule(sent: LifecycleRule) -> S3Result<Rule> {

@@ -221,7 +221,7 @@ impl Gateway {
 
     /// Removes directories that were created only to hold objects, and that are empty now. A failure does no
     /// harm: empty directories are left.
-    async fn remove_empty_implied_directories(&self, mut directories: Vec<String>) {
+    pub(crate) async fn remove_empty_implied_directories(&self, mut directories: Vec<String>) {
         // Deepest first: a parent is empty only after its children are gone.
         directories.sort_by_key(|path| std::cmp::Reverse(path.len()));
         for path in directories {

@@ -65,9 +65,12 @@ impl Gateway {
             return Ok(PutObjectOutput { e_tag: Some(etag_of(&made)), ..PutObjectOutput::default() });
         }
         let write = ObjectWrite { address: &address, condition: &condition, request_id: &context.request_id };
+        let length = Some(body.length).filter(|_| !body.may_be_shorter);
         let content = self.store.store_object(write, body, &description).await?;
         let mut output =
             PutObjectOutput { e_tag: Some(ETag::Strong(content.etag)), ..PutObjectOutput::default() };
+        output.expiration =
+            self.expiration_of_new(&input.bucket, &input.key, length, &description.tags).await;
         set_checksum!(output, &content.sum);
         output.checksum_type =
             content.sum.as_ref().map(crate::transfer::checksums::S3Checksum::checksum_type);

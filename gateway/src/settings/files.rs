@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs, New};
+use gfs_client::fs::{At, Attributes, Changes, EntryId, Error, Gfs, New, Version};
 
 use crate::error::failed_with;
 use crate::settings::fields::{Settings, SettingsError};
 
 /// The reserved directory with a file for each bucket that has settings.
-const DIRECTORY: &str = "/.gfs/buckets";
+pub(crate) const DIRECTORY: &str = "/.gfs/buckets";
 /// How many times a change is tried while other programs change the same bucket's settings.
 const ATTEMPTS: u32 = 64;
 
@@ -99,14 +99,16 @@ pub(crate) async fn make_private_file(fs: &Gfs, path: &str, changes: Changes) ->
 
 /// The ids of all directories that have settings, also of those in the trash.
 pub async fn bucket_ids(fs: &Gfs) -> Result<Vec<EntryId>, Error> {
-    ids_in(fs, DIRECTORY).await
+    Ok(versions_in(fs, DIRECTORY).await?.into_keys().collect())
 }
 
-/// The ids after which the files of a reserved directory are named.
-pub(crate) async fn ids_in(fs: &Gfs, directory: &str) -> Result<Vec<EntryId>, Error> {
-    let id_of = |file: Attributes| async move { Ok(file.name.parse().ok().map(EntryId::from_raw)) };
-    let ids = fs.list(directory).stream().try_filter_map(id_of).try_collect().await;
-    Ok(if_present(ids)?.unwrap_or_default())
+/// The versions of the files in a reserved directory, by the ids after which they are named.
+pub(crate) async fn versions_in(fs: &Gfs, directory: &str) -> Result<BTreeMap<EntryId, Version>, Error> {
+    let with_id = |file: Attributes| async move {
+        Ok(file.name.parse().ok().map(|id| (EntryId::from_raw(id), file.version())))
+    };
+    let versions = fs.list(directory).stream().try_filter_map(with_id).try_collect().await;
+    Ok(if_present(versions)?.unwrap_or_default())
 }
 
 pub(super) async fn has_any_bucket_settings(fs: &Gfs) -> Result<bool, Error> {

@@ -1,5 +1,6 @@
 //! The arguments of `gfs gateway`.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use clap::Args;
 use gfs_gateway::{CorsDefault, TlsVersion};
 
 use crate::args::{LogFormat, parse_log_format};
-use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
+use crate::values::units::{parse_bytes, parse_number, parse_rate, parse_unambiguous_duration};
 
 const GATEWAY_HELP: &str = "\
 Buckets are the directories in --root, and keys are the paths below them. A gateway stores nothing itself: start as many as you want.
@@ -66,6 +67,9 @@ pub(crate) struct Gateway {
     /// Remove uploads that have not changed for this long [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_unambiguous_duration)]
     pub(crate) abandoned: Option<Duration>,
+    /// Most objects that lifecycles remove in a second [default: 100]
+    #[arg(long, value_name = "N", value_parser = parse_rate)]
+    pub(crate) expiry_rate: Option<NonZeroU32>,
     /// Format of the log: text or json [default: text]
     #[arg(long, value_name = "FORMAT", value_parser = parse_log_format)]
     pub(crate) log: Option<LogFormat>,
