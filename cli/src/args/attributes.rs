@@ -154,6 +154,8 @@ Settings:
   trash=TIME         how long deleted files stay in the trash, such as 7d; 0s: not at all
   max-bytes=SIZE     most bytes in the files of a directory, such as 10TiB; none for no limit
   max-entries=N      most files and directories below a directory; none for no limit
+  expire=DAYS        the objects of a bucket expire so long after their last change, such as 30d; off for never
+  public=read        everybody may read the objects of a bucket through S3, without a key; off for nobody
 
 A directory passes replication and trash on to everything below it that has no value of its own; `default` takes the own \
 value away. Lengths count for max-bytes, not replicas. For the users of a closed cluster, the trash counts for both limits.

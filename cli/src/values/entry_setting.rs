@@ -11,11 +11,19 @@ pub(crate) enum Setting {
     Trash(Option<Duration>),
     MaxBytes(Option<u64>),
     MaxEntries(Option<u64>),
+    /// After how many days the objects of a bucket expire.
+    Expire(Option<u32>),
+    /// Whether everybody may read the objects of a bucket.
+    Public(bool),
 }
 
 impl Setting {
     pub(crate) fn is_limit(self) -> bool {
         matches!(self, Self::MaxBytes(_) | Self::MaxEntries(_))
+    }
+
+    pub(crate) fn is_of_bucket(self) -> bool {
+        matches!(self, Self::Expire(_) | Self::Public(_))
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -32,8 +40,11 @@ impl Setting {
                 .map(Self::MaxBytes),
             "max-entries" => parse_value(value, "none", |value| parse_positive_number(value, "entries"))
                 .map(Self::MaxEntries),
+            "expire" => parse_value(value, "off", parse_days).map(Self::Expire),
+            "public" => parse_value(value, "off", parse_read).map(|read| Self::Public(read.is_some())),
             _ => Err(format!(
-                "there is no setting {name:?}: write replication=N, trash=TIME, max-bytes=SIZE or max-entries=N"
+                "there is no setting {name:?}: write replication=N, trash=TIME, max-bytes=SIZE, max-entries=N, \
+                 expire=DAYS or public=read"
             )),
         }
     }
@@ -62,6 +73,20 @@ fn parse_positive_number<T: TryFrom<u64> + Default + PartialEq>(
         .ok_or_else(|| format!("{value:?} is not valid: write a number of {what} above 0"))
 }
 
+/// S3 counts whole days, in a signed number of 32 bits.
+fn parse_days(value: &str) -> Result<u32, String> {
+    const DAY_MS: u128 = 86_400_000;
+    let ms = parse_unambiguous_duration(value).map_or(0, |time| time.as_millis());
+    let days = i32::try_from(ms / DAY_MS).ok().filter(|days| *days > 0 && ms.is_multiple_of(DAY_MS));
+    days.map(i32::unsigned_abs)
+        .ok_or_else(|| format!("{value:?} is not valid: write whole days, such as 30d"))
+}
+
+fn parse_read(value: &str) -> Result<(), String> {
+    let is_read = value.trim().eq_ignore_ascii_case("read");
+    is_read.then_some(()).ok_or_else(|| format!("{value:?} is not valid: write read"))
+}
+
 fn require_above_zero(limit: u64) -> Result<u64, String> {
     if limit == 0 {
         Err("a limit of 0 would refuse everything: write a larger one".to_owned())
@@ -85,6 +110,10 @@ mod tests {
             ("max-entries=1000", Setting::MaxEntries(Some(1000))),
             ("max-entries=none", Setting::MaxEntries(None)),
             ("max_bytes=1.5 GiB", Setting::MaxBytes(Some(3 << 29))),
+            ("expire=30d", Setting::Expire(Some(30))),
+            ("expire=off", Setting::Expire(None)),
+            ("public=read", Setting::Public(true)),
+            ("public=off", Setting::Public(false)),
             ("Trash= Default", Setting::Trash(None)),
         ] {
             assert_eq!(Setting::parse(text), Ok(setting));
@@ -97,6 +126,10 @@ mod tests {
             "trash=1",
             "trash=1m",
             "max-bytes=0",
+            "expire=30",
+            "expire=0d",
+            "expire=36h",
+            "public=write",
             "color=red",
         ] {
             assert!(Setting::parse(bad).is_err(), "{bad}");

@@ -1,9 +1,11 @@
 //! The record of a bucket's runs, in `/.gfs/runs/ID` (docs/develop/formats.md). It says how far the present run has
 //! come, so that another gateway can go on. Gateways change it on condition, so only one at a time works on a run.
 
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use gfs_client::fs::{Attributes, Changes, EntryId, Error, Gfs, Version};
+use gfs_proto::text::{count_of, show_count};
 use s3s::crypto::{Checksum as _, Md5};
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +75,33 @@ pub(super) fn fingerprint(lifecycle: &Lifecycle) -> String {
 
 pub(super) fn shortened(text: &str) -> String {
     text.chars().take(ERROR_LETTERS_MAX).collect()
+}
+
+impl Run {
+    /// Such as `3 objects, 1 upload removed`.
+    pub fn removed(&self) -> String {
+        let counts = [(self.objects, "object"), (self.versions, "version"), (self.uploads, "upload")];
+        let counts: Vec<String> = counts
+            .into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, noun)| count_of(count, noun))
+            .collect();
+        format!("{} removed", if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") })
+    }
+
+    /// What has gone wrong, in words.
+    pub fn problem(&self) -> Option<String> {
+        let failed =
+            self.error.as_ref().map(|error| format!("{} failed, first {error}", show_count(self.failed)));
+        self.stalled.as_ref().map(|reason| format!("stalled: {reason}")).or(failed)
+    }
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.removed())?;
+        self.problem().map_or(Ok(()), |problem| write!(f, "; {problem}"))
+    }
 }
 
 impl Runs {

@@ -139,7 +139,7 @@ impl Settings {
         self.public_access_block.is_some_and(|block| block.restrict)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.encode_fields().iter().all(Bytes::is_empty)
     }
 }

@@ -42,6 +42,16 @@ impl Gateway {
     }
 
     pub(crate) async fn start_with(cluster: &Cluster, flags: &[&str]) -> Option<Self> {
+        Self::start_prepared(cluster, |command| {
+            command.args(flags);
+        })
+        .await
+    }
+
+    pub(crate) async fn start_prepared(
+        cluster: &Cluster,
+        prepare: impl FnOnce(&mut Command),
+    ) -> Option<Self> {
         let curl = Command::new("curl").args(["--aws-sigv4", "a", "--version"]).output();
         if !curl.is_ok_and(|said| said.status.success()) {
             eprintln!("skipped: there is no curl that signs requests");
@@ -54,7 +64,8 @@ impl Gateway {
             std::fs::write(&token, operate(cluster, &["user", "add", "s3", "--gateway"])).unwrap();
             command.env("GFS_TOKEN_FILE", token);
         }
-        let gateway = Self { process: command.args(flags).stdout(Stdio::null()).spawn().unwrap(), address };
+        prepare(&mut command);
+        let gateway = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), address };
         let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);
         eventually("the gateway listens", PATIENCE, listens).await.unwrap();
         Some(gateway)

@@ -29,6 +29,7 @@ mod groups;
 mod habits;
 mod healing;
 mod layers;
+mod lifecycles;
 mod locks;
 mod master_names;
 mod masters;

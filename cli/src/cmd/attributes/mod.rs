@@ -2,6 +2,7 @@
 //!
 //! May use: nothing beside it.
 
+pub(crate) mod bucket;
 pub(crate) mod chmod;
 pub(crate) mod chown;
 pub(crate) mod recursive_change;

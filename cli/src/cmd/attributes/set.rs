@@ -6,6 +6,7 @@ use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use serde_json::{Value, json};
 
 use crate::args::Set;
+use crate::cmd::attributes::bucket;
 use crate::cmd::attributes::recursive_change::change;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
@@ -23,17 +24,26 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     if args.recursive && args.changes.iter().any(|setting| setting.is_limit()) {
         return Err(usage_error("a limit already covers everything below the directory: leave out -R"));
     }
+    if args.recursive && args.changes.iter().any(|setting| setting.is_of_bucket()) {
+        return Err(usage_error("expire and public already cover the whole bucket: leave out -R"));
+    }
     let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
     let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
         if args.changes.is_empty() {
             let entry = fs.attributes(path).await?;
             let usage = fs.own_usage(path).await?;
-            return session.print(&as_json(path, &entry, &usage), || as_text(path, &entry, &usage));
+            let bucket = bucket::Report::read(fs, &entry).await;
+            let text = || bucket.add_to_text(as_text(path, &entry, &usage), &usage);
+            return session.print(&bucket.add_to_json(as_json(path, &entry, &usage)), text);
         }
         let top = fs.attributes(path).await?;
         if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
+        }
+        bucket::change(fs, path, &top, &args.changes).await?;
+        if let Some(note) = bucket::note_after(fs, path, &top, &args.changes).await {
+            print_to_stderr(&format!("gfs: {note}"));
         }
         change(session, At::from(path), args.recursive, |entry| {
             // Guard volume_inherits_nothing: without a setting of its own, a volume would fall back to the default.
@@ -68,6 +78,7 @@ pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> 
     if entry.id != id {
         bail!("{} was replaced meanwhile", args.path);
     }
+    bucket::change(fs, &args.path, &entry, &args.changes).await?;
     if let Some(changes) = changes_of(args, &entry, true) {
         fs.change(&entry, changes).await.map_err(|error| error.named(&args.path))?;
     }
@@ -95,6 +106,7 @@ fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: b
         }
         Setting::MaxBytes(bytes) => changes.bytes_max(bytes),
         Setting::MaxEntries(entries) => changes.entries_max(entries),
+        Setting::Expire(_) | Setting::Public(_) => changes,
     }
 }
 

@@ -1,0 +1,187 @@
+//! What `gfs set` shows and changes of a bucket: its public access and its lifecycle.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use gfs_client::fs::{Attributes, Gfs, Usage, UserKind};
+use gfs_gateway::expiry::{self, Run, Runs};
+use gfs_gateway::lifecycle::Rule;
+use gfs_gateway::public_access::{self, PublicAccess};
+use gfs_gateway::settings::{self, SettingsError};
+use gfs_proto::text::{escape_controls, shell_quote};
+use serde_json::{Value, json};
+
+use crate::exit::usage_error;
+use crate::values::date::show_date_from_ms;
+use crate::values::entry_setting::Setting;
+
+/// How long the settings of a volume wait for those of its bucket, which are in the root group.
+const ROOT_GROUP_PATIENCE: Duration = Duration::from_secs(5);
+
+pub(crate) struct Bucket {
+    pub(crate) public: PublicAccess,
+    pub(crate) rules: Vec<Rule>,
+    /// The days of the rule that `expire=` sets.
+    pub(crate) expire_days: Option<u32>,
+    pub(crate) runs: Runs,
+}
+
+fn can_be_bucket(path: &str, entry: &Attributes) -> bool {
+    let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    entry.is_directory() && gfs_gateway::is_bucket_name(name)
+}
+
+/// Whether the masters let this client use the settings of buckets. Trying it would be a line in the audit log.
+async fn may_use_settings(fs: &Gfs) -> Result<bool> {
+    Ok(fs.identity().await?.user.is_none_or(|user| matches!(user.kind, UserKind::Admin | UserKind::Gateway)))
+}
+
+impl Bucket {
+    /// `None` if the directory has no settings of a bucket.
+    pub(crate) async fn read(fs: &Gfs, directory: &Attributes) -> Result<Option<Self>> {
+        let settings = settings::read(fs, directory.id).await?;
+        if settings.is_empty() {
+            return Ok(None);
+        }
+        let public = public_access::of_settings(directory, &settings);
+        let lifecycle = settings.lifecycle.unwrap_or_default();
+        let runs = if lifecycle.rules.is_empty() {
+            Runs::default()
+        } else {
+            expiry::runs_of(fs, directory.id).await?
+        };
+        Ok(Some(Self { public, expire_days: lifecycle.simple_days(), rules: lifecycle.rules, runs }))
+    }
+}
+
+/// The part of the output of `gfs set PATH` that is about a bucket.
+pub(super) struct Report(Result<Option<Bucket>>);
+
+impl Report {
+    /// A failure becomes a part of the report, so that the other settings are still shown.
+    pub(super) async fn read(fs: &Gfs, entry: &Attributes) -> Self {
+        let read = async {
+            if entry.is_directory() && may_use_settings(fs).await? {
+                Bucket::read(fs, entry).await
+            } else {
+                Ok(None)
+            }
+        };
+        if entry.volume() == 0 {
+            return Self(read.await);
+        }
+        let read = tokio::time::timeout(ROOT_GROUP_PATIENCE, read).await;
+        Self(read.unwrap_or_else(|_| Err(anyhow!("the masters of the root group don't answer"))))
+    }
+
+    pub(super) fn add_to_json(&self, mut all: Value) -> Value {
+        let run = |run: &Run| {
+            json!({
+                "began_ms": run.began_ms,
+                "objects": run.objects,
+                "versions": run.versions,
+                "uploads": run.uploads,
+                "failed": run.failed,
+                "error": run.stalled.as_ref().or(run.error.as_ref()),
+            })
+        };
+        let rule = |rule: &Rule| json!({"id": rule.id, "enabled": !rule.disabled, "text": rule.to_string()});
+        match &self.0 {
+            Ok(None) => {}
+            Err(error) => all["bucket"] = json!({"error": error.to_string()}),
+            Ok(Some(bucket)) => {
+                all["bucket"] = json!({
+                    "public": bucket.public.to_string(),
+                    "expire_days": bucket.expire_days,
+                    "rules": bucket.rules.iter().map(rule).collect::<Vec<_>>(),
+                    "last_run": bucket.runs.last.as_ref().map(run),
+                    "current_run": bucket.runs.current.as_ref().map(run),
+                });
+            }
+        }
+        all
+    }
+
+    pub(super) fn add_to_text(&self, all: String, usage: &Usage) -> String {
+        let mut lines = vec![all];
+        let mut add =
+            |label: &str, text: &str| lines.push(format!("  {label:<12} {}", escape_controls(text)));
+        match &self.0 {
+            Ok(None) => {}
+            Err(error) => add("bucket", &format!("unknown: {error}")),
+            Ok(Some(bucket)) => {
+                add("public", &bucket.public.to_string());
+                for (index, rule) in bucket.rules.iter().enumerate() {
+                    add(if index == 0 { "lifecycle" } else { "" }, &format!("{}: {rule}", rule.id));
+                }
+                for (label, run) in [("last run", &bucket.runs.last), ("running", &bucket.runs.current)] {
+                    if let Some(run) = run {
+                        add(label, &format!("{}: {run}", show_date_from_ms(run.began_ms)));
+                    }
+                }
+                if !bucket.rules.is_empty() && bucket.runs == Runs::default() {
+                    add(
+                        "last run",
+                        "none yet: the rules need a gateway for which this directory is a bucket",
+                    );
+                }
+                if !bucket.rules.is_empty() && usage.trash == Some(Duration::ZERO) {
+                    add("warning", "the bucket has no trash, so what expires can't be restored");
+                }
+            }
+        }
+        lines.join("\n")
+    }
+}
+
+/// Makes those of the changes that are about a bucket.
+pub(super) async fn change(fs: &Gfs, path: &str, entry: &Attributes, changes: &[Setting]) -> Result<()> {
+    if !changes.iter().any(|setting| setting.is_of_bucket()) {
+        return Ok(());
+    }
+    let turns_on = |setting: &Setting| matches!(setting, Setting::Expire(Some(_)) | Setting::Public(true));
+    if changes.iter().any(turns_on) && !can_be_bucket(path, entry) {
+        return Err(usage_error(format!(
+            "{path} can't be a bucket: that is a directory whose name has 3 to 63 lower-case letters, digits, dots and \
+             hyphens. A rule for a part of a bucket needs a prefix: see docs/use/s3-lifecycles.md"
+        )));
+    }
+    if !may_use_settings(fs).await? {
+        return Err(anyhow!(
+            "only administrators set expire and public: ask one, or use S3 with a key from `gfs key create --manage {}`",
+            shell_quote(path)
+        ));
+    }
+    for setting in changes {
+        if let Setting::Public(is_readable) = *setting {
+            public_access::set(fs, path, is_readable).await?;
+        }
+        if let Setting::Expire(days) = *setting {
+            settings::change(fs, entry.id, |settings| {
+                settings.lifecycle = settings.lifecycle.take().unwrap_or_default().with_simple_days(days);
+                Ok::<_, SettingsError>(())
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+/// What the user should know after these changes.
+pub(super) async fn note_after(
+    fs: &Gfs,
+    path: &str,
+    entry: &Attributes,
+    changes: &[Setting],
+) -> Option<String> {
+    let word = shell_quote(path);
+    if changes.contains(&Setting::Expire(None)) {
+        let has_rules = settings::read(fs, entry.id).await.ok()?.lifecycle.is_some();
+        return has_rules.then(|| format!("the other rules of the bucket stay: `gfs set {word}` shows them"));
+    }
+    let expires = changes.iter().any(|setting| matches!(setting, Setting::Expire(_)));
+    let above =
+        path.trim_end_matches('/').rsplit_once('/').map(|(above, _)| above).filter(|above| !above.is_empty());
+    let root = shell_quote(above.filter(|_| expires)?);
+    Some(format!("files expire only while a gateway runs with `--root {root}`"))
+}
