@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{At, Attributes, Error, ErrorKind, Gfs, Usage, Volume};
+use gfs_client::fs::{At, Attributes, Error, ErrorKind, Gfs, Usage, Versioning, Volume};
 use gfs_proto::path::FilePath;
 use tokio::time::timeout;
 
-use crate::address::directory_of;
-use crate::shell::{Failure, Shell};
+use crate::address::{directory_of, join_path, last_name};
+use crate::shell::{BucketSettings, Failure, Shell};
 use crate::viewer::Viewer;
 
-/// The directory with the keys for S3. The page shows nothing of it.
+/// The directory with the keys for S3 and the settings of buckets. The page shows nothing of it.
 pub(crate) const RESERVED: &str = "/.gfs";
 
 /// How long a screen waits for the totals of a directory, which need an answer from each volume below it.
@@ -58,6 +58,26 @@ impl Context<'_> {
             Err(_) if self.fs.known_volumes().is_empty() => usage.await,
             Err(_) => None,
         }
+    }
+
+    /// The settings of a bucket; `None` for other entries, and if the viewer may not know them.
+    pub(crate) async fn bucket_settings(
+        &self,
+        path: &str,
+        entry: &Attributes,
+    ) -> Option<Result<BucketSettings, Failure>> {
+        let is_bucket = entry.is_directory()
+            && path == join_path(self.buckets, last_name(path))
+            && self.shell.is_bucket_name(last_name(path));
+        if !is_bucket || entry.is_stub || !self.viewer.may_read_keys() {
+            return None;
+        }
+        Some(self.shell.bucket(entry).await)
+    }
+
+    /// Whether a directory keeps versions, by its own setting or that of one above it.
+    pub(crate) async fn versioning(&self, directory: &str) -> Versioning {
+        self.fs.own_usage(directory).await.map_or(Versioning::Off, |usage| usage.versioning)
     }
 
     /// The volume that has this entry.

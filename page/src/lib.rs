@@ -18,5 +18,8 @@ mod viewer;
 
 pub use crate::front_page::{answer_for_master, show_cluster};
 pub use crate::server::{Config, Page};
-pub use crate::shell::{CommandLine, Content, Expected, Failure, ListedKey, Outcome, Shell};
+pub use crate::shell::{
+    BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey, Outcome,
+    Shell,
+};
 pub use crate::viewer::Viewer;

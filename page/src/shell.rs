@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use futures::future::BoxFuture;
-use gfs_client::fs::{self, EntryId, Version};
+use gfs_client::fs::{self, Attributes, EntryId, Version};
 use gfs_proto::text::{escape_controls, shell_quote};
 use tokio::io::AsyncRead;
 
@@ -17,6 +17,8 @@ pub trait Shell: Send + Sync {
     fn run(&self, command: CommandLine, content: Option<Content>) -> BoxFuture<'_, Result<Outcome, Failure>>;
     /// Up to `count` keys for S3, after skipping `skipped`.
     fn keys(&self, skipped: usize, count: usize) -> BoxFuture<'_, Result<Vec<ListedKey>, Failure>>;
+    /// The settings of the bucket with this directory. Only for administrators and gateways.
+    fn bucket<'a>(&'a self, directory: &'a Attributes) -> BoxFuture<'a, Result<BucketSettings, Failure>>;
     fn is_bucket_name(&self, name: &str) -> bool;
 }
 
@@ -130,6 +132,38 @@ pub struct ListedKey {
     pub writes: Vec<String>,
     pub user: Option<String>,
     pub created: SystemTime,
+}
+
+/// What gateways know of a bucket.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BucketSettings {
+    /// `off`, `read` or `custom`.
+    pub public: String,
+    /// The days of the rule that `gfs set BUCKET expire=..` sets.
+    pub expire_days: Option<u32>,
+    pub rules: Vec<LifecycleRule>,
+    pub runs: Vec<LifecycleRun>,
+}
+
+impl Default for BucketSettings {
+    fn default() -> Self {
+        Self { public: "off".to_owned(), expire_days: None, rules: Vec::new(), runs: Vec::new() }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LifecycleRule {
+    pub id: String,
+    pub text: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LifecycleRun {
+    pub began_ms: u64,
+    pub has_ended: bool,
+    /// What it has removed, in words.
+    pub removed: String,
+    pub problem: Option<String>,
 }
 
 #[cfg(test)]

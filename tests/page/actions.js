@@ -51,7 +51,7 @@ class Person {
     await this.dialog.locator("form").waitFor();
     for (const [name, value] of Object.entries(fields)) {
       const field = this.dialog.locator(`[name="${name}"]`);
-      await (["kind", "user"].includes(name) ? field.selectOption(value) : field.fill(value));
+      await (["kind", "user", "versions", "public"].includes(name) ? field.selectOption(value) : field.fill(value));
     }
   }
 
@@ -245,6 +245,36 @@ async function buckets(person, cluster) {
   await person.act("Delete backups", {}, "gfs rm /backups");
 }
 
+async function versions(person, cluster) {
+  const { tab } = person;
+  cluster.run(["mkdir", "/site"]);
+  await person.open("Buckets");
+  await person.ask("Settings site", { versions: "on", public: "read", expire: "30d" });
+  await person.sees("gfs set /site versions=on public=read expire=30d");
+  await person.dialog.locator("[name=accepted]").check();
+  await person.inspect("bucket-settings");
+  await person.submit();
+  await person.sees("Changed the settings of /site.");
+  const [{ bucket }] = cluster.json("set", "/site");
+  assert.deepEqual([bucket.public, bucket.expire_days], ["read", 30]);
+  await tab.getByRole("link", { name: "Details site" }).click();
+  await person.sees("objects expire after 30 days");
+  await person.inspect("bucket");
+
+  for (const content of ["first", "second"]) cluster.put("/site/index", content);
+  cluster.run(["rm", "/site/index"]);
+  await tab.getByRole("link", { name: "Objects" }).click();
+  await tab.getByRole("link", { name: "Versions of index" }).click();
+  await person.sees("Older versions");
+  const oldest = await tab.locator("#panel li code").last().textContent();
+  assert.equal(await person.download(`version ${oldest}`), "first");
+  await person.act(`Restore version ${oldest}`, {}, `gfs undelete /site/index --id=${oldest}`);
+  assert.equal(cluster.run(["cat", "/site/index"]), "first");
+  await tab.locator("#panel .preview", { hasText: "first" }).waitFor();
+  await person.inspect("versions");
+  cluster.run(["rm", "-r", "/site"]);
+}
+
 async function keys(person, cluster) {
   await person.open("Keys");
   await person.ask("New key");
@@ -429,7 +459,7 @@ async function clickThrough(browser, { closed }) {
     const person = await Person.at(cluster.page, browser, cluster, closed ? "closed" : "open");
     // The screens look the same in both clusters, so the open one skips most screenshots.
     if (!closed) person.inspect = async (name) => name.startsWith("overview") && Person.prototype.inspect.call(person, name);
-    const steps = [strangers, files, oddNames, trash, locks, buckets, keys, closed ? users : staleness, https, servers, masters, findings];
+    const steps = [strangers, files, oddNames, trash, locks, buckets, versions, keys, closed ? users : staleness, https, servers, masters, findings];
     for (const step of steps) {
       console.log(`  ${step.name}`);
       await step(person, cluster, closed).catch(async (error) => {

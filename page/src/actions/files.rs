@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures::{StreamExt, TryStreamExt};
-use gfs_client::fs::{Attributes, EntryId, Usage, Version};
+use gfs_client::fs::{Attributes, EntryId, Usage, Version, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::path::Name;
 use gfs_proto::text::{count_of, escape_controls, show_bytes, show_rough_duration};
@@ -35,6 +35,9 @@ pub(super) async fn shown_entry<'a>(
 
 /// Says what becomes of an entry that is deleted or replaced. Also returns the name to type, if it may be gone for good.
 async fn fate(context: &Context<'_>, path: &str, entry: &Attributes) -> (Markup, Option<String>) {
+    if entry.is_file() && entry.links == 1 && context.versioning(directory_of(path)).await == Versioning::On {
+        return (html! { p.muted { "It stays as an older version." } }, None);
+    }
     let warning = match context.trash_time(path, entry).await {
         Some(time) if !time.is_zero() && entry.links > 1 && !entry.is_directory() => {
             return (html! { p.muted { "Its content stays under its other names." } }, None);

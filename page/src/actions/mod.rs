@@ -39,6 +39,7 @@ async fn plan(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
         "delete-bucket" => files::delete_bucket(context, fields).await,
         "set" => settings::change(context, fields).await,
         "restore" => trash::restore(fields),
+        "restore-version" => trash::restore_version(fields),
         "empty" => trash::empty(context, fields).await,
         "end-holder" => locks::end_holder(context, fields).await,
         "create-key" => access::create_key(context, fields).await,

@@ -1,9 +1,9 @@
-//! Changes the quotas, the replication and the time in the trash of a directory or file.
+//! Changes the settings of `gfs set`: quotas, replication, time in the trash, versions, and those of a bucket.
 
 use gfs_client::fs::EntryId;
 use maud::html;
 
-use super::plan::{Plan, input};
+use super::plan::{Plan, choice, input};
 use crate::address::Fields;
 use crate::context::{Context, checked_path};
 use crate::look::values::{exact_bytes, exact_time, name};
@@ -18,15 +18,30 @@ struct Setting {
     hint: &'static str,
     /// The word that removes the setting.
     nothing: &'static str,
+    /// The values to choose from, with their labels. Empty if the value is typed.
+    options: &'static [(&'static str, &'static str)],
 }
 
 #[rustfmt::skip]
-const SETTINGS: [Setting; 4] = [
-    Setting { name: "replication", shown: "old-replication", label: "Replicas", hint: "Of new files, too. Empty inherits.", nothing: "default" },
-    Setting { name: "trash", shown: "old-trash", label: "Time in the trash", hint: "Such as 7d or 0s. Empty inherits.", nothing: "default" },
-    Setting { name: "max-bytes", shown: "old-max-bytes", label: "Quota of bytes", hint: "Such as 500GiB. Empty for no limit.", nothing: "none" },
-    Setting { name: "max-entries", shown: "old-max-entries", label: "Quota of entries", hint: "Files and directories. Empty for no limit.", nothing: "none" },
+const SETTINGS: [Setting; 7] = [
+    Setting { name: "replication", shown: "old-replication", label: "Replicas", hint: "Of new files, too. Empty inherits.", nothing: "default", options: &[] },
+    Setting { name: "trash", shown: "old-trash", label: "Time in the trash", hint: "Such as 7d or 0s. Empty inherits.", nothing: "default", options: &[] },
+    Setting { name: "max-bytes", shown: "old-max-bytes", label: "Quota of bytes", hint: "Such as 500GiB. Empty for no limit.", nothing: "none", options: &[] },
+    Setting { name: "max-entries", shown: "old-max-entries", label: "Quota of entries", hint: "Files and directories. Empty for no limit.", nothing: "none", options: &[] },
+    Setting { name: "versions", shown: "old-versions", label: "Versions", hint: "", nothing: "off", options: &[("off", "Off"), ("on", "On"), ("suspended", "Suspended")] },
+    Setting { name: "public", shown: "old-public", label: "Public access", hint: "", nothing: "off", options: &[("off", "Off"), ("read", "Anybody can read"), ("custom", "By its policy")] },
+    Setting { name: "expire", shown: "old-expire", label: "Objects expire after", hint: "Such as 30d. Other lifecycle rules stay.", nothing: "off", options: &[] },
 ];
+
+/// What the user has to accept before a setting gets this value.
+fn warning(name: &str, value: &str) -> Option<&'static str> {
+    match (name, value) {
+        ("public", "read") => Some("Anybody who reaches a gateway can then read the objects, without a key."),
+        ("expire", "" | "off") => None,
+        ("expire", _) => Some("Objects that are older already are deleted within a minute."),
+        _ => None,
+    }
+}
 
 pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Plan, Failure> {
     let path = checked_path(fields.text("path"))?;
@@ -36,10 +51,14 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
     if entry.is_directory() {
         let usage = context.fs.own_usage(path).await?;
         present.extend([usage.bytes_max.map(exact_bytes), usage.entries_max.map(|count| count.to_string())]);
+        present.push(Some(entry.versioning.to_string()));
+    }
+    if let Some(Ok(bucket)) = context.bucket_settings(path, &entry).await {
+        present.extend([Some(bucket.public), bucket.expire_days.map(|days| format!("{days}d"))]);
     }
     let mut command = CommandLine::new("set").operand(path).expecting(Some(Expected::Id(id)));
     let mut hidden = vec![("path", path.to_owned()), ("id", id.raw().to_string())];
-    let (mut inputs, mut is_changed) = (Vec::new(), false);
+    let (mut inputs, mut warnings, mut is_changed) = (Vec::new(), Vec::new(), false);
     for (setting, present) in SETTINGS.iter().zip(&present) {
         // Only what the user has changed is set, so that the changes of others stay.
         let shown = fields.find(setting.shown).or(present.as_deref()).unwrap_or_default();
@@ -50,10 +69,16 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
                 setting.name,
                 if typed.is_empty() { setting.nothing } else { typed }
             ));
+            warnings.extend(warning(setting.name, typed));
             is_changed = true;
         }
         hidden.push((setting.shown, shown.to_owned()));
-        inputs.push(input(setting.label, setting.name, typed, setting.hint));
+        // Only S3 clients store other policies.
+        let options = setting.options.iter().filter(|(value, _)| *value != "custom" || shown == "custom");
+        inputs.push(match &options.copied().collect::<Vec<_>>()[..] {
+            [] => input(setting.label, setting.name, typed, setting.hint),
+            options => choice(setting.label, setting.name, typed, options),
+        });
     }
     let body = html! { p { strong { (name(path)) } } div.fields { @for input in inputs { (input) } } };
     let lack = (!is_changed).then(|| "Change a setting.".to_owned());
@@ -61,6 +86,7 @@ pub(super) async fn change(context: &Context<'_>, fields: &Fields) -> Result<Pla
         body,
         hidden,
         lack,
+        warning: Some(warnings.join(" ")).filter(|text| !text.is_empty()),
         ..Plan::new("Settings", "Save", command, format!("Changed the settings of {path}."))
     })
 }

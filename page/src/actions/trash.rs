@@ -1,7 +1,7 @@
-//! Restores deleted entries, or deletes them for good.
+//! Restores deleted entries and older versions, or deletes entries for good.
 
 use futures::TryStreamExt;
-use gfs_client::fs::EntryId;
+use gfs_client::fs::{EntryId, VersionId};
 use gfs_proto::text::count_of;
 use maud::html;
 
@@ -22,6 +22,18 @@ pub(super) fn restore(fields: &Fields) -> Result<Plan, Failure> {
     let lack = checked_path(target).err().map(|failure| failure.text);
     Ok(Plan { body, lack, ..Plan::new("Restore", "Restore", command, format!("Restored {target}.")) }
         .keeping(fields, &["path", "id"]))
+}
+
+pub(super) fn restore_version(fields: &Fields) -> Result<Plan, Failure> {
+    let (path, version): (_, VersionId) = (checked_path(fields.text("path"))?, fields.required("version")?);
+    let command = CommandLine::new("undelete").operand(path).option("--id", &version.to_string());
+    let body = html! {
+        p { "The version " code { (version.to_string()) } " of " strong { (name(path)) } " becomes the current one." }
+        p { "If a file is there now, it becomes an older version." }
+    };
+    let plan =
+        Plan::new("Restore this version?", "Restore", command, format!("Restored a version of {path}."));
+    Ok(Plan { body, ..plan }.keeping(fields, &["path", "version"]))
 }
 
 /// Deletes only the ids that the screen has shown, and nothing that came into the trash later.

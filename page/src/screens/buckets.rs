@@ -1,9 +1,11 @@
 //! The buckets: directories that S3 clients see, with their quotas and settings.
 
+use futures::future::join_all;
 use gfs_client::fs::{Attributes, Usage};
-use gfs_proto::text::{show_bytes, show_count};
+use gfs_proto::text::{escape_controls, show_bytes, show_count};
 use maud::{Markup, html};
 
+use super::bucket_panel::{self, Known};
 use super::files::{Listing, volume_mark};
 use crate::address::{Fields, Link, join_path};
 use crate::context::Context;
@@ -15,28 +17,38 @@ use crate::shell::Failure;
 pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup, Failure> {
     let is_bucket = |entry: &Attributes| entry.is_directory() && context.shell.is_bucket_name(&entry.name);
     let listing = Listing::fetch(context, context.buckets, query, is_bucket).await?;
+    let settings = join_all(listing.rows.iter().map(|(bucket, _)| async {
+        context.bucket_settings(&join_path(context.buckets, &bucket.name), bucket).await
+    }));
+    let rows: Vec<_> = listing.rows.iter().zip(settings.await).collect();
+    let (page, chosen) = (Link::to("buckets").with("after", query.text("after")), query.text("bucket"));
     let create = parts::main_button(Icon::Plus, "New bucket", &Link::ask("create-bucket"));
     let text = html! { "Programs that speak S3 see the directories in " code { (name(context.buckets)) } " as buckets." };
     Ok(html! {
         (parts::heading("Buckets", text, create))
-        div.card {
-            @if listing.rows.is_empty() {
-                (parts::empty(Icon::Bucket, "No buckets yet", "Make a bucket, then a key for it. `gfs gateway` serves it.", ""))
-            } @else {
-                table {
-                    thead { tr {
-                        th.grow { "Name" } th.number.wide { "Objects" } th.number { "Size" } th.wide { "Quota" }
-                        th.number.extra { "Replicas" } th.number.extra { "Trash" } th.actions { span.unseen { "Actions" } }
-                    } }
-                    tbody { @for (bucket, usage) in &listing.rows { (row(context, bucket, usage.as_ref())) } }
+        div.split {
+            div.card {
+                @if listing.rows.is_empty() {
+                    (parts::empty(Icon::Bucket, "No buckets yet", "Make a bucket, then a key for it. `gfs gateway` serves it.", ""))
+                } @else {
+                    table {
+                        thead { tr {
+                            th.grow { "Name" } th.number.wide { "Objects" } th.number { "Size" } th.wide { "Quota" }
+                            th.number.extra { "Replicas" } th.number.extra { "Trash" } th.actions { span.unseen { "Actions" } }
+                        } }
+                        tbody { @for ((bucket, usage), settings) in &rows { (row(context, bucket, usage.as_ref(), settings, chosen, &page)) } }
+                    }
                 }
+                (listing.pager(&Link::to("buckets"), query))
             }
-            (listing.pager(&Link::to("buckets"), query))
+            @if let Some(((bucket, usage), settings)) = rows.iter().find(|((bucket, _), _)| bucket.name == chosen) {
+                (bucket_panel::show(context, &join_path(context.buckets, chosen), bucket, usage.as_ref(), settings, &page))
+            }
         }
     })
 }
 
-/// What the mode of a bucket allows to every user of the cluster. Nobody without a key or token gets anything.
+/// What the mode of a bucket allows to every user of the cluster.
 fn public_right(bucket: &Attributes) -> Option<(&'static str, &'static str)> {
     match bucket.mode & 0o7 {
         0o3 | 0o7 => Some(("yellow", "all users can write")),
@@ -45,15 +57,23 @@ fn public_right(bucket: &Attributes) -> Option<(&'static str, &'static str)> {
     }
 }
 
-fn row(context: &Context<'_>, bucket: &Attributes, usage: Option<&Usage>) -> Markup {
+fn row(
+    context: &Context<'_>,
+    bucket: &Attributes,
+    usage: Option<&Usage>,
+    settings: &Known,
+    chosen: &str,
+    page: &Link,
+) -> Markup {
     let path = join_path(context.buckets, &bucket.name);
     let ask = |action| Link::ask(action).with("path", &path).with("id", bucket.id.raw());
     let known = |value: Option<String>| value.unwrap_or_else(|| "\u{2013}".to_owned());
     html! {
-        tr {
+        tr.chosen[bucket.name == chosen] {
             td.grow.cut {
                 a.row.directory href=(Link::to("files").with("path", &path)) { (Icon::Bucket) (name(&bucket.name)) }
                 (volume_mark(bucket))
+                (bucket_panel::marks(usage, settings))
                 @if let Some((class, right)) = public_right(bucket).filter(|_| !context.viewer.is_in_open_cluster()) { span.tag.beside.(class) { (right) } }
             }
             td.number.wide { (known(usage.map(|usage| show_count(usage.files)))) }
@@ -62,6 +82,7 @@ fn row(context: &Context<'_>, bucket: &Attributes, usage: Option<&Usage>) -> Mar
             td.number.extra { (known(usage.and_then(|usage| Some(usage.replication?.to_string())))) }
             td.number.extra { (known(usage.and_then(|usage| usage.trash).map(exact_time))) }
             td.actions {
+                a.button.quiet href=(page.clone().with("bucket", &bucket.name)) data-stay title="Details" aria-label={ "Details " (escape_controls(&bucket.name)) } { (Icon::More) }
                 (parts::row_button(Icon::Settings, "Settings", &bucket.name, &ask("set")))
                 (parts::row_button(Icon::Trash, "Delete", &bucket.name, &ask("delete-bucket")))
             }

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::Attributes;
+use gfs_client::fs::{Attributes, Versioning};
 use gfs_proto::overview::Color;
 use gfs_proto::text::{escape_controls, show_bytes, show_count};
 use maud::{Markup, html};
 
+use super::versions;
 use crate::address::{Link, join_path};
 use crate::context::{Context, checked_path};
 use crate::look::icons::Icon;
@@ -48,13 +49,25 @@ pub(super) fn show_mode(mode: u32) -> String {
         .collect()
 }
 
-/// The panel of the entry `chosen` in a directory. Empty if none is chosen, or if it has gone.
+/// The panel of the entry `chosen` in a directory. Empty if none is chosen, or if it has gone without a version.
 pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, close: &Link) -> Markup {
     let path = join_path(directory, chosen);
     if chosen.is_empty() || chosen.contains('/') || checked_path(&path).is_err() {
         return html! {};
     }
-    let Ok(Some(entry)) = context.find(&path).await else { return html! {} };
+    let Ok(entry) = context.find(&path).await else { return html! {} };
+    let has_versions = context.versioning(directory).await != Versioning::Off;
+    let older = if has_versions { versions::older_ones(context, &path).await } else { Ok(Vec::new()) };
+    let Some(entry) = entry else {
+        return html! {
+            @if older.as_ref().is_ok_and(|older| !older.is_empty()) {
+                aside #panel .card aria-label="Details" {
+                    (parts::panel_heading(Icon::Restore, name(chosen), close))
+                    (versions::list(context, &path, &older))
+                }
+            }
+        };
+    };
     let about = |link: Link| link.with("path", &path).with("id", entry.id.raw());
     let id = |id: Option<u32>| id.map_or_else(|| "not set".to_owned(), |id| id.to_string());
     html! {
@@ -72,6 +85,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
                 (fact("Created", moment(ms_of(entry.created), context.now_ms)))
                 (fact("Owner, group", format!("{}, {}", id(entry.owner), id(entry.group))))
                 (fact("Mode", html! { code { (show_mode(entry.mode)) } }))
+                (versions::lock_facts(context, &entry))
                 (fact("Id", html! { code { (entry.id.to_string()) } }))
             }
             div.buttons {
@@ -80,6 +94,7 @@ pub(super) async fn show(context: &Context<'_>, directory: &str, chosen: &str, c
                 (parts::button(Icon::Rename, "Rename", &about(Link::ask("rename"))))
                 (parts::button(Icon::Trash, "Delete", &about(Link::ask("delete"))))
             }
+            (versions::list(context, &path, &older))
         }
     }
 }

@@ -2,11 +2,12 @@
 
 use futures::future::{join_all, ready};
 use futures::{StreamExt, TryStreamExt};
-use gfs_client::fs::{Attributes, Usage};
+use gfs_client::fs::{Attributes, Usage, Versioning};
 use gfs_proto::text::{count_of, escape_controls, show_bytes};
 use maud::{Markup, html};
 
 use super::entry_panel::{self, icon_of, show_mode};
+use super::versions;
 use crate::address::{Fields, Link, directory_of, join_path, last_name};
 use crate::context::{Context, RESERVED, checked_path, is_reserved, reserved_failure};
 use crate::look::icons::Icon;
@@ -78,6 +79,11 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
         entry_panel::show(context, path, chosen, &page)
     );
     let listing = listing?;
+    let deleted = match usage.is_some_and(|usage| usage.versioning != Versioning::Off) && !query.has("after")
+    {
+        true => versions::deleted_files(context, path, query.text("find"), &page).await,
+        false => html! {},
+    };
     let buttons = html! {
         (parts::button(Icon::Settings, "Settings", &Link::ask("set").with("path", path).with("id", directory.id.raw())))
         (parts::button(Icon::Plus, "New directory", &Link::ask("mkdir").with("in", path)))
@@ -103,6 +109,7 @@ pub(super) async fn show(context: &Context<'_>, query: &Fields) -> Result<Markup
                     }
                     (listing.pager(&first, query))
                 }
+                (deleted)
             }
             (panel)
         }
@@ -119,7 +126,8 @@ pub(super) fn volume_mark(entry: &Attributes) -> Markup {
 
 fn totals(usage: &Usage) -> String {
     let quota = usage.bytes_max.map(|max| format!(" of {}", show_bytes(max))).unwrap_or_default();
-    format!("{} \u{b7} {}{quota}", count_of(usage.files, "file"), show_bytes(usage.bytes))
+    let versions = if usage.versioning == Versioning::On { " \u{b7} keeps versions" } else { "" };
+    format!("{} \u{b7} {}{quota}{versions}", count_of(usage.files, "file"), show_bytes(usage.bytes))
 }
 
 fn breadcrumb(path: &str) -> Markup {

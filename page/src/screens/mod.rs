@@ -4,11 +4,13 @@
 
 mod access;
 mod affected;
+mod bucket_panel;
 mod buckets;
 mod entry_panel;
 mod files;
 mod locks;
 mod trash;
+mod versions;
 
 use maud::{Markup, html};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use gfs_client::fs::{self, ErrorKind, File, Gfs, Reader, Version};
+use gfs_client::fs::{self, At, ErrorKind, File, Gfs, Reader, Version, VersionId};
 use gfs_proto::text::escape_controls;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -60,7 +60,11 @@ pub(super) async fn send_file(
 ) -> Result<Response<Body>, Refusal> {
     let path = checked_path(query.text("path")).map_err(|failure| (StatusCode::BAD_REQUEST, failure))?;
     let turn = turns.acquire_owned().await;
-    let (file, entry) = fs.open_to_read(path).await.map_err(refusal_of)?;
+    let at = match query.find("version") {
+        Some(version) => file_of_version(fs, path, version).await?,
+        None => At::from(path),
+    };
+    let (file, entry) = fs.open_to_read(at).await.map_err(refusal_of)?;
     if query.parsed("id").is_some_and(|id: u64| id != entry.id.raw()) {
         return Err((
             StatusCode::CONFLICT,
@@ -88,6 +92,12 @@ pub(super) async fn send_file(
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(responses::SANDBOX));
     headers.insert(CONTENT_DISPOSITION, attachment(last_name(path)));
     Ok(response)
+}
+
+async fn file_of_version(fs: &Gfs, path: &str, version: &str) -> Result<At, Refusal> {
+    let missing = || (StatusCode::NOT_FOUND, Failure::new("The file has no such version."));
+    let id: VersionId = version.parse().map_err(|_| missing())?;
+    Ok(fs.file_version(path, id).await.map_err(refusal_of)?.file.ok_or_else(missing)?.id.into())
 }
 
 /// Reads a file for a browser. It ends before the last bytes if the file was changed in place, so that a mixture of old and

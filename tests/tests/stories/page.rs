@@ -1,5 +1,6 @@
 //! The web page without a browser: its guards, its transfers, and what masters show. `make page` has the rest.
 
+mod buckets;
 mod locks;
 mod same_as_shell;
 pub(crate) mod visitor;

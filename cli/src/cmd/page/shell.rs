@@ -5,12 +5,18 @@ use anyhow::{Result, bail};
 use clap::Parser;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use gfs_client::fs::{self, EntryId, Gfs, Version};
+use gfs_client::fs::{self, Attributes, EntryId, Gfs, Version};
+use gfs_gateway::expiry::Run;
 use gfs_gateway::keys::{self, Key};
-use gfs_page::{CommandLine, Content, Expected, Failure, ListedKey, Outcome, Shell};
+use gfs_gateway::lifecycle::Rule;
+use gfs_page::{
+    BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey, Outcome,
+    Shell,
+};
 
 use crate::args::{self, Cli, Command};
 use crate::cmd::access::{s3_keys, user_and_invite};
+use crate::cmd::attributes::bucket::Bucket;
 use crate::cmd::attributes::set;
 use crate::cmd::cluster::chunkservers;
 use crate::cmd::locks::list_and_end;
@@ -110,6 +116,24 @@ fn without_secret(key: Key) -> ListedKey {
     ListedKey { id: key.id, reads, writes, user: key.user.map(|user| user.name), created: key.created }
 }
 
+fn in_words(bucket: Bucket) -> BucketSettings {
+    let rule = |rule: &Rule| LifecycleRule { id: rule.id.clone(), text: rule.to_string() };
+    let run = |(run, has_ended): (Option<Run>, bool)| {
+        run.map(|run| LifecycleRun {
+            began_ms: run.began_ms,
+            has_ended,
+            removed: run.removed(),
+            problem: run.problem(),
+        })
+    };
+    BucketSettings {
+        public: bucket.public.to_string(),
+        expire_days: bucket.expire_days,
+        rules: bucket.rules.iter().map(rule).collect(),
+        runs: [(bucket.runs.last, true), (bucket.runs.current, false)].into_iter().filter_map(run).collect(),
+    }
+}
+
 impl Shell for Commands {
     fn run(&self, command: CommandLine, content: Option<Content>) -> BoxFuture<'_, Result<Outcome, Failure>> {
         async move { self.run_line(&command, content).await.map_err(|error| failure_of(&error)) }.boxed()
@@ -121,6 +145,14 @@ impl Shell for Commands {
             std::future::ready((index >= skipped || key.is_err()).then_some(key))
         });
         page.take(count).err_into().try_collect().boxed()
+    }
+
+    fn bucket<'a>(&'a self, directory: &'a Attributes) -> BoxFuture<'a, Result<BucketSettings, Failure>> {
+        async move {
+            let bucket = Bucket::read(&self.fs, directory).await.map_err(|error| failure_of(&error))?;
+            Ok(bucket.map(in_words).unwrap_or_default())
+        }
+        .boxed()
     }
 
     fn is_bucket_name(&self, name: &str) -> bool {
