@@ -35,12 +35,12 @@ fn assert_answer(answer: &str, status: u16, part: &str) {
     assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(part), "{answer}");
 }
 
-/// A gateway, and the bucket `b` with a rule for all its events.
+/// A gateway, and the bucket `box` with a rule for all its events.
 async fn subscribe(cluster: &Cluster, receiver: &Receiver) -> Option<Gateway> {
     let s3 = Gateway::start(cluster).await?;
-    operate(cluster, &["mkdir", "/b"]);
-    operate(cluster, &["webhook", "add", "app", &receiver.url, "--for", "/b"]);
-    assert_answer(&put_rule(&s3, &Key::new(cluster, &[]), "b", ALL), 200, "");
+    operate(cluster, &["mkdir", "/box"]);
+    operate(cluster, &["webhook", "add", "app", &receiver.url, "--for", "/box"]);
+    assert_answer(&put_rule(&s3, &Key::new(cluster, &[]), "box", ALL), 200, "");
     Some(s3)
 }
 
@@ -106,12 +106,12 @@ async fn moved_bucket_leaves_its_webhook_behind_until_it_returns() {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
     let receiver = Receiver::start().await;
     let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
-    operate(&cluster, &["mv", "/b", "/private"]);
+    operate(&cluster, &["mv", "/box", "/private"]);
     operate(&cluster, &["touch", "/private/a"]);
-    until_printed(&cluster, "webhook list", &["/private  1 waiting", "the bucket is not in /b"]).await;
+    until_printed(&cluster, "webhook list", &["/private  1 waiting", "the bucket is not in /box"]).await;
     assert_eq!(receiver.count(), 0);
-    operate(&cluster, &["mv", "/private", "/b"]);
-    receiver.messages_until("b/a", PATIENCE).await;
+    operate(&cluster, &["mv", "/private", "/box"]);
+    receiver.messages_until("box/a", PATIENCE).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,12 +120,12 @@ async fn webhook_whose_receiver_fails_is_found() {
     let receiver = Receiver::start().await;
     let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
     receiver.set_dead(true);
-    operate(&cluster, &["touch", "/b/a"]);
+    operate(&cluster, &["touch", "/box/a"]);
     until_printed(&cluster, "webhook list", &["1 waiting", "last error: can't post to 127.0.0.1"]).await;
     see(&cluster, "webhook", &["GfsFinding"]).await;
     let other = Receiver::start().await;
-    operate(&cluster, &["webhook", "add", "app", &other.url, "--for", "/b", "--replace"]);
-    other.messages_until("b/a", PATIENCE).await;
+    operate(&cluster, &["webhook", "add", "app", &other.url, "--for", "/box", "--replace"]);
+    other.messages_until("box/a", PATIENCE).await;
     see_no_more(&cluster, "webhook").await;
 }
 
@@ -143,13 +143,13 @@ async fn sender_makes_up_for_events_that_had_no_room() {
     let Some(_s3) = subscribe(&cluster, &receiver).await else { return };
     receiver.set_dead(true);
     for number in 0..60 {
-        fs.write(format!("/b/{number}"), "").await.unwrap();
+        fs.write(format!("/box/{number}"), "").await.unwrap();
     }
     until_finding(&cluster, "webhook", |finding| finding["color"] == "red").await;
     receiver.set_dead(false);
     until_printed(&cluster, "webhook list", &["all sent", "the changed objects were sent"]).await;
     let keys: BTreeSet<String> =
-        lines(&receiver.messages_until("b/59", PATIENCE).await).into_iter().collect();
+        lines(&receiver.messages_until("box/59", PATIENCE).await).into_iter().collect();
     assert_eq!(keys.len(), 60, "{keys:?}");
 }
 
@@ -158,7 +158,7 @@ async fn change_for(fs: Gfs, seconds: usize) -> Vec<String> {
     let (mut expected, mut pace) = (Vec::new(), tokio::time::interval(Duration::from_millis(100)));
     for round in 0..10 * seconds {
         pace.tick().await;
-        let keys: Vec<String> = (0..10).map(|number| format!("b/{round}-{number}")).collect();
+        let keys: Vec<String> = (0..10).map(|number| format!("box/{round}-{number}")).collect();
         let make_and_remove = async |key: &String| {
             fs.write(format!("/{key}"), "").only_new().await.unwrap();
             fs.remove(format!("/{key}")).forever().await.unwrap();
@@ -174,8 +174,8 @@ async fn no_event_is_missed(dead_seconds: usize) {
         Cluster::start(Shape { masters: 3, chunkservers: 1, ..Shape::default() }).await.unwrap();
     let (fs, receiver) = (cluster.connect().patience(PATIENCE).await.unwrap(), Receiver::start().await);
     let Some(first_sender) = subscribe(&cluster, &receiver).await else { return };
-    fs.write("/b/first", "").await.unwrap();
-    receiver.messages_until("b/first", PATIENCE).await;
+    fs.write("/box/first", "").await.unwrap();
+    receiver.messages_until("box/first", PATIENCE).await;
     receiver.set_dead(true);
     let changing = tokio::spawn(change_for(fs.clone(), dead_seconds));
     until_printed(&cluster, "webhook list", &["last error"]).await;
@@ -185,7 +185,7 @@ async fn no_event_is_missed(dead_seconds: usize) {
     drop(first_sender);
     cluster.restart(&leader).unwrap();
     let mut expected = changing.await.unwrap();
-    fs.write("/b/last", "").await.unwrap();
+    fs.write("/box/last", "").await.unwrap();
 
     // The next ones die while the waiting events are sent, unless that is over at once.
     receiver.set_dead(false);
@@ -198,7 +198,7 @@ async fn no_event_is_missed(dead_seconds: usize) {
     cluster.kill(&cluster.leader().await.unwrap()).unwrap();
     let _third_sender = Gateway::start(&cluster).await;
     let messages =
-        receiver.messages_until("b/last", PATIENCE + Duration::from_secs(dead_seconds as u64)).await;
+        receiver.messages_until("box/last", PATIENCE + Duration::from_secs(dead_seconds as u64)).await;
 
     let (mut seen, mut last) = (BTreeSet::new(), "");
     for (line, message) in lines(&messages).into_iter().zip(&messages) {
@@ -208,7 +208,7 @@ async fn no_event_is_missed(dead_seconds: usize) {
             last = sequencer;
         }
     }
-    expected.extend(["Put b/first", "Put b/last"].map(str::to_owned));
+    expected.extend(["Put box/first", "Put box/last"].map(str::to_owned));
     let differences: Vec<_> =
         seen.symmetric_difference(&expected.into_iter().collect()).take(9).cloned().collect();
     assert_eq!(differences, [""; 0]);
