@@ -61,7 +61,7 @@ impl Gateway {
         {
             return Err(s3_error!(
                 InvalidArgument,
-                "there is no webhook {name} for this bucket: an administrator makes it with `gfs webhook add {name} URL --for {path}`"
+                "there is no webhook {name} for this bucket: an administrator allows one with `gfs webhook add NAME URL --for {path}`"
             ));
         }
         let volumes = fs.volumes().await.map_err(to_s3_error)?;

@@ -2,6 +2,7 @@
 //! above a name needs no further row to know that nobody asks for events.
 
 use gfs_proto::id::EntryId;
+use gfs_proto::versions::is_hidden_name;
 
 use crate::state::change::Change;
 use crate::state::events::queues;
@@ -20,13 +21,6 @@ const ANNOUNCED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.director
 const CARRIED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.directory", "trusted.gfs.s3.headers"];
 /// Longer attributes are left out. Those that gateways write are shorter, unless an object has very long headers.
 const RECORD_BYTES_MAX: usize = 4096;
-
-fn is_hidden_name(name: &str) -> bool {
-    let digits = name.strip_prefix(gfs_proto::path::UNFINISHED_PREFIX);
-    name == ".gfs-uploads"
-        || digits
-            .is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
-}
 
 /// A name in the last one of `ancestors`, which begin at the root.
 #[derive(Clone, Copy)]

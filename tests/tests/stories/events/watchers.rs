@@ -137,7 +137,10 @@ async fn shell_continues_at_its_bookmark_and_sees_a_mount() {
 async fn watcher_is_told_why_the_cluster_version_is_too_low() {
     let Some(old) = gfs_tests::OldProgram::find_last().unwrap() else { return };
     let shape = Shape { chunkservers: 1, ..Shape::default() };
-    let mut cluster = Cluster::start_with_program(shape, old.path()).await.unwrap();
+    let mut cluster = Cluster::prepare(shape).unwrap();
+    cluster.use_program(old.path());
+    cluster.restart_all().unwrap();
+    cluster.wait_until_up().await.unwrap();
     let refusal = |cluster: &Cluster| complaint(&cluster.run_gfs(&["watch", "/", "--no-wait"]).unwrap());
     assert!(refusal(&cluster).contains("upgrade"), "{}", refusal(&cluster));
     operate(&cluster, &["cluster", "set", "--hold-version", "true"]);

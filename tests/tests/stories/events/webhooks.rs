@@ -67,7 +67,7 @@ async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
     let (key, ann) = (Key::new(&cluster, &[]), Key::new(&cluster, &["--user", "ann"]));
     operate(&cluster, &["webhook", "add", "app", &receiver.url, "--for", "/photos"]);
 
-    assert_answer(&put_rule(&s3, &key, "other", ALL), 400, "gfs webhook add app URL --for /other");
+    assert_answer(&put_rule(&s3, &key, "other", ALL), 400, "gfs webhook add NAME URL --for /other");
     assert_answer(
         &put_rule(&s3, &ann, "photos", "<Event>s3:ObjectAccessed:*</Event>"),
         501,
