@@ -250,8 +250,9 @@ pub async fn set(fs: &Gfs, bucket_path: &str, is_readable: bool) -> Result<(), P
 
 /// The statements of a policy as they were written, without each `Allow` for `*`.
 fn private_statements(policy: &BucketPolicy) -> Vec<Value> {
-    let document: Value = serde_json::from_str(&policy.record.text).unwrap_or_default();
-    let listed = &document["Statement"];
+    let document: BTreeMap<String, Value> = serde_json::from_str(&policy.record.text).unwrap_or_default();
+    let listed = document.iter().find(|(name, _)| name.eq_ignore_ascii_case("Statement"));
+    let listed = listed.map_or(&Value::Null, |(_, listed)| listed);
     let written = listed.as_array().map_or(std::slice::from_ref(listed), Vec::as_slice);
     let kept =
         written.iter().zip(&policy.rules.statements).filter(|(_, parsed)| !parsed.is_allow_for_everybody());

@@ -52,8 +52,8 @@ impl Audit {
             Event::Lent => "lent",
             Event::Managed => "managed",
         };
-        let request = gfs_proto::trail::current().map(|trail| trail.to_string());
-        tracing::info!(event, operation, bucket, object, key, user, %address, statement, request, "audit");
+        // The log adds the id of the request, as `trail`.
+        tracing::info!(event, operation, bucket, object, key, user, %address, statement, "audit");
     }
 
     fn take_unsigned_line(&self, event: Event, now: Instant) -> bool {

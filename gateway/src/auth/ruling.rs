@@ -107,11 +107,16 @@ impl<'a> Case<'a> {
         let mut has_right = self.has_grant(need, object);
         if let Some(policy) = self.key_policy() {
             let question = Question { allowed_by, denied_by, resource: &resource(self.bucket), facts };
-            if let Some(statement) = policy.denial(question) {
+            // MinIO lets `BUCKET/*` stand for the bucket too, and many policies of users rely on that.
+            let inside = object.is_none().then(|| format!("{}/", self.bucket));
+            let inside = inside.as_deref().map(|resource| Question { resource, ..question });
+            if let Some(statement) = policy.denial(question).or_else(|| policy.denial(inside?)) {
                 return Ruling::DeniedByKey(statement);
             }
-            has_right =
-                policy.permissions(question).next().is_some() && (self.is_owner || need != Need::Manage);
+            let mut questions =
+                inside.filter(|_| need == Need::Bucket || need.is_list()).into_iter().chain([question]);
+            has_right = questions.any(|question| policy.permissions(question).next().is_some())
+                && (self.is_owner || need != Need::Manage);
         }
         let Some(policy) = self.bucket_policy() else { return Ruling::Open { has_right, lent_by: None } };
         let question = Question { allowed_by, denied_by, resource: &resource(&policy.record.bucket), facts };
@@ -151,10 +156,11 @@ impl<'a> Case<'a> {
     /// Whether a list must leave out this key.
     pub(crate) fn hides_from_list(self, list: Operation, key: &str, facts: &Facts) -> bool {
         let Operation { allowed_by, denied_by, .. } = list;
-        let hides = |policy: &Policy, resource| {
+        let hides = |policy: &Policy, resource: &str| {
             policy.hides_from_list(Question { allowed_by, denied_by, resource, facts }, key)
         };
-        self.key_policy().is_some_and(|policy| hides(policy, self.bucket))
+        self.key_policy()
+            .is_some_and(|policy| hides(policy, self.bucket) || hides(policy, &format!("{}/", self.bucket)))
             || self.bucket_policy().is_some_and(|policy| hides(&policy.rules, &policy.record.bucket))
     }
 }

@@ -45,6 +45,7 @@ pub(crate) fn without_bom(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
+/// The case of names does not matter, as in MinIO.
 pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
     if text.len() > POLICY_BYTES_MAX {
         return Err(Malformed(format!("the policy has more than {POLICY_BYTES_MAX} bytes: shorten it")));
@@ -53,11 +54,11 @@ pub(crate) fn parse(text: &str, subject: Subject<'_>) -> Result<Policy> {
         .map_err(|error| Malformed(format!("the policy is not valid JSON: {error}")))?;
     let mut listed: &[Json] = &[];
     for (name, value) in fields(&json, "the policy")? {
-        match (name.as_str(), value) {
-            ("Version", Json::Text(date)) if ["2012-10-17", "2008-10-17"].contains(&date.as_str()) => {}
-            ("Version", _) => return Err(Malformed("Version must be \"2012-10-17\"".to_owned())),
-            ("Id" | "ID", _) => {}
-            ("Statement", _) => listed = items(value),
+        match (name.to_ascii_lowercase().as_str(), value) {
+            ("version", Json::Text(date)) if ["2012-10-17", "2008-10-17"].contains(&date.as_str()) => {}
+            ("version", _) => return Err(Malformed("Version must be \"2012-10-17\"".to_owned())),
+            ("id", _) => {}
+            ("statement", _) => listed = items(value),
             _ => return Err(Malformed(format!("a policy has Version, Id and Statement, but no {name:?}"))),
         }
     }
@@ -116,22 +117,26 @@ fn parse_pattern(text: &str, wildcards: Wildcards) -> Result<Pattern> {
 
 fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<Statement> {
     let fields = fields(json, "it")?;
-    let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
+    let field = |wanted: &str| {
+        fields.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
+    };
     let required = |name: &str| field(name).ok_or_else(|| Malformed(format!("{name} is missing")));
     let effect = match texts(required("Effect")?, "Effect")?[..] {
         ["Allow"] => Effect::Allow,
         ["Deny"] => Effect::Deny,
         _ => return Err(Malformed("Effect must be \"Allow\" or \"Deny\"".to_owned())),
     };
-    for (name, _) in fields {
+    for (name, value) in fields {
         let negated = || format!("{name} is not supported: list what the statement is for");
-        match name.as_str() {
-            "Sid" | "Effect" | "Principal" | "Action" | "Resource" | "Condition" => {}
-            "NotPrincipal" if effect == Effect::Allow => return Err(Malformed(negated())),
-            "NotPrincipal" => {
+        match name.to_ascii_lowercase().as_str() {
+            "sid" | "effect" | "principal" | "action" | "resource" | "condition" => {}
+            // Some servers write these into each policy that they export.
+            "notaction" | "notresource" if items(value).is_empty() => {}
+            "notprincipal" if effect == Effect::Allow => return Err(Malformed(negated())),
+            "notprincipal" => {
                 return Err(Unsupported(negated() + ", or test aws:username with StringNotEquals"));
             }
-            "NotAction" | "NotResource" => return Err(Unsupported(negated())),
+            "notaction" | "notresource" => return Err(Unsupported(negated())),
             _ => return Err(Malformed(format!("{name:?} is no element of a statement"))),
         }
     }

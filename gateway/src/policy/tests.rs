@@ -122,7 +122,7 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
 fn spelling_of_a_policy_changes_nothing() {
     let plain = "'Effect':'Deny','Principal':'*','Action':'s3:GetObject','Resource':'@b/*',\
                  'Condition':{'Bool':{'aws:SecureTransport':'false'}}";
-    let other = "'Sid':'','Effect':'Deny','Principal':{'AWS':['*']},'Action':['S3:getobject'],'Resource':['@b\\/*'],\r\n\
+    let other = "'Sid':'','NotAction':[],'effect':'Deny','Principal':{'AWS':['*']},'Action':['S3:getobject'],'Resource':['@b\\/*'],\r\n\
                  'Condition':{'Bool':{'AWS:securetransport':[false]}}";
     assert_eq!(parsed(plain).unwrap(), parsed(other).unwrap());
     let of_key =

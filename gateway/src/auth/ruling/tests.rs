@@ -119,3 +119,25 @@ fn restricted_bucket_lends_only_to_named_callers() {
     let settings = Settings { public_access_block: Some(block), ..with_policy() };
     assert_eq!(rulings(Some(&settings), Operation::named("GetObject").unwrap(), Some("open/k")), ".yyyyly");
 }
+
+#[test]
+fn key_with_all_objects_may_list_the_bucket_but_not_change_it() {
+    let text = r#"{"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::b/*"}}"#;
+    let full = callers().pop().flatten().unwrap().full;
+    let key = KnownKey::new(FullKey { policy: Some(text.to_owned()), ..full }).unwrap();
+    let case = Case {
+        key: Some(&key),
+        bucket: "b",
+        bucket_path: "/b",
+        settings: None,
+        is_owner: true,
+        has_new_owner: false,
+    };
+    let may = |name| {
+        let ruling = case.rule(Operation::named(name).unwrap(), None, &Facts::default());
+        matches!(ruling, Ruling::Open { has_right: true, .. })
+    };
+    assert!(
+        may("ListObjectsV2") && may("GetBucketLocation") && !may("DeleteBucket") && !may("PutBucketPolicy")
+    );
+}

@@ -31,6 +31,17 @@ fn upload_id(answer: &str) -> &str {
 }
 
 impl Gateway {
+    async fn start_by(mut command: Command) -> Self {
+        let address = Loopback.address("gateway").unwrap();
+        let gateway = Self {
+            process: command.args(["--s3", &address]).stdout(Stdio::null()).spawn().unwrap(),
+            address,
+        };
+        let listens = async || Ok(std::net::TcpStream::connect(&gateway.address)?);
+        eventually("the gateway listens", PATIENCE, listens).await.unwrap();
+        gateway
+    }
+
     fn ask_unsigned(&self, request: &str, flags: &[&str]) -> String {
         let (method, path) = request.split_once(' ').unwrap();
         let mut curl = Command::new("curl");
@@ -300,11 +311,7 @@ async fn older_gateway_cannot_get_around_a_deny() {
         command.env("GFS_PARENT_PID", std::process::id().to_string());
         command
     };
-    let address = Loopback.address("old-gateway").unwrap();
-    let process = old(&["gateway", "--s3", &address]).stdout(Stdio::null()).spawn().unwrap();
-    let older = Gateway { process, address };
-    let listens = async || Ok(std::net::TcpStream::connect(&older.address)?);
-    eventually("the older gateway listens", PATIENCE, listens).await.unwrap();
+    let older = Gateway::start_by(old(&["gateway"])).await;
 
     let file = cluster.directory().join("policy.json");
     std::fs::write(&file, r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}"#)
@@ -333,4 +340,37 @@ async fn older_gateway_cannot_get_around_a_deny() {
     }
     operate(&cluster, &["key", "remove", &key.id]);
     assert_eq!(operate(&cluster, &["key", "list"]).lines().count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policy_of_a_volume_holds_and_is_audited() {
+    let mut cluster = start(Shape::default(), &["/other/kept"]).await;
+    cluster.add_volume("/photos", 1).await.unwrap();
+    let Some(first) = Gateway::start(&cluster).await else { return };
+    let key = Key::new(&cluster, &[]);
+    first.allows(&key, "PUT /photos/secret/plan");
+    operate(&cluster, &["ln", "-s", "/photos/secret", "/other/way"]);
+    let mut deny = statement("Deny", "*", "s3:GetObject", &["photos/secret/*"]);
+    deny["Sid"] = "Secrets".into();
+    first.put_policy(&key, "photos", &[statement("Allow", "*", "s3:*", &["photos", "photos/*"]), deny]);
+
+    let log = cluster.directory().join("gateway.log");
+    let mut command = cluster.gfs(&["gateway", "--log", "json"]).unwrap();
+    command.stderr(std::fs::File::create(&log).unwrap());
+    let s3 = Gateway::start_by(command).await;
+    let stored = s3.ask_unsigned("PUT /photos/a/new%0A", &[]);
+    assert_status(&stored, 200);
+    assert_status(&s3.ask_unsigned("GET /photos/a/new%0A", &[]), 200);
+    assert!(s3.ask_unsigned("GET /photos", &[]).contains(">a/new"));
+    s3.refuses(&key, "GET /photos/secret/plan", DENIED);
+    s3.refuses(&key, "GET /other/way/plan", DENIED);
+    s3.allows(&key, "GET /other/kept");
+    s3.stop();
+
+    let log = std::fs::read_to_string(log).unwrap();
+    let lines: Vec<&str> = log.lines().filter(|line| line.contains("\"audit\"")).collect();
+    let id = stored.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
+    let has_all = |line: &str, parts: &[&str]| parts.iter().all(|part| line.contains(part));
+    assert!(lines.len() == 2 && has_all(lines[0], &["lent", "a/new\\n", "127.", id]), "{log}");
+    assert!(has_all(lines[1], &["denied", "Secrets", &key.id]), "{log}");
 }
