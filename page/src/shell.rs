@@ -130,6 +130,10 @@ pub struct ListedKey {
     pub reads: Vec<String>,
     /// The paths that it may read and write.
     pub writes: Vec<String>,
+    /// The paths whose buckets it also manages.
+    pub manages: Vec<String>,
+    /// Whether it has a policy in place of paths.
+    pub has_policy: bool,
     pub user: Option<String>,
     pub created: SystemTime,
 }

@@ -32,6 +32,8 @@ pub(super) async fn keys(context: &Context<'_>, query: &Fields) -> Result<Markup
 
 fn key_row(key: &ListedKey, now_ms: u64) -> Markup {
     let rights = html! {
+        @if key.has_policy { div.right { span.tag.accent { "policy" } " " code { "gfs key list" } " shows it" } }
+        @for path in &key.manages { div.right { span.tag.accent { "manage" } " " (name(path)) } }
         @for path in &key.writes { div.right { span.tag.accent { "write" } " " (name(path)) } }
         @for path in &key.reads { div.right { span.tag { "read" } " " (name(path)) } }
     };

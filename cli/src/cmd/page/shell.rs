@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use gfs_client::fs::{self, Attributes, EntryId, Gfs, Version};
 use gfs_gateway::expiry::Run;
-use gfs_gateway::keys::{self, Key};
+use gfs_gateway::keys::{self, FullKey, Key};
 use gfs_gateway::lifecycle::Rule;
 use gfs_page::{
     BucketSettings, CommandLine, Content, Expected, Failure, LifecycleRule, LifecycleRun, ListedKey, Outcome,
@@ -108,12 +108,15 @@ fn failure_of(error: &anyhow::Error) -> Failure {
     Failure { text: exit::message_of(error), may_have_happened }
 }
 
-fn without_secret(key: Key) -> ListedKey {
+fn without_secret(full: FullKey) -> ListedKey {
+    let FullKey { key, managed: manages, policy, .. } = full;
     let paths = |write: bool| {
-        key.grants.iter().filter(|grant| grant.write == write).map(|grant| grant.path.clone()).collect()
+        let grants = key.grants.iter().filter(|grant| grant.write == write && !manages.contains(&grant.path));
+        grants.map(|grant| grant.path.clone()).collect()
     };
-    let (reads, writes) = (paths(false), paths(true));
-    ListedKey { id: key.id, reads, writes, user: key.user.map(|user| user.name), created: key.created }
+    let (reads, writes, has_policy) = (paths(false), paths(true), policy.is_some());
+    let user = key.user.map(|user| user.name);
+    ListedKey { id: key.id, reads, writes, manages, has_policy, user, created: key.created }
 }
 
 fn in_words(bucket: Bucket) -> BucketSettings {
@@ -140,7 +143,7 @@ impl Shell for Commands {
     }
 
     fn keys(&self, skipped: usize, count: usize) -> BoxFuture<'_, Result<Vec<ListedKey>, Failure>> {
-        let keys = keys::list(&self.fs).map_ok(without_secret).enumerate();
+        let keys = keys::list_full(&self.fs).map_ok(without_secret).enumerate();
         let page = keys.filter_map(move |(index, key)| {
             std::future::ready((index >= skipped || key.is_err()).then_some(key))
         });
