@@ -195,7 +195,7 @@ version_rules! {
     11 LockNeedsEmpty,
     /// A locked directory keeps its versions on.
     12 LockNeedsVersions,
-    /// The retention would be longer than the directory allows.
+    /// A compliance retention would be longer than the directory allows.
     13 TooLong,
     /// The retention would be over already.
     14 InThePast,
@@ -263,7 +263,7 @@ impl VersionRule {
             Self::LockNeedsVersions => "it has an object lock, so its versions stay on",
             Self::TooLong => {
                 return format!(
-                    "a retention must end by {until}: an administrator can raise the directory's longest-retention"
+                    "a compliance retention must end by {until}: an administrator can raise the directory's longest-retention"
                 );
             }
             Self::InThePast => "the retention would be over already: choose a date in the future",

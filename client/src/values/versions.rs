@@ -62,7 +62,7 @@ impl DefaultRetention {
 pub struct ObjectLock {
     /// What new files get.
     pub default: Option<DefaultRetention>,
-    /// How far ahead a retention may end. `None` keeps the present limit, which is ten years for a new lock.
+    /// How far ahead a compliance retention may end. `None` keeps the present limit, which is ten years for a new lock.
     pub longest: Option<Duration>,
 }
 

@@ -9,6 +9,8 @@ use gfs_proto::time::{Moment, UnixMs};
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
+use crate::state::Entry;
+use crate::state::lookup::editions;
 use crate::state::lookup::read;
 use crate::state::{Chunk, View};
 
@@ -74,8 +76,11 @@ pub(super) struct MiscountedChunks {
 
 /// Whether a chunk belongs only to a deleted file.
 pub(crate) fn is_only_in_trash(view: &dyn View, handle: ChunkHandle) -> bool {
+    let is_deleted = |file: Entry| {
+        read::path_of_entry(view, &file) == Ok(None) && editions::is_kept(view, &file) == Ok(false)
+    };
     read::chunk(view, handle)
-        .is_ok_and(|chunk| chunk.references == 1 && matches!(read::path_of(view, chunk.file), Ok(None)))
+        .is_ok_and(|chunk| chunk.references == 1 && read::entry(view, chunk.file).is_ok_and(is_deleted))
 }
 
 impl MiscountedChunks {

@@ -6,6 +6,7 @@
 mod events;
 mod pick;
 mod recipes;
+mod versions;
 mod volumes;
 
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ use crate::state::lookup::read;
 use crate::state::schema::command::LEVEL;
 use crate::state::{Command, Proposal, View};
 use pick::Pick;
+pub(crate) use versions::versioned_trees;
 pub(crate) use volumes::empty_volume;
 
 /// Number of recent proposals that may be repeated.
@@ -109,6 +111,7 @@ pub(crate) fn random_cluster(dice: &mut Dice<'_>, view: &dyn View) -> Vec<Comman
     match pick.dice.below(8) {
         0 => {}
         1 => commands.extend(empty_volume()),
+        2 => commands.extend(versioned_trees()),
         _ => commands.extend(small_tree()),
     }
     commands

@@ -32,6 +32,7 @@ pub(crate) use background::lease_extension_threshold;
 pub(crate) use files::truncate::Truncation;
 pub(crate) use leases::client_leases::{ClientLease, FailureHint};
 pub(crate) use leases::copy_on_write::ChunkPosition;
+pub(crate) use leases::writers::LeaseBlock;
 pub(crate) use parts::LeaderParts;
 pub(crate) use shared::errors::{busy_error, explain_if_frozen};
 pub(crate) use shared::interfaces::{ClientRequest, SoftState};

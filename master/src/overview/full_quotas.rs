@@ -40,5 +40,6 @@ fn is_nearly_full(view: &dyn View, path: &str) -> Result<bool, Rejected> {
     let directory = read::stat(view, &path)?;
     let used = read::directory_sums(view, directory.id)?.plus(quota::trash_sums(view, directory.id)?);
     let is_near = |used: u64, limit: u64| limit > 0 && used >= limit - limit / 10;
-    Ok(is_near(used.bytes, directory.more.bytes_max) || is_near(used.entries(), directory.more.entries_max))
+    Ok(is_near(used.all_bytes(), directory.more.bytes_max)
+        || is_near(used.entries(), directory.more.entries_max))
 }

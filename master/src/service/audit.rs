@@ -199,9 +199,15 @@ fn named_entries(command: &Command) -> NamedEntries {
         Command::Snapshot { source, target } => two(Address::from(source).following_links(), target.into()),
         Command::Make { at, .. }
         | Command::Remove { at, .. }
+        | Command::MarkDeleted { at }
+        | Command::RemoveVersion { at, .. }
+        | Command::RestoreVersion { at, .. }
+        | Command::Retain { at, .. }
         | Command::Publish { at, .. }
         | Command::Add { at, .. } => one(address_of_name(at)),
-        Command::Change { at, .. } | Command::SetExtended { at, .. } => one(at.clone()),
+        Command::Change { at, .. } | Command::SetExtended { at, .. } | Command::SetVersions { at, .. } => {
+            one(at.clone())
+        }
         Command::Link { at, target } => two(at.clone(), address_of_name(target)),
         Command::Move { source, target, .. } | Command::MoveIf { source, target, .. } => {
             two(address_of_name(source), address_of_name(target))

@@ -41,6 +41,7 @@ use gfs_proto::pb::peer_server::PeerServer;
 use gfs_proto::pb::registry_server::RegistryServer;
 use gfs_proto::pb::servers_server::ServersServer;
 use gfs_proto::pb::trails_server::TrailsServer;
+use gfs_proto::pb::versions_server::VersionsServer;
 use gfs_proto::pb::volumes_server::VolumesServer;
 use gfs_proto::process::ProcessService;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
@@ -165,6 +166,9 @@ impl Service {
         let files = FilesServer::new(self.clone())
             .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let versions = VersionsServer::new(self.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let drafts = DraftsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let diagnosis = DiagnosisServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
         let claims = ClaimsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
@@ -182,6 +186,7 @@ impl Service {
         let check = move |request| check_request_cluster(cluster, request);
         let services = Routes::new(InterceptedService::new(master, check))
             .add_service(InterceptedService::new(files, check))
+            .add_service(InterceptedService::new(versions, check))
             .add_service(InterceptedService::new(drafts, check))
             .add_service(InterceptedService::new(diagnosis, check))
             .add_service(ProcessService::for_server(Arc::new(self.clone())))
@@ -249,7 +254,7 @@ impl Service {
     }
 
     /// Proposes a command. If it would add a name to a directory that another client has claimed, first asks that
-    /// client to give the directory back.
+    /// client to give the directory back. If it would make a file immutable, first revokes the file's leases.
     async fn propose(
         &self,
         request: Option<RequestId>,
@@ -258,6 +263,7 @@ impl Service {
     ) -> Result<CommittedCommand, Refusal> {
         self.note_command(&command);
         let mut recalls = 0;
+        let mut no_leases = None;
         loop {
             let (rev, applied) = self.propose_once(request, first_unacked, command.clone()).await?;
             audit::note_index(rev);
@@ -265,6 +271,9 @@ impl Service {
                 Err(Rejected::Claimed { directory, client }) if recalls < RECALLS_MAX => {
                     recalls += 1;
                     self.recall_claim(directory, client).await?;
+                }
+                Err(Rejected::Unfinished { file, .. }) if no_leases.is_none() => {
+                    no_leases = Some(Box::pin(self.finish_file(file)).await?);
                 }
                 Err(rejected) => {
                     self.note_if_over_quota(&rejected);

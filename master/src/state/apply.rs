@@ -13,8 +13,8 @@ use super::lookup::{path_walk, permissions, read};
 use super::metadata::extended_attributes;
 use super::namespace::entries::{self, MissingParents};
 use super::namespace::{
-    append_lock, claimed_directories, held_files, large_snapshot, links, set_attributes, small_files,
-    snapshot, trash,
+    append_lock, claimed_directories, held_files, large_snapshot, links, object_lock, set_attributes,
+    small_files, snapshot, trash, version_commands,
 };
 use super::schema::actor::Actor;
 use super::schema::{codec, format};
@@ -183,6 +183,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             lease::prepare_grant(change, &grant)
         }
         Command::AcceptReplica { handle, expected_version, server } => {
+            object_lock::check_may_lose_data(change, *handle)?;
             lease::accept_replica(change, *handle, *expected_version, *server, BaseMembers::Confirmed)
         }
         Command::ConfirmGrant { handle, version, lease_expires_at } => {
@@ -205,6 +206,7 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             lease::prepare_grant(change, &grant)
         }
         Command::AcceptOlder { handle, expected_version, server } => {
+            object_lock::check_may_lose_data(change, *handle)?;
             lease::accept_replica(change, *handle, *expected_version, *server, BaseMembers::ConfirmedOrFormer)
         }
         Command::SetMinReplicas { replicas } => {
@@ -330,6 +332,15 @@ fn execute_command(change: &mut Change<'_>, proposal: &Proposal) -> Result<Appli
             queues::note_delivery(change, directory, webhook, &report)
         }
         Command::TrimEvents {} => queues::trim(change),
+        Command::SetVersions { at, versioning, lock } => {
+            version_commands::configure(change, at, *versioning, *lock)
+        }
+        Command::MarkDeleted { at } => version_commands::mark_deleted(change, at),
+        Command::RemoveVersion { at, version, options } => {
+            version_commands::remove_version(change, at, *version, options)
+        }
+        Command::RestoreVersion { at, version } => version_commands::restore_version(change, at, *version),
+        Command::Retain { at, version, change: wanted } => object_lock::retain(change, at, *version, *wanted),
         Command::Compare { .. } => Ok(Applied::Done {}),
         Command::NoteRound { round, was_flawless } => checks::note_round(change, round, *was_flawless),
         Command::StopDeletions { faults } => checks::stop_deletions(change, faults),

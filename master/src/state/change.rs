@@ -26,7 +26,7 @@ pub(crate) struct Change<'a> {
     overlay: Overlay<'a>,
     index: LogIndex,
     now: UnixMs,
-    date: UnixMs,
+    date: Option<UnixMs>,
     touched: BTreeSet<ChunkHandle>,
     level: u32,
     /// The session whose client has asked for the command; `None` for the leader's own commands.
@@ -47,7 +47,7 @@ impl<'a> Change<'a> {
         };
         let overlay = Overlay::new(view);
         let touched = BTreeSet::new();
-        Ok(Self { overlay, index, now, date: now, touched, level, client: None, change_counter, filling })
+        Ok(Self { overlay, index, now, date: None, touched, level, client: None, change_counter, filling })
     }
     pub(crate) fn with_client(self, client: Option<ClientId>) -> Self {
         Self { client, ..self }
@@ -64,7 +64,7 @@ impl<'a> Change<'a> {
     pub(crate) fn with_date(self, date: UnixMs) -> Self {
         // The leader leaves out the date while it does not know the common time.
         let is_known = date != UnixMs::default();
-        if self.level >= DATES_LEVEL && is_known { Self { date, ..self } } else { self }
+        if self.level >= DATES_LEVEL && is_known { Self { date: Some(date), ..self } } else { self }
     }
     /// Runs a part of the command. If that part is refused, only its own changes are dropped.
     pub(crate) fn try_part<T>(
@@ -95,6 +95,10 @@ impl<'a> Change<'a> {
     }
     /// The date for timestamps of files. It follows the masters' clocks, and goes back if a wrong one is corrected.
     pub(crate) fn date(&self) -> UnixMs {
+        self.date.unwrap_or(self.now)
+    }
+    /// Like [`Change::date`], but `None` if the leader did not know the masters' common time.
+    pub(crate) fn known_date(&self) -> Option<UnixMs> {
         self.date
     }
 
@@ -228,6 +232,13 @@ impl<'a> Change<'a> {
     pub(crate) fn put_entry(&mut self, entry: &Entry) {
         self.overlay.put(Table::Entry, format::entry_key(entry.id), encode(entry));
     }
+    /// Writes a row with a key of `schema/editions.rs`.
+    pub(crate) fn put_entry_row(&mut self, key: Vec<u8>, value: &impl Encodable) {
+        self.overlay.put(Table::Entry, key, encode(value));
+    }
+    pub(crate) fn remove_entry_row(&mut self, key: Vec<u8>) {
+        self.overlay.remove(Table::Entry, key);
+    }
     /// Sets the number and size of the entries below a directory.
     pub(crate) fn put_sums(&mut self, directory: EntryId, sums: Sums) {
         self.put_or_remove_sums(format::sums_key(directory), sums);
@@ -336,7 +347,8 @@ impl<'a> Change<'a> {
     /// it permanently.
     pub(crate) fn detach_entry(&mut self, entry: &Entry) {
         match &entry.place {
-            Place::Root {} => {}
+            // `take_edition` removes the rows of an edition.
+            Place::Root {} | Place::Edition { .. } => {}
             Place::In { parent, name } => {
                 self.remove_name(*parent, name);
             }

@@ -1,6 +1,7 @@
 //! Invariants that hold after every command. Running masters check those in `rows`. Only tests and simulations
 //! check the others, because they are about totals, and a check reads the whole state.
 
+mod editions;
 mod events;
 mod locks;
 pub(crate) mod rows;
@@ -41,6 +42,7 @@ pub fn check(view: &dyn View) -> Result<(), String> {
     check_origins(view, &mut references)?;
     check_build(view, &entries)?;
     tree::check(view, &entries)?;
+    editions::check(view, &entries)?;
     check_chunks(view, &references, &counters)?;
     check_drafts(view, &counters)?;
     check_operator_decisions(view)?;
@@ -90,6 +92,7 @@ fn check_reachable(entries: &BTreeMap<u64, Entry>) -> Result<(), String> {
     for entry in entries.values() {
         match &entry.place {
             Place::In { parent, .. } => children.entry(*parent).or_default().push(entry.id),
+            Place::Edition { at } => children.entry(at.top).or_default().push(entry.id),
             Place::Root {} | Place::Trash { .. } => found.push(entry.id),
         }
     }

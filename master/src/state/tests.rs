@@ -15,6 +15,7 @@ pub(crate) mod namespace;
 mod script;
 mod sessions;
 mod user_sessions;
+mod versions;
 mod volumes;
 
 use expect_test::{Expect, expect};

@@ -159,7 +159,8 @@ impl Pick<'_, '_> {
     pub(super) fn changes(&mut self) -> Changes {
         let mut changes = Changes::default();
         for _ in 0..self.dice.below(3) {
-            match self.dice.below(12) {
+            match self.dice.below(13) {
+                12 => changes.retention = Some(super::versions::retention(self)),
                 0 => changes.mode = Some(self.count(256) << 6),
                 1 => changes.owner = Some(self.count(3)),
                 2 => changes.modified = Some(self.dice.number().cast_signed()),

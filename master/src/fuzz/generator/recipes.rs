@@ -177,6 +177,7 @@ const OTHERS: &[Recipe] = &[
         let ended = locks::summary(pick.view).map(|all| all.ended).unwrap_or_default();
         Command::FreeLocks { client: pick.usually_one_of(ended).unwrap_or_else(|| pick.client()) }
     }),
+    (10, super::versions::any_command),
     (1, volumes::change_list),
     (1, volumes::change_volume),
 ];

@@ -14,8 +14,8 @@ use crate::leader::grants::driver::LEASE;
 use crate::leader::grants::start::{Grants, REVOKE_PATIENCE};
 use crate::leader::leases::writers::{LEASE_GRACE, LeaseBlock, Writers};
 use crate::leader::shared::context::Context;
-use crate::state::Rejected;
 use crate::state::lookup::read;
+use crate::state::{Chunk, Rejected};
 
 /// Maximum number of files in `Unlinks::waited`. At this size the map is cleared, so these deletions restart
 /// their wait for the leases to expire.
@@ -64,6 +64,18 @@ impl Unlinks {
         if has_ended { Ok(block) } else { Err(Error::GrantPending { handle }) }
     }
 
+    /// Revokes the leases of a file, also those that have run out, and gives out no new one until the returned `LeaseBlock`
+    /// is dropped. After [`Error::GrantPending`], the grants continue, so a later attempt succeeds.
+    pub(crate) async fn revoke_and_block_leases(&self, reign: &Reign, file: EntryId) -> Result<LeaseBlock> {
+        let block = self.writers.block_leases(BTreeSet::from([file]));
+        let chunks = self.chunks_that(file, |chunk| chunk.lease.is_some() || chunk.pending.is_some())?;
+        let handle = chunks.first().copied().unwrap_or_default();
+        match tokio::time::timeout(REVOKE_PATIENCE, self.grants.revoke_leases(reign, chunks)).await {
+            Ok(revoked) => revoked.map(|()| block).map_err(|(_, error)| error),
+            Err(_) => Err(Error::GrantPending { handle }),
+        }
+    }
+
     fn has_confirmed_version(&self, handle: ChunkHandle) -> bool {
         self.context.chunk(handle).is_ok_and(|chunk| chunk.confirmed != ChunkVersion::NONE)
     }
@@ -84,6 +96,14 @@ impl Unlinks {
     /// The chunks of a file that a client may be writing or may be about to write. Chunks with a pending
     /// grant count, because the previous primary may not know of the grant yet.
     fn chunks_in_use(&self, reign: &Reign, file: EntryId) -> Result<BTreeSet<ChunkHandle>> {
+        self.chunks_that(file, |chunk| self.writers.may_have_writer(reign, chunk))
+    }
+
+    fn chunks_that(
+        &self,
+        file: EntryId,
+        is_wanted: impl Fn(&Chunk) -> bool,
+    ) -> Result<BTreeSet<ChunkHandle>> {
         let view = self.context.log.view();
         let mut found = BTreeSet::new();
         let mut from = 0;
@@ -93,8 +113,7 @@ impl Unlinks {
                 Err(Rejected::NotAFile { .. } | Rejected::NoSuchEntry { .. }) => return Ok(found),
                 Err(rejected) => return Err(rejected.into()),
             };
-            let in_use = page.iter().filter(|(_, chunk)| self.writers.may_have_writer(reign, chunk));
-            found.extend(in_use.map(|(_, chunk)| chunk.handle));
+            found.extend(page.iter().filter(|(_, chunk)| is_wanted(chunk)).map(|(_, chunk)| chunk.handle));
             match page.last() {
                 Some((index, _)) if page.len() == CHUNKS_PAGE => from = index.raw() + 1,
                 Some(_) | None => return Ok(found),

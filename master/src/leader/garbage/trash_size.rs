@@ -47,7 +47,8 @@ impl TrashSize {
         let page = read::restorable_entries(&*view, now, &FilePath::root(), after, STEP_ENTRIES)?;
         let mut bytes: u64 = 0;
         for (_, entry) in &page.items {
-            let below = if entry.is_directory() { read::directory_sums(&*view, entry.id)?.bytes } else { 0 };
+            let below =
+                if entry.is_directory() { read::directory_sums(&*view, entry.id)?.all_bytes() } else { 0 };
             bytes = bytes.saturating_add(entry.own_sums().bytes).saturating_add(below);
         }
         let mut size = self.0.lock();

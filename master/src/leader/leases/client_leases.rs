@@ -158,10 +158,8 @@ impl Leases {
             return Err(Error::GrantPending { handle });
         }
         // Guard T17: no write to a deleted file is acknowledged.
-        if read::has_path_or_is_held(&*self.context.log.view(), file)? {
-            return Ok(());
-        }
-        Err(Rejected::NoSuchEntry { entry: file }.into())
+        let view = self.context.log.view();
+        Ok(read::check_is_writable(&*view, &read::entry(&*view, file)?)?)
     }
 
     /// Marks the replicas of former members as stale. Must come before a client gets a lease and may write.

@@ -13,7 +13,6 @@ use crate::leader::grants::driver::LEASE;
 use crate::leader::grants::start::Grants;
 use crate::leader::shared::interfaces::Log;
 use crate::state::Chunk;
-use crate::state::lookup::holders::is_held;
 use crate::state::lookup::read;
 
 /// A client with a slow clock may use a lease for this long after its end.
@@ -126,8 +125,8 @@ impl Writers {
 }
 
 /// Whether the leader may grant or extend a lease on a chunk without a client's request. It may not if the file
-/// was deleted, alone or with its directory, and no session keeps the file open with `Hold`.
+/// is immutable, or was deleted, alone or with its directory, and no session keeps the file open with `Hold`.
 pub(crate) fn is_file_writable(log: &dyn Log, chunk: &Chunk) -> bool {
     let view = log.view();
-    !matches!(read::path_of(&*view, chunk.file), Ok(None)) || is_held(&*view, chunk.file).unwrap_or(false)
+    read::entry(&*view, chunk.file).map_or(true, |file| read::check_is_writable(&*view, &file).is_ok())
 }

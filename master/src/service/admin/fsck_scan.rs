@@ -54,7 +54,8 @@ impl SurveyScope {
     /// A name that the file has in one of the checked directories; `None` if it has none there.
     fn name_in_scope(&mut self, view: &dyn View, file: EntryId) -> Result<Option<FileName>, Rejected> {
         let entry = read::entry(view, file).map_err(|_| Rejected::Damaged {})?;
-        for (directory, name) in read::names_of(view, &entry)? {
+        let former = entry.edition_key().map(|at| (at.top, format!("{} (version {file})", at.key)));
+        for (directory, name) in read::names_of(view, &entry)?.into_iter().chain(former) {
             if self.contains_directory(view, directory)? {
                 return Ok(Some(FileName { directory, name }));
             }

@@ -13,6 +13,7 @@ use crate::leader::busy_error;
 use crate::plan::drain_space::FreeSpace;
 use crate::service::{Answer, Service};
 use crate::state::admin::checks::are_deletions_stopped;
+use crate::state::lookup::editions;
 use crate::state::lookup::read;
 use crate::state::{Chunk, Command, Rejected, Server, View};
 
@@ -211,9 +212,14 @@ impl AffectedChunks {
         let mut files = Vec::new();
         for (id, &(unreadable, below)) in &self.files {
             // The chunk's file may no longer exist, while a snapshot of the file still uses the chunk.
-            let path = match read::path_of(view, *id) {
+            let path = match read::entry(view, *id) {
                 Err(Rejected::NoSuchEntry { .. }) => None,
-                path => path?,
+                Err(damaged) => return Err(damaged),
+                Ok(file) => {
+                    let former =
+                        editions::former_path(view, &file)?.map(|path| format!("{path} (version {id})"));
+                    read::path_of_entry(view, &file)?.or(former)
+                }
             };
             let path = path.unwrap_or_default();
             files.push(pb::AffectedFile { id: id.raw(), path, unreadable, below });

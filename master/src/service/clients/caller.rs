@@ -110,8 +110,11 @@ impl Service {
             let view = self.node.view();
             let index = LogIndex::from_raw(view.applied().raw().saturating_add(1));
             let outcome = apply(&view, index, &proposal);
-            // These two refusals mean that the rights were sufficient, and that the command will be tried again.
-            let may_wait = matches!(outcome.reply, Err(Rejected::Claimed { .. } | Rejected::Frozen { .. }));
+            // These refusals mean that the rights were sufficient, and that the command will be tried again.
+            let may_wait = matches!(
+                outcome.reply,
+                Err(Rejected::Claimed { .. } | Rejected::Frozen { .. } | Rejected::Unfinished { .. })
+            );
             outcome.decided_at == index && (outcome.reply.is_ok() || may_wait)
         };
         if would_succeed() {

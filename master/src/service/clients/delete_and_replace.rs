@@ -7,7 +7,7 @@ use gfs_proto::leader::REQUEST_TIMEOUT;
 use gfs_proto::path::FilePath;
 use gfs_proto::{Error, Result, pb};
 
-use crate::leader::explain_if_frozen;
+use crate::leader::{LeaseBlock, explain_if_frozen};
 use crate::service::messages::convert;
 use crate::service::messages::refusal::Refusal;
 use crate::service::{CommittedCommand, Service, parse_request_id};
@@ -61,6 +61,7 @@ impl Service {
         match applied {
             Applied::Deleted { entry, .. }
             | Applied::Removed { entry, .. }
+            | Applied::Marked { file: Some(entry), .. }
             | Applied::Moved { replaced: Some(entry), .. } => self.end_leases_if_deleted(entry).await?,
             _ => {}
         }
@@ -102,6 +103,14 @@ impl Service {
             self.parts.unlinks.end_and_block_leases(&reign, file).await?;
         }
         Ok(())
+    }
+
+    /// Revokes the leases of a file, and records its exact length. It gets no new lease until the result is dropped.
+    pub(crate) async fn finish_file(&self, file: EntryId) -> Result<LeaseBlock> {
+        let reign = self.leader.require_leadership()?;
+        let block = self.parts.unlinks.revoke_and_block_leases(&reign, file).await?;
+        self.parts.lengths.revoke_and_record_exact_length(&reign, file).await?;
+        Ok(block)
     }
 
     /// Makes a snapshot, in one command or in many.

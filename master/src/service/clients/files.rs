@@ -9,6 +9,7 @@ use tonic::{Request, Response};
 
 use super::lookup::StateAge;
 use super::master::page_limit;
+use super::versions::removal_reply;
 use crate::leader::{ClientRequest, Truncation};
 use crate::raft::ReadView;
 use crate::service::messages::refusal::Refusal;
@@ -117,8 +118,9 @@ impl pb::files_server::Files for Service {
         let condition = attributes::parse_condition(request.condition);
         let condition = without_condition_if_bug("remove", condition);
         let command = Command::Remove { at: at.clone(), recursive, only, forever, condition };
-        let rev = self.end_leases_and_propose_unlink(request.request, &at, command).await?.rev;
-        Ok(Response::new(pb::RemoveReply { rev, marker: None }))
+        Ok(Response::new(removal_reply(
+            self.end_leases_and_propose_unlink(request.request, &at, command).await?,
+        )))
     }
 
     async fn r#move(&self, request: Request<pb::MoveRequest>) -> Answer<pb::FileReply> {
@@ -256,9 +258,19 @@ impl pb::files_server::Files for Service {
             let trash = quota::trash_sums(view, entry.id)?;
             let trash_ms = entry.is_directory().then(|| trash_ms_in(view, entry.id)).transpose()?;
             let below = volumes::volumes_below(view, &entry)?;
-            Ok((entry, sums, trash, trash_ms, is_complete, allowance, below))
+            let top = path_walk::directories_down_to(view, entry.id)?.into_iter().find(Entry::has_versions);
+            Ok((
+                entry,
+                sums,
+                trash,
+                trash_ms,
+                is_complete,
+                allowance,
+                below,
+                top.map(|top| top.more).unwrap_or_default(),
+            ))
         };
-        let ((entry, sums, trash, trash_ms, complete, allowance, below), rev) =
+        let ((entry, sums, trash, trash_ms, complete, allowance, below, top), rev) =
             self.read_state(request.freshness, usage).await?;
         if !below.is_empty() && !request.knows_volumes {
             return Err(Error::HasVolumes {}.into());
@@ -277,7 +289,11 @@ impl pb::files_server::Files for Service {
             trash_entries: trash.entries(),
             trash_bytes: trash.bytes,
             volumes: below.iter().map(|row| row.group.number()).collect(),
-            ..Default::default()
+            versions: sums.versions,
+            version_bytes: sums.version_bytes,
+            versioning: pb::Versioning::from(top.versioning).into(),
+            lock: top.lock.map(attributes::describe_object_lock),
+            versioned_directories: sums.versioned,
         }))
     }
 }
@@ -345,7 +361,7 @@ impl Service {
         self.file_reply(moved)
     }
 
-    async fn propose_file_change(
+    pub(super) async fn propose_file_change(
         &self,
         request: Option<pb::RequestId>,
         command: Command,

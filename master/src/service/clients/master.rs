@@ -334,6 +334,7 @@ impl pb::master_server::Master for Service {
 
     async fn release_orphans(&self, request: Request<pb::ReleaseOrphansRequest>) -> Answer<pb::RevReply> {
         self.leader.require_leadership()?;
+        self.check_no_orphan_is_locked().await?;
         let rev = self.propose_mutation(request.into_inner().request, Command::ReleaseSkipped {}).await?.rev;
         tracing::warn!("an operator let chunkservers delete all orphans");
         Ok(Response::new(pb::RevReply { rev }))

@@ -10,3 +10,4 @@ pub(crate) mod files;
 pub(crate) mod lookup;
 pub(crate) mod master;
 pub(crate) mod passes;
+pub(crate) mod versions;

@@ -1,6 +1,8 @@
 //! Converts between the messages of the service `Files` and our own types.
 
 use gfs_proto::id::{ChunkIndex, EntryId};
+use gfs_proto::time::UnixMs;
+use gfs_proto::versions::RetentionMode;
 use gfs_proto::{Error, Result, pb};
 
 use super::convert;
@@ -11,6 +13,7 @@ use crate::state::metadata::extended_attributes;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, to_nanoseconds};
 use crate::state::schema::command::KindFilter;
+use crate::state::schema::editions::{DefaultRetention, ObjectLock, Retention};
 use crate::state::{Entry, EntryKind, Rejected};
 
 /// Largest number of extended attributes that a lookup returns with an entry.
@@ -57,6 +60,34 @@ pub(crate) fn parse_changes(changes: Option<pb::Changes>) -> Changes {
         entries_max: changes.entries_max,
         bytes_max: changes.bytes_max,
         extended: changes.extended.into_iter().map(|one| (one.name, one.value.into())).collect(),
+        retention: changes.retention.map(parse_retention),
+        legal_hold: changes.legal_hold,
+    }
+}
+
+pub(crate) fn parse_retention(retention: pb::Retention) -> Retention {
+    Retention {
+        mode: RetentionMode::compliance_if(retention.is_compliance),
+        until: UnixMs::from_raw(retention.until_ms),
+    }
+}
+
+pub(crate) fn parse_object_lock(lock: pb::ObjectLock) -> Result<ObjectLock> {
+    if lock.longest_ms == Some(0) {
+        return Err(Error::bad_argument("the longest retention can't be 0"));
+    }
+    let mode = RetentionMode::compliance_if(lock.is_compliance);
+    let default =
+        lock.default_ms.map(|period_ms| DefaultRetention { mode, period_ms, is_in_years: lock.is_in_years });
+    Ok(ObjectLock { default, longest_ms: lock.longest_ms.unwrap_or(0) })
+}
+
+pub(crate) fn describe_object_lock(lock: ObjectLock) -> pb::ObjectLock {
+    pb::ObjectLock {
+        default_ms: lock.default.map(|default| default.period_ms),
+        is_compliance: lock.default.is_some_and(|default| default.mode == RetentionMode::Compliance),
+        is_in_years: lock.default.is_some_and(|default| default.is_in_years),
+        longest_ms: Some(lock.longest_ms),
     }
 }
 
@@ -144,7 +175,16 @@ fn entry_to_attributes(entry: &Entry, settled: bool) -> pb::Attributes {
         settled,
         extended: Vec::new(),
         is_stub: entry.is_stub(),
-        ..Default::default()
+        versioning: pb::Versioning::from(more.versioning).into(),
+        lock: more.lock.map(describe_object_lock),
+        has_version_id: more.has_version_id,
+        is_old_version: entry.edition_key().is_some(),
+        is_immutable: more.is_immutable,
+        retention: more.retention.map(|retention| pb::Retention {
+            is_compliance: retention.mode == RetentionMode::Compliance,
+            until_ms: retention.until.raw(),
+        }),
+        legal_hold: more.legal_hold,
     }
 }
 

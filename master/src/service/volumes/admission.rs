@@ -25,6 +25,7 @@ fn concerns_all_groups(method: Method) -> bool {
             | MasterClusterDetails
             | MasterListOrphans
             | MasterReleaseOrphans
+            | VersionsReleaseOrphans
             | MasterForgetServer
             | MasterHoldVersion
             | ServersList

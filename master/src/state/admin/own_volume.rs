@@ -6,6 +6,7 @@ use gfs_proto::volume::Group;
 
 use crate::state::admin::access;
 use crate::state::change::Change;
+use crate::state::lookup::editions;
 use crate::state::lookup::read;
 use crate::state::lookup::volumes::{group_with_range, own_volume};
 use crate::state::namespace::claimed_directories;
@@ -175,7 +176,7 @@ pub(crate) fn retire(change: &mut Change<'_>) -> Result<Applied, Rejected> {
     change.respect_claims();
     claimed_directories::check_not_claimed(change, top.id)?;
     let (counters, path) = (read::counters(change.view())?, own.path.clone());
-    if !read::is_empty(change.view(), top.id) {
+    if !editions::is_empty(change.view(), &top) {
         return Err(VolumeRefusal::HasEntries { path }.into());
     }
     if read::count_restorable(change.view(), change.now(), read::PAGE_ROWS_MAX)?.0 > 0 {

@@ -3,6 +3,7 @@
 use gfs_proto::id::{ClusterId, EntryId, MasterId};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ADDRESS_BYTES_MAX;
+use gfs_proto::versions::VersionRule;
 use gfs_proto::volume::{Group, VolumeState};
 
 use crate::state::change::Change;
@@ -14,6 +15,7 @@ use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::{self, NameSlot};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, SEARCH_FOR_ALL};
+use crate::state::schema::editions::refusal;
 use crate::state::schema::format::{Entry, system};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 use crate::state::schema::table::View;
@@ -111,6 +113,9 @@ fn make_stub(change: &mut Change<'_>, group: Group, path: &FilePath) -> Result<(
     {
         let directory = directory_sums::path_text(&slot.ancestors[..=at]);
         return Err(VolumeRefusal::ClosedAbove { directory }.into());
+    }
+    if slot.ancestors.iter().chain(&slot.entry).any(Entry::has_versions) {
+        return Err(refusal(VersionRule::Border, path));
     }
     frozen::check_not_frozen(change.view(), slot.parent)?;
     let mut attributes = Changes::default();

@@ -39,6 +39,7 @@ pub(crate) fn copy_on_write(
     chunk_copy: &ChunkCopy<'_>,
 ) -> Result<Applied, Rejected> {
     let entry = read::file_by_id(change.view(), chunk_copy.file)?;
+    entry.check_is_mutable()?;
     if !read::has_path_or_is_held(change.view(), chunk_copy.file)? {
         return Err(Rejected::NoSuchEntry { entry: chunk_copy.file });
     }

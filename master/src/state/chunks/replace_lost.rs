@@ -36,6 +36,7 @@ pub(crate) fn replace_lost_chunk(
 ) -> Result<Applied, Rejected> {
     let &Replacement { file, index, lost, copy, members, is_last } = replacement;
     let old = read::file_by_id(change.view(), file)?;
+    old.check_is_mutable()?;
     frozen::check_not_frozen(change.view(), file)?;
     let is_there = index.raw() < old.chunk_count && read::file_chunk(change.view(), file, index)? == lost;
     if !is_there {

@@ -128,6 +128,7 @@ pub(crate) fn expect_writes(
     handle: ChunkHandle,
 ) -> Result<Applied, Rejected> {
     let mut entry = read::file_by_id(change.view(), file)?;
+    entry.check_is_mutable()?;
     let is_there = index.raw() < entry.chunk_count && read::file_chunk(change.view(), file, index)? == handle;
     if !is_there {
         return Err(Rejected::NoSuchChunk { handle });

@@ -9,6 +9,7 @@ use gfs_proto::size::REPLICATION_MAX;
 
 use crate::state::lookup::read;
 use crate::state::schema::codec::{Encodable, decode};
+use crate::state::schema::editions::{self, Edition, EditionKey};
 use crate::state::schema::format::{
     self, Chunk, CopyOrigin, Counters, Entry, Place, Session, StoredReply, TrashRecord, system,
 };
@@ -48,7 +49,7 @@ impl<'a> Rules<'a> {
         match table {
             Table::System => self.check_system_row(key, value),
             Table::Entry if key.len() == 8 => self.check_entry(key, &decoded(value)?),
-            Table::Entry => self.check_row_of_entry(key),
+            Table::Entry => self.check_row_of_entry(key, value),
             Table::Name => self.check_name(key, decoded(value)?),
             Table::FileChunk => self.check_chunk_of_file(key, decoded(value)?),
             Table::Chunk => self.check_chunk(key, &decoded(value)?),
@@ -74,6 +75,10 @@ impl<'a> Rules<'a> {
                 require(entry.id == EntryId::ROOT && entry.is_directory(), "the entry has no directory")?;
             }
             Place::In { parent, name } => self.check_is_named(entry.id, *parent, name)?,
+            Place::Edition { at } => {
+                let is_kept = self.edition(at).is_some_and(|edition| edition.file == Some(entry.id));
+                require(is_kept, "the old version is not among those of its directory")?;
+            }
             Place::Trash { collect_at } => {
                 let is_listed = self.has(Table::Trash, &format::trash_key(*collect_at, entry.id));
                 require(is_listed, "the deleted entry is not in the trash")?;
@@ -92,15 +97,53 @@ impl<'a> Rules<'a> {
         require(self.entry(parent, no_directory)?.is_directory(), no_directory)
     }
 
-    /// Sums, extended attributes, further names, holders and claims.
-    fn check_row_of_entry(&self, key: &[u8]) -> Result<(), Broken> {
+    /// Sums, extended attributes, further names, holders, claims and editions.
+    fn check_row_of_entry(&self, key: &[u8], value: &[u8]) -> Result<(), Broken> {
         let id = EntryId::from_raw(leading_number(key)?);
         require(self.has(Table::Entry, &format::entry_key(id)), "the row belongs to no entry")?;
+        let rest = key.get(9..).unwrap_or_default();
+        match key.get(8) {
+            Some(&editions::EDITIONS) => {
+                return self.check_edition(&EditionKey::parse(key).ok_or(WRONG_KEY)?, &decoded(value)?);
+            }
+            Some(&editions::NULL_EDITIONS) => {
+                let key = std::str::from_utf8(rest).map_err(|_| WRONG_KEY)?.to_owned();
+                let found = self.edition(&EditionKey { top: id, key, order: decoded(value)? });
+                return require(
+                    found.is_some_and(|edition| edition.is_null),
+                    "the null version does not exist",
+                );
+            }
+            Some(&editions::MARKERS) => {
+                let found =
+                    self.edition(&EditionKey { top: id, key: decoded(value)?, order: leading_number(rest)? });
+                return require(
+                    found.is_some_and(|edition| edition.file.is_none()),
+                    "the delete marker does not exist",
+                );
+            }
+            Some(_) | None => {}
+        }
         if !key.starts_with(&format::link_key_range(id).0) {
             return Ok(());
         }
         let (parent, name) = format::parse_link_key(key).ok_or(WRONG_KEY)?;
         self.check_is_named(id, parent, name)
+    }
+
+    fn edition(&self, at: &EditionKey) -> Option<Edition> {
+        read::row(self.view, Table::Entry, &at.row_key()).ok().flatten()
+    }
+
+    fn check_edition(&self, at: &EditionKey, edition: &Edition) -> Result<(), Broken> {
+        let null = read::row(self.view, Table::Entry, &editions::null_key(at.top, &at.key));
+        require(edition.is_null == (null == Ok(Some(at.order))), "the null version is not found by its id")?;
+        let Some(file) = edition.file else {
+            let is_found = self.has(Table::Entry, &editions::marker_key(at.top, at.order));
+            return require(is_found, "the delete marker is not found by its id");
+        };
+        let file = self.entry(file, "the old version has no file")?;
+        require(file.edition_key() == Some(at), "the file of the old version is elsewhere")
     }
 
     fn check_name(&self, key: &[u8], id: EntryId) -> Result<(), Broken> {

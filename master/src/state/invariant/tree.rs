@@ -54,6 +54,12 @@ pub(super) fn check(view: &dyn View, entries: &Entries) -> Result<(), String> {
             above = entries.get(&directory.raw()).and_then(Entry::parent);
         }
     }
+    for (top, edition) in super::editions::sums(view, entries)? {
+        for directory in std::iter::successors(Some(top), |id| entries.get(&id.raw())?.parent()) {
+            let known = sums.entry(directory).or_default();
+            *known = known.plus(edition);
+        }
+    }
     check_watched_chunks(view, entries, &is_counted)?;
     check_extra_rows(view, entries)?;
     check_trash_sums(view, entries)?;
@@ -141,6 +147,7 @@ fn check_extra_rows(view: &dyn View, entries: &Entries) -> Result<(), String> {
             Some(3) => {}
             Some(4) => ensure(entry.more.held, || format!("{entry} has holders, but `held` is false"))?,
             Some(5) => ensure(entry.is_directory(), || format!("{entry} is claimed, but is no directory"))?,
+            Some(7..=9) => ensure(entry.has_versions(), || format!("{entry} has editions, but no versions"))?,
             _ => return Err(format!("unknown key {key:02x?}")),
         }
     }

@@ -3,6 +3,8 @@
 //! May use: `schema`.
 
 pub(crate) mod checksum;
+pub(crate) mod edition_list;
+pub(crate) mod editions;
 pub(crate) mod events;
 pub(crate) mod find;
 pub(crate) mod frozen;

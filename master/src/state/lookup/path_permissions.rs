@@ -3,10 +3,11 @@
 
 use gfs_proto::id::EntryId;
 
-use crate::state::lookup::holders;
 use crate::state::lookup::read;
+use crate::state::lookup::{editions, holders};
 use crate::state::schema::actor::{Actor, SEARCH, STICKY};
 use crate::state::schema::command::USER_TRASH_LEVEL;
+use crate::state::schema::editions::EditionKey;
 use crate::state::schema::format::{self, Entry, Place, TrashRecord, system};
 use crate::state::schema::reply::{Denial, Rejected};
 use crate::state::schema::table::{Table, View};
@@ -53,6 +54,7 @@ pub(crate) fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejecte
         Place::Root {} => Reach::Open,
         Place::Trash { .. } => reach_of_deleted(view, &entry)?,
         Place::In { parent, name } => reach_of_name(view, actor, *parent, name)?,
+        Place::Edition { at } => reach_of_edition(view, actor, at)?,
     };
     if best == Reach::Open {
         return Ok(entry);
@@ -148,6 +150,13 @@ fn reach_of_deleted(view: &dyn View, entry: &Entry) -> Result<Reach, Rejected> {
     Ok(if may_use_deleted(view, &trashed, entry)? { Reach::Open } else { Reach::Deleted })
 }
 
+fn reach_of_edition(view: &dyn View, actor: &Actor, at: &EditionKey) -> Result<Reach, Rejected> {
+    let top = read::entry(view, at.top).map_err(|_| Rejected::Damaged {})?;
+    let edition = read::row(view, Table::Entry, &at.row_key())?.ok_or(Rejected::Damaged {})?;
+    let below_top = if editions::may_see(view, &top, &edition, None)? { Reach::Open } else { Reach::Deleted };
+    Ok(reach_of_name(view, actor, at.top, "")?.max(below_top))
+}
+
 fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str) -> Result<Reach, Rejected> {
     if is_reserved(directory, name) {
         return Ok(Reach::Closed);
@@ -166,7 +175,7 @@ fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str)
         match &above.place {
             Place::In { parent, name } if is_reserved(*parent, name) => return Ok(Reach::Closed),
             Place::In { parent, .. } => at = *parent,
-            Place::Trash { .. } => return reach_of_deleted(view, &above),
+            Place::Trash { .. } | Place::Edition { .. } => return reach_of_deleted(view, &above),
             Place::Root {} => {
                 if let Some(cache) = cache {
                     cache.insert(actor.token, directory, epoch);

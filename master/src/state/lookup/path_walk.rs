@@ -5,7 +5,7 @@ use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::{read, volumes};
+use crate::state::lookup::{editions, read, volumes};
 use crate::state::schema::address::Address;
 use crate::state::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::state::schema::reply::{Denial, Rejected};
@@ -179,7 +179,7 @@ impl<'a> PathWalk<'a> {
         match here.place {
             Place::Root {} => {}
             Place::In { parent, .. } => self.ancestors = vec![read::entry(self.view, parent)?],
-            Place::Trash { .. } => return Err(WalkError::NotFound(0)),
+            Place::Trash { .. } | Place::Edition { .. } => return Err(WalkError::NotFound(0)),
         }
         Ok(())
     }
@@ -229,6 +229,37 @@ pub(crate) fn resolve_existing_prefix(
     Ok((walk.ancestors, reached))
 }
 
+/// The directories from the root on that exist on the way to an address, and how many names of its path they stand for. Below a
+/// directory with versions no link is followed: keys are names, whatever has taken their place.
+pub(crate) fn resolve_existing_directories(
+    view: &dyn View,
+    at: &Address,
+    follows_last: bool,
+) -> Result<(Vec<Entry>, usize), Rejected> {
+    let mut walk = PathWalk::starting_at(view, at.start_directory())?;
+    if !walk.ancestors.iter().all(Entry::is_directory) {
+        return Err(Rejected::NotADirectory { path: at.path.clone() });
+    }
+    walk.ancestors = directories_from_root(view, at.start_directory())?;
+    let (mut names, mut reached) = (at.path.names().peekable(), 0);
+    while let Some(name) = names.next() {
+        let is_last = names.peek().is_none();
+        let follows = (follows_last || !is_last) && !walk.ancestors.iter().any(Entry::has_versions);
+        match walk.follow_names(std::iter::once(name), follows) {
+            Ok(()) if walk.ancestors.last().is_some_and(Entry::is_directory) => reached += 1,
+            Ok(()) if follows => return Err(WalkError::NotADirectory(reached + 1).to_refusal(at, &at.path)),
+            Ok(()) => {
+                walk.ancestors.pop();
+                break;
+            }
+            Err(WalkError::NotFound(_)) => break,
+            Err(error) => return Err(error.with_rest(names).to_refusal(at, &at.path)),
+        }
+    }
+    volumes::check_is_here(view, walk.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
+    Ok((walk.ancestors, reached))
+}
+
 pub(crate) fn look_up(view: &dyn View, at: &Address) -> Result<Entry, Rejected> {
     let entry = look_up_even_stand_in(view, at)?;
     volumes::check_is_here(view, &entry, at)?;
@@ -259,7 +290,7 @@ pub(crate) fn real_path(view: &dyn View, at: &Address) -> Option<String> {
 }
 
 fn present_or_former_path(view: &dyn View, entry: &Entry) -> Option<String> {
-    if let Some(path) = read::path_of(view, entry.id).ok()? {
+    if let Some(path) = read::path_of(view, entry.id).ok()?.or(editions::former_path(view, entry).ok()?) {
         return Some(path);
     }
     let entries = directories_down_to(view, entry.id).ok()?;

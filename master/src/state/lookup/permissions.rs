@@ -26,7 +26,7 @@ const KEY_RECORD: &str = "trusted.gfs.key";
 const OBJECT_PREFIX: &str = "trusted.gfs.s3";
 
 /// Refuses with `denial` if there is an actor for which `is_allowed` is false.
-fn require(
+pub(crate) fn require(
     view: &dyn View,
     what: impl Display,
     denial: Denial,
@@ -69,6 +69,11 @@ pub(crate) fn check_command(view: &dyn View, command: &Command) -> Result<(), Re
                 | Command::Unclaim { .. }
                 | Command::Lock { .. }
                 | Command::Unlock { .. }
+                | Command::SetVersions { .. }
+                | Command::MarkDeleted { .. }
+                | Command::RemoveVersion { .. }
+                | Command::RestoreVersion { .. }
+                | Command::Retain { .. }
                 // Clients can't send this command: the leader builds it after checking their right to write.
                 | Command::NoteWrites { .. }
         )
@@ -89,6 +94,9 @@ pub(crate) enum DataUse {
 /// Whether the actor may use the content of a file that it has reached. The owner always may: programs create a
 /// read-only file and then write it through the open descriptor, and the masters don't know about descriptors.
 pub(crate) fn check_data(view: &dyn View, file: &Entry, wanted: DataUse) -> Result<(), Rejected> {
+    if wanted == DataUse::Write {
+        file.check_is_mutable()?;
+    }
     let Some(actor) = view.actor().filter(|actor| !actor.owns(file)) else { return Ok(()) };
     let denial = match wanted {
         DataUse::Read if !actor.may(file, READ) => Denial::Read {},

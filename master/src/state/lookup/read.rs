@@ -170,11 +170,14 @@ pub(crate) fn names_of(view: &dyn View, entry: &Entry) -> Result<Vec<(EntryId, S
 
 /// A path of an entry; `None` if all its names are in the trash, or below a deleted directory.
 pub fn path_of(view: &dyn View, id: EntryId) -> Result<Option<String>, Rejected> {
-    let entry = entry(view, id)?;
+    path_of_entry(view, &entry(view, id)?)
+}
+
+pub(crate) fn path_of_entry(view: &dyn View, entry: &Entry) -> Result<Option<String>, Rejected> {
     if entry.place == (Place::Root {}) {
         return Ok(Some("/".to_owned()));
     }
-    for (parent, name) in names_of(view, &entry)? {
+    for (parent, name) in names_of(view, entry)? {
         if let Some(mut path) = path_of_directory(view, parent)? {
             path.push('/');
             path.push_str(&name);
@@ -193,7 +196,7 @@ fn path_of_directory(view: &dyn View, id: EntryId) -> Result<Option<String>, Rej
             Place::Root {} => {
                 return Ok(Some(names.iter().rev().flat_map(|name: &String| ["/", name.as_str()]).collect()));
             }
-            Place::Trash { .. } => return Ok(None),
+            Place::Trash { .. } | Place::Edition { .. } => return Ok(None),
             Place::In { parent, name } => {
                 names.push(name);
                 at = parent;
@@ -215,6 +218,13 @@ pub fn has_path(view: &dyn View, id: EntryId) -> Result<bool, Rejected> {
 /// Whether an entry can be changed: it has a path, or a session holds it.
 pub fn has_path_or_is_held(view: &dyn View, id: EntryId) -> Result<bool, Rejected> {
     Ok(has_path(view, id)? || holders::is_held(view, id)?)
+}
+
+/// Refuses a file that no client may write: it is immutable, or it is deleted and no session holds it.
+pub(crate) fn check_is_writable(view: &dyn View, file: &Entry) -> Result<(), Rejected> {
+    file.check_is_mutable()?;
+    let is_in_use = path_of_entry(view, file)?.is_some() || holders::is_held(view, file.id)?;
+    if is_in_use { Ok(()) } else { Err(Rejected::NoSuchEntry { entry: file.id }) }
 }
 
 /// Selects some of the names in a directory.

@@ -35,6 +35,10 @@ impl SumsChange {
         Self { removed: Sums::default(), added }
     }
 
+    pub(crate) fn replacing(removed: Sums, added: Sums) -> Self {
+        Self { removed, added }
+    }
+
     pub(crate) fn removing(removed: Sums) -> Self {
         Self { removed, added: Sums::default() }
     }
@@ -174,12 +178,22 @@ pub(crate) fn update_sums_for_new_length(
     if by.removed == by.added || !change.is_in_sums(new.id) {
         return Ok(());
     }
-    for (directory, _) in read::names_of(change.view(), new)? {
+    let by = match new.edition_key() {
+        Some(_) => SumsChange::replacing(Sums::of_edition(Some(old)), Sums::of_edition(Some(new))),
+        None => by,
+    };
+    for directory in directories_counting(change.view(), new)? {
         let ancestors = directories_down_to(change.view(), directory)?;
         update_sums(change, &ancestors, by)?;
         quota::recount_deleted(change, ancestors.first().ok_or(Rejected::Damaged {})?)?;
     }
     quota::recount_deleted(change, new)
+}
+
+/// The directories of a file's names; for an old version, the one that keeps it.
+pub(crate) fn directories_counting(view: &dyn View, file: &Entry) -> Result<Vec<EntryId>, Rejected> {
+    let names = read::names_of(view, file)?.into_iter().map(|(directory, _)| directory);
+    Ok(names.chain(file.edition_key().map(|at| at.top)).collect())
 }
 
 /// The directories from the root, or from the trash, down to `directory`, which must exist.

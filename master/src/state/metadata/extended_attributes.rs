@@ -40,6 +40,7 @@ pub(crate) fn set_or_remove_attribute(
     check_name(new.name)?;
     let named = path_walk::look_up(change.view(), at)?;
     permissions::check_set_extended(change.view(), &named, new.name, at)?;
+    named.check_attribute_is_mutable(new.name)?;
     let mut entry = frozen::read_changeable_entry(change.view(), &named)?;
     apply_attribute_update(change, &mut entry, new)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());

@@ -27,7 +27,7 @@ impl Entry {
     }
     /// Of a deleted entry: what it has added to the trash sums. These count all kinds of entries as files.
     pub(crate) fn counted_in_trash(&self) -> Sums {
-        Sums { files: self.more.counted_entries, directories: 0, bytes: self.more.counted_bytes }
+        Sums { files: self.more.counted_entries, bytes: self.more.counted_bytes, ..Sums::default() }
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn recount_deleted(change: &mut Change<'_>, entry: &Entry) -> Result<
     let takes_space = is_restorable || (entry.more.held && holders::is_held(change.view(), entry.id)?);
     let sums = if takes_space { directory_sums::subtree_sums(change, &entry)? } else { Sums::default() };
     let before = entry.counted_in_trash();
-    (entry.more.counted_entries, entry.more.counted_bytes) = (sums.entries(), sums.bytes);
+    (entry.more.counted_entries, entry.more.counted_bytes) = (sums.entries(), sums.all_bytes());
     if entry.counted_in_trash() != before {
         replace_in_trash_sums(change, &entry, before, entry.counted_in_trash())?;
         change.put_entry(&entry);
@@ -97,14 +97,14 @@ enum Growth {
 /// The limit of a directory that `used` would pass, if there is one.
 fn passed_limit(directory: &Entry, used: Sums, growth: Growth) -> Option<(Quota, u64)> {
     let (total, adds_entries, adds_bytes) = match growth {
-        Growth::By(added) => (used.plus(added), added.entries() > 0, added.bytes > 0),
+        Growth::By(added) => (used.plus(added), added.entries() > 0, added.all_bytes() > 0),
         Growth::Written => (used, false, true),
     };
     let (entries_max, bytes_max) = (directory.more.entries_max, directory.more.bytes_max);
     if adds_entries && entries_max > 0 && total.entries() > entries_max {
         return Some((Quota::Entries {}, entries_max));
     }
-    (adds_bytes && bytes_max > 0 && total.bytes > bytes_max).then_some((Quota::Bytes {}, bytes_max))
+    (adds_bytes && bytes_max > 0 && total.all_bytes() > bytes_max).then_some((Quota::Bytes {}, bytes_max))
 }
 
 fn check_directory(view: &dyn View, directory: &Entry, growth: Growth) -> Result<(), Rejected> {
@@ -173,7 +173,7 @@ fn quotas_of_file(view: &dyn View, file: &Entry) -> Result<Vec<Entry>, Rejected>
         None => Ok(Vec::new()),
     };
     let mut found = former(file)?;
-    for (directory, _) in read::names_of(view, file)? {
+    for directory in directory_sums::directories_counting(view, file)? {
         let ancestors = directory_sums::directories_down_to(view, directory)?;
         found.extend(former(ancestors.first().ok_or(Rejected::Damaged {})?)?);
         found.extend(ancestors.into_iter().filter(Entry::has_quota));
@@ -231,7 +231,7 @@ pub(crate) fn bytes_left(view: &dyn View, ancestors: &[Entry]) -> Result<Option<
     let mut left: Option<u64> = None;
     for limited in ancestors.iter().filter(|directory| directory.more.bytes_max > 0) {
         let used = read::directory_sums(view, limited.id)?.plus(trash_of_caller(view, limited.id)?);
-        let free = limited.more.bytes_max.saturating_sub(used.bytes);
+        let free = limited.more.bytes_max.saturating_sub(used.all_bytes());
         left = Some(left.map_or(free, |left| left.min(free)));
     }
     Ok(left)

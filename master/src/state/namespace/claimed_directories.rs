@@ -2,14 +2,17 @@
 //! files in the directory before the masters know them (docs/develop/protocol.md, Claimed directories).
 
 use gfs_proto::id::{ClientId, EntryId};
+use gfs_proto::versions::VersionRule;
 
 use crate::state::change::Change;
 use crate::state::lookup::path_permissions;
+use crate::state::lookup::path_walk;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read::{self, claiming_session};
 use crate::state::lookup::volumes;
 use crate::state::schema::address::Address;
-use crate::state::schema::command::CLAIMS_LEVEL;
+use crate::state::schema::command::{CLAIMS_LEVEL, VERSIONS_LEVEL};
+use crate::state::schema::editions::refusal;
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 
 /// Maximum number of ids that one command reserves.
@@ -80,6 +83,13 @@ pub(crate) fn claim_directory(
         return Err(Rejected::NoSuchEntry { entry: directory });
     }
     permissions::check_add(change.view(), &entry, directory)?;
+    if change.level() >= VERSIONS_LEVEL
+        && path_walk::directories_from_root(change.view(), directory)?
+            .iter()
+            .any(|above| above.more.lock.is_some())
+    {
+        return Err(refusal(VersionRule::OnlyUploads, directory));
+    }
     check_not_claimed_by_other(change, directory, client)?;
     change.put_or_remove_claim(directory, Some(client));
     let first = change.reserve_entry_ids(ids)?;

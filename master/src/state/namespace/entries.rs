@@ -16,13 +16,14 @@ use crate::state::events::note;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
-use crate::state::lookup::{frozen, path_walk, volumes};
+use crate::state::lookup::{editions, frozen, path_walk, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::links;
-use crate::state::namespace::trash;
+use crate::state::namespace::versions::{self, Arrival};
+use crate::state::namespace::{object_lock, set_attributes, trash};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Attributes, Changes, Condition};
 use crate::state::schema::command::KindFilter;
@@ -77,7 +78,7 @@ impl NameSlot {
         path_permissions::check_main_name(view, &entry)?;
         match &entry.place {
             Place::Root {} => Err(Rejected::Root {}),
-            Place::Trash { .. } => Err(Rejected::NoSuchEntry { entry: id }),
+            Place::Trash { .. } | Place::Edition { .. } => Err(Rejected::NoSuchEntry { entry: id }),
             Place::In { parent, name } => {
                 let parent = *parent;
                 let name = name.clone();
@@ -244,11 +245,12 @@ pub(crate) struct NewEntry<'a> {
     pub(crate) reserved_id: Option<EntryId>,
     /// The length, if the file is made with content. The caller then stores the file's only chunk.
     pub(crate) length: Option<u64>,
+    pub(crate) arrival: Arrival,
 }
 
 impl<'a> NewEntry<'a> {
-    fn without_content(name: &'a str, kind: EntryKind, changes: &'a Changes) -> Self {
-        Self { name, kind, changes, reserved_id: None, length: None }
+    pub(crate) fn without_content(name: &'a str, kind: EntryKind, changes: &'a Changes) -> Self {
+        Self { name, kind, changes, reserved_id: None, length: None, arrival: Arrival::Made }
     }
 }
 
@@ -259,7 +261,7 @@ pub(crate) fn insert_entry(
     ancestors: &[Entry],
     new: NewEntry<'_>,
 ) -> Result<Entry, Rejected> {
-    let NewEntry { name, kind, changes, reserved_id, length } = new;
+    let NewEntry { name, kind, changes, reserved_id, length, arrival } = new;
     let directory = ancestors.last().ok_or(Rejected::Damaged {})?;
     permissions::check_add(change.view(), directory, name)?;
     let changes = &*permissions::initial_changes(change.view(), directory, &kind, changes, name)?;
@@ -282,6 +284,8 @@ pub(crate) fn insert_entry(
     let chunk_count = u32::from(length.is_some());
     let mut entry =
         Entry { id, kind, place, created_at: now, modified_at: now, replication, chunk_count, more };
+    versions::note_arrival(change, (ancestors, name), &mut entry, arrival)?;
+    object_lock::protect_if_locked(change, (ancestors, name), &mut entry, changes)?;
     if change.level_allows_attributes() {
         entry.apply_changes(changes, now)?;
         extended_attributes::put_attributes(change, &mut entry, &changes.extended)?;
@@ -343,7 +347,7 @@ pub(crate) fn delete(change: &mut Change<'_>, path: &FilePath, recursive: bool) 
     if let Applied::Removed { entry, collect_at: Some(collect_at) } = removed {
         return Ok(Applied::Deleted { entry, collect_at });
     }
-    Ok(Applied::Done {})
+    Ok(if let Applied::Marked { .. } = removed { removed } else { Applied::Done {} })
 }
 
 pub(crate) struct RemoveOptions<'a> {
@@ -376,21 +380,26 @@ pub(crate) fn remove(
         }
         KindFilter::Any {} | KindFilter::Directory {} | KindFilter::File {} => {}
     }
-    if !options.recursive && entry.is_directory() && !read::is_empty(change.view(), entry.id) {
+    if !options.recursive && entry.is_directory() && !editions::is_empty(change.view(), &entry) {
         return Err(Rejected::NotEmpty { path: at.path.clone() });
     }
-    if change.view().actor().is_some() && entry.is_directory() && !read::is_empty(change.view(), entry.id) {
+    versions::check_removal(change.view(), &slot, &entry, options, at)?;
+    if change.view().actor().is_some() && entry.is_directory() && !editions::is_empty(change.view(), &entry) {
         permissions::check_whole_tree(change.view(), &entry, at)?;
     }
     frozen::check_not_frozen(change.view(), slot.parent)?;
     note::removed(change, slot.as_name(), &entry)?;
     let id = entry.id;
+    let versioned = slot.versioned().filter(|_| entry.is_file() && entry.more.further_names == 0);
     let collect_at = unlink_and_trash_if_last(change, &slot, entry, options.forever)?;
+    if let Some(name) = versioned {
+        return Ok(Applied::Marked { file: Some(id), marker: versions::add_marker(change, &name)? });
+    }
     Ok(Applied::Removed { entry: id, collect_at })
 }
 
 /// Removes the name in this slot. If that was the entry's last name, moves the entry to the trash and returns until
-/// when it can be restored.
+/// when it can be restored, or keeps it as an old version.
 pub(crate) fn unlink_and_trash_if_last(
     change: &mut Change<'_>,
     slot: &NameSlot,
@@ -399,12 +408,16 @@ pub(crate) fn unlink_and_trash_if_last(
 ) -> Result<Option<UnixMs>, Rejected> {
     if entry.is_directory() {
         check_name_may_end(change.view(), slot, &entry)?;
+        object_lock::check_tree_removal(change, &entry, &slot.name)?;
         claimed_directories::check_not_claimed(change, entry.id)?;
     }
     change.raise_epoch_if_directory(&entry);
     directory_sums::update_ancestors_after_removal(change, &slot.ancestors, &entry)?;
     if entry.more.further_names == 0 {
-        return trash::move_to_trash(change, entry, slot, forever).map(Some);
+        return match slot.versioned().filter(|name| versions::becomes_old(name, &entry)) {
+            Some(name) => versions::keep(change, &name, entry).map(|()| None),
+            None => trash::move_to_trash(change, entry, slot, forever).map(Some),
+        };
     }
     links::remove_one_name(change, &mut entry, slot.parent, &slot.name)?;
     entry.mark_attributes_changed(change.date(), change.change_counter());
@@ -428,6 +441,9 @@ pub(crate) fn rename(
     let source = &Address::from(source);
     let target = &Address::from(target);
     let moved = move_entry(change, source, target, replace, Condition::default())?;
+    if moved.slot.versioned().is_some() {
+        return set_attributes::finish_move(change, moved, None, &Changes::default());
+    }
     if let Some(from) = &moved.from {
         note::moved(change, from.as_name(), moved.slot.as_name(), &moved.entry)?;
     }
@@ -464,6 +480,7 @@ pub(crate) fn move_entry(
         return Err(Rejected::IntoItself { source: source.path.clone(), target: target.path.clone() });
     }
     check_rights_to_move(change.view(), &from, &to, source, target)?;
+    let arrival = object_lock::check_move(change, &from, &entry, source)?;
     match &to.entry {
         Some(old) => condition.check(old)?,
         None if condition.is_empty() => {}
@@ -486,6 +503,7 @@ pub(crate) fn move_entry(
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
     change.raise_epoch_if_directory(&entry);
+    versions::note_arrival(change, (&to.ancestors, &to.name), &mut entry, arrival)?;
     links::move_name(change, &mut entry, &from, &to);
     directory_sums::update_ancestors_after_move(change, &from.ancestors, &to.ancestors, &entry)?;
     Ok(MovedEntry { from: Some(from), slot: to, entry, replaced })
@@ -521,7 +539,7 @@ fn remove_replaced_entry(
     match (old.is_directory(), new.is_directory()) {
         (false, true) => return Err(Rejected::NotADirectory { path: path.clone() }),
         (true, false) => return Err(Rejected::IsADirectory { path: path.clone() }),
-        (true, true) if !read::is_empty(change.view(), old.id) => {
+        (true, true) if !editions::is_empty(change.view(), &old) => {
             return Err(Rejected::NotEmpty { path: path.clone() });
         }
         (false, false) | (true, true) => {}

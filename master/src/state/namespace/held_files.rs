@@ -26,6 +26,10 @@ pub(crate) fn hold_file(
 ) -> Result<Applied, Rejected> {
     read::session(change.view(), client)?;
     let mut entry = permissions::file_for(change.view(), file, DataUse::Hold)?;
+    // An old version stays without a hold, which would make it writable.
+    if entry.edition_key().is_some() {
+        return Ok(Applied::Entry { entry });
+    }
     // Refuse a deleted file that has expired: garbage collection may have removed some of its chunks already.
     if !may_be_held(change, &entry)? {
         return Err(Rejected::NoSuchEntry { entry: file });

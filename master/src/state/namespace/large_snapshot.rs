@@ -22,6 +22,7 @@ use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::entries::NameSlot;
+use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::actor::Ownership;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::Attributes;
@@ -70,6 +71,7 @@ pub(crate) fn begin_snapshot(
     let trashed = TrashRecord { entry: root, path: String::new(), deleted_at: now, collect_at: date };
     let mut copy = empty_copy_of(change, root, now, &original);
     permissions::adopt_copy(change.view(), slot.directory()?, &mut copy);
+    versions::check_arrival(change, (&slot.ancestors, &slot.name), &copy, Arrival::Brought)?;
     extended_attributes::copy_attributes(change, &original, &mut copy)?;
     change.put_in_trash(&mut copy, &trashed);
     let owner = Ownership { actor: change.view().actor().cloned(), ..Ownership::default() };
@@ -153,6 +155,7 @@ fn check_target(change: &Change<'_>, build: &SnapshotBuild) -> Result<(), Reject
     let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
     let entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     permissions::check_add(change.view(), slot.directory()?, &build.target)?;
+    versions::check_arrival(change, (&slot.ancestors, &slot.name), &entry, Arrival::Brought)?;
     quota::check_move(change, &[], &slot.ancestors, &entry)
 }
 
@@ -192,6 +195,7 @@ fn publish_copy(change: &mut Change<'_>, build: SnapshotBuild) -> Result<Applied
     let slot = NameSlot::find_free(change, &Address::from(&build.target))?;
     let mut entry = read::entry(change.view(), build.root).map_err(|_| Rejected::Damaged {})?;
     change.detach_entry(&entry);
+    versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
     change.put_in_directory(&mut entry, slot.parent, &slot.name);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
     note::created(change, slot.as_name(), &entry)?;

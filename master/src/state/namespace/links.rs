@@ -12,6 +12,7 @@ use crate::state::metadata::directory_sums;
 use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::NameSlot;
+use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::address::Address;
 use crate::state::schema::format::{Entry, Place};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
@@ -39,6 +40,8 @@ pub(crate) fn add_hard_link(
     claimed_directories::check_not_claimed(change, slot.parent)?;
     frozen::check_not_frozen(change.view(), entry.id)?;
     quota::check_addition(change.view(), &slot.ancestors, entry.own_sums())?;
+    entry.check_is_mutable()?;
+    versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
     change.put_name(slot.parent, &slot.name, entry.id);
     change.put_further_name_row(entry.id, slot.parent, &slot.name);
     entry.more.further_names += 1;

@@ -13,6 +13,7 @@ use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::{self, MovedEntry};
+use crate::state::namespace::object_lock;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition, SEARCH_FOR_ALL};
 use crate::state::schema::format::Entry;
@@ -26,6 +27,7 @@ pub(crate) fn change_attributes(
     changes: &Changes,
 ) -> Result<Applied, Rejected> {
     let named = path_walk::look_up(change.view(), at)?;
+    object_lock::check_changes(&named, changes)?;
     let changes = &*permissions::allowed_changes(change.view(), &named, changes, at)?;
     if changes.trash_ms.is_some() {
         let above = named.parent().map(|parent| directory_sums::directories_down_to(change.view(), parent));
@@ -95,6 +97,9 @@ pub(crate) fn finish_move(
     }
     if *changes != Changes::default() {
         apply_changes(change, &mut entry, changes)?;
+    }
+    if object_lock::protect_if_locked(change, (&slot.ancestors, &slot.name), &mut entry, changes)? {
+        object_lock::close_chunks(change, &entry, length.is_some())?;
     }
     change.put_entry(&entry);
     directory_sums::update_sums_for_new_length(change, &before, &entry)?;

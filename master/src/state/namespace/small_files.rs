@@ -13,6 +13,7 @@ use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
 use crate::state::namespace::entries::{self, NameSlot, NewEntry};
+use crate::state::namespace::versions::Arrival;
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::codec::Framed;
@@ -101,6 +102,8 @@ pub(crate) fn publish_file(change: &mut Change<'_>, file: &NewFile<'_>) -> Resul
         changes: file.changes,
         reserved_id: file.id,
         length: Some(file.length).filter(|length| *length > 0),
+        // The client of a reserved id has the file open, and may write more.
+        arrival: if file.id.is_none() { Arrival::Uploaded } else { Arrival::Brought },
     };
     let entry = entries::insert_entry(change, &slot.ancestors, new)?;
     if !is_empty {

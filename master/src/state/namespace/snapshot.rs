@@ -17,6 +17,7 @@ use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::NameSlot;
+use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::address::Address;
 use crate::state::schema::format::{self, Chunk, Entry, Place};
 use crate::state::schema::reply::{Applied, Limit, Rejected};
@@ -111,7 +112,9 @@ pub(crate) fn make_snapshot(
                 // The parent directory was copied before its entries, so its copy is known.
                 (copies.get(parent).copied().ok_or(Rejected::Damaged {})?, name.clone())
             }
-            Place::In { .. } | Place::Root {} | Place::Trash { .. } => (slot.parent, slot.name.clone()),
+            Place::In { .. } | Place::Root {} | Place::Trash { .. } | Place::Edition { .. } => {
+                (slot.parent, slot.name.clone())
+            }
         };
         let id = change.allocate_entry_id(&old.kind)?;
         let more = old.more.for_copy(change.change_counter());
@@ -119,6 +122,7 @@ pub(crate) fn make_snapshot(
         permissions::restrict_copy(change.view(), &mut entry);
         if made.is_empty() {
             permissions::adopt_copy(change.view(), slot.directory()?, &mut entry);
+            versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
         }
         extended_attributes::copy_attributes(change, old, &mut entry)?;
         change.put_in_directory(&mut entry, parent, &name);

@@ -13,6 +13,7 @@ use gfs_proto::time::UnixMs;
 use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
 use crate::state::events::note;
+use crate::state::lookup::editions;
 use crate::state::lookup::frozen;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
@@ -23,6 +24,7 @@ use crate::state::namespace::claimed_directories;
 use crate::state::namespace::entries::NameSlot;
 use crate::state::namespace::held_files;
 use crate::state::namespace::links;
+use crate::state::namespace::versions::{self, Arrival};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::codec::{DecodeError, decode};
@@ -52,6 +54,7 @@ pub(crate) fn move_to_trash(
     let last = UnixMs::from_raw(u64::MAX - 1);
     let collect_at = deleted_at.plus(Duration::from_millis(trash_ms)).min(last);
     change.detach_entry(&entry);
+    entry.more.forget_version();
     let directory = directory_sums::path_text(&slot.ancestors);
     let path = format!("{}/{}", directory.trim_end_matches('/'), slot.name);
     if change.level_allows_attributes() {
@@ -102,6 +105,7 @@ pub(crate) fn undelete(change: &mut Change<'_>, id: EntryId, target: &FilePath) 
     if change.level_allows_attributes() {
         entry.mark_attributes_changed(change.date(), change.change_counter());
     }
+    versions::note_arrival(change, (&slot.ancestors, &slot.name), &mut entry, Arrival::Brought)?;
     change.put_in_directory(&mut entry, slot.parent, &slot.name);
     directory_sums::update_ancestors_after_add(change, &slot.ancestors, &entry)?;
     note::created(change, slot.as_name(), &entry)?;
@@ -188,6 +192,12 @@ fn delete_directory_step(
     trashed: &TrashRecord,
     limit: u32,
 ) -> Result<(u32, ExpiredEntries), Rejected> {
+    if directory.has_versions() {
+        let (taken, parts) = delete_editions_step(change, directory, trashed, limit)?;
+        if taken > 0 {
+            return Ok((taken, parts));
+        }
+    }
     let from = format::name_key(directory.id, "");
     let until = format::names_end_key(directory.id);
     let names = change.view().scan(Table::Name, &from, &until, limit as usize);
@@ -207,13 +217,7 @@ fn delete_directory_step(
             change.put_entry(&entry);
             continue;
         }
-        change.detach_entry(&entry);
-        // A file that a session holds outlasts the directory, and then counts for these quotas by itself.
-        let quotas = directory.more.deleted_from.iter().filter(|former| former.had_quota);
-        entry.more.deleted_from = quotas.cloned().collect();
-        let part = TrashRecord { entry: id, path: String::new(), ..trashed.clone() };
-        change.put_in_trash(&mut entry, &part);
-        parts.insert(format::trash_key(part.collect_at, id), part);
+        put_part_in_trash(change, directory, trashed, entry, &mut parts);
     }
     directory_sums::update_sums(
         change,
@@ -231,6 +235,40 @@ fn delete_directory_step(
         change.put_entry(&directory);
     }
     Ok((moved, parts))
+}
+
+/// Like [`delete_directory_step`], for the old versions that the directory keeps. Takes no step if none is left.
+fn delete_editions_step(
+    change: &mut Change<'_>,
+    directory: &Entry,
+    trashed: &TrashRecord,
+    limit: u32,
+) -> Result<(u32, ExpiredEntries), Rejected> {
+    let rows = editions::first_rows(change.view(), directory.id, limit as usize);
+    let mut parts = ExpiredEntries::new();
+    for row in &rows {
+        let (at, edition) = editions::decode_edition(row)?;
+        if let Some(file) = versions::take_edition(change, std::slice::from_ref(directory), &at, &edition)? {
+            put_part_in_trash(change, directory, trashed, file, &mut parts);
+        }
+    }
+    Ok((u32::try_from(rows.len()).unwrap_or(limit), parts))
+}
+
+fn put_part_in_trash(
+    change: &mut Change<'_>,
+    directory: &Entry,
+    trashed: &TrashRecord,
+    mut entry: Entry,
+    parts: &mut ExpiredEntries,
+) {
+    change.detach_entry(&entry);
+    // A file that a session holds outlasts the directory, and then counts for these quotas by itself.
+    let quotas = directory.more.deleted_from.iter().filter(|former| former.had_quota);
+    entry.more.deleted_from = quotas.cloned().collect();
+    let part = TrashRecord { entry: entry.id, path: String::new(), ..trashed.clone() };
+    change.put_in_trash(&mut entry, &part);
+    parts.insert(format::trash_key(part.collect_at, entry.id), part);
 }
 
 /// Removes a deleted entry that has no chunks or names left.

@@ -4,9 +4,11 @@ use std::fmt;
 
 use gfs_proto::id::EntryId;
 use gfs_proto::time::UnixMs;
+use gfs_proto::versions::Versioning;
 use gfs_proto::volume::Group;
 
 use crate::state::schema::codec::{record, sparse};
+use crate::state::schema::editions::{ObjectLock, Retention};
 use crate::state::schema::format::{Entry, EntryKind, Place};
 use crate::state::schema::reply::Rejected;
 
@@ -62,6 +64,16 @@ sparse! {
         21 stands_for: Option<Group>,
         /// Of a directory in the root group: number of stubs below it.
         22 volumes_below: u32,
+        /// Of a directory: whether it keeps the files that lose their names below it. This and the next five are stored from
+        /// cluster version 13 on.
+        23 versioning: Versioning,
+        24 lock: Option<ObjectLock>,
+        /// Of a file: whether it got its name while versions were on. If not, it is a `null` version.
+        25 has_version_id: bool,
+        /// Of a file: whether it is a version in a locked directory. Only such a file has the next two.
+        26 is_immutable: bool,
+        27 retention: Option<Retention>,
+        28 legal_hold: Option<bool>,
         /// Of a directory: the names of its queues of events. This and the next one are stored from cluster version 13 on.
         30 event_queues: Vec<String>,
         /// Of a file: whether clients have written it since its last event.
@@ -102,12 +114,22 @@ sparse! {
         2 directories: u64,
         /// Total length of the files, in bytes.
         3 bytes: u64,
+        /// Number of old versions and delete markers. This and the next three are stored from cluster version 13 on.
+        4 versions: u64,
+        5 version_bytes: u64,
+        /// Number of directories that keep versions, and of those among them that are locked.
+        6 versioned: u64,
+        7 locked: u64,
     }
 }
 
 impl Attributes {
     pub(crate) fn forget_deletion(&mut self) {
         (self.deleted_from, self.counted_entries, self.counted_bytes) = (Vec::new(), 0, 0);
+    }
+    pub(crate) fn forget_version(&mut self) {
+        (self.has_version_id, self.is_immutable, self.retention, self.legal_hold) =
+            (false, false, None, None);
     }
     /// The attributes of a new copy of this entry. The copy has one name and nothing below it yet.
     pub(crate) fn for_copy(&self, change: u64) -> Self {
@@ -120,6 +142,12 @@ impl Attributes {
             extended_bytes: 0,
             event_queues: Vec::new(),
             owes_event: false,
+            versioning: Versioning::Off,
+            lock: None,
+            has_version_id: false,
+            is_immutable: false,
+            retention: None,
+            legal_hold: None,
             ..self.clone()
         }
     }
@@ -128,22 +156,30 @@ impl Attributes {
 impl Sums {
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
-        Self {
-            files: self.files.saturating_add(other.files),
-            directories: self.directories.saturating_add(other.directories),
-            bytes: self.bytes.saturating_add(other.bytes),
-        }
+        self.combine(other, u64::saturating_add)
     }
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
+        self.combine(other, u64::saturating_sub)
+    }
+    fn combine(self, other: Self, both: impl Fn(u64, u64) -> u64) -> Self {
         Self {
-            files: self.files.saturating_sub(other.files),
-            directories: self.directories.saturating_sub(other.directories),
-            bytes: self.bytes.saturating_sub(other.bytes),
+            files: both(self.files, other.files),
+            directories: both(self.directories, other.directories),
+            bytes: both(self.bytes, other.bytes),
+            versions: both(self.versions, other.versions),
+            version_bytes: both(self.version_bytes, other.version_bytes),
+            versioned: both(self.versioned, other.versioned),
+            locked: both(self.locked, other.locked),
         }
     }
+    /// The entries that count for a quota.
     pub fn entries(self) -> u64 {
-        self.files.saturating_add(self.directories)
+        self.files.saturating_add(self.directories).saturating_add(self.versions)
+    }
+    /// The bytes that count for a quota.
+    pub fn all_bytes(self) -> u64 {
+        self.bytes.saturating_add(self.version_bytes)
     }
 }
 
@@ -173,10 +209,16 @@ sparse! {
         11 bytes_max: Option<u64>,
         /// Names and values of extended attributes.
         12 extended: Vec<(String, Vec<u8>)>,
+        /// Of a file that gets its name in a locked directory. These two need cluster version 13.
+        13 retention: Option<Retention>,
+        14 legal_hold: Option<bool>,
     }
 }
 
 impl Changes {
+    pub(crate) fn protects(&self) -> bool {
+        self.retention.is_some() || self.legal_hold.is_some()
+    }
     /// The part of these changes that also applies to parent directories created on the way: owner and group.
     pub(crate) fn owner_and_group_only(&self) -> Self {
         Self { owner: self.owner, group: self.group, ..Self::default() }
@@ -228,14 +270,14 @@ impl Entry {
     pub fn name(&self) -> &str {
         match &self.place {
             Place::In { name, .. } => name,
-            Place::Root {} | Place::Trash { .. } => "",
+            Place::Root {} | Place::Trash { .. } | Place::Edition { .. } => "",
         }
     }
     /// The directory that contains the entry's name, if there is one.
     pub fn parent(&self) -> Option<EntryId> {
         match &self.place {
             Place::In { parent, .. } => Some(*parent),
-            Place::Root {} | Place::Trash { .. } => None,
+            Place::Root {} | Place::Trash { .. } | Place::Edition { .. } => None,
         }
     }
     /// Returns this entry with the name under which it was found. The stored row of a file with hard links may contain
@@ -286,7 +328,7 @@ impl Entry {
     /// in the trash.
     pub fn link_count(&self) -> u32 {
         match self.place {
-            Place::Trash { .. } => 0,
+            Place::Trash { .. } | Place::Edition { .. } => 0,
             Place::Root {} | Place::In { .. } if self.is_directory() => {
                 self.more.subdirectories.saturating_add(2)
             }
@@ -297,10 +339,11 @@ impl Entry {
     /// What each name of this entry adds to its ancestors' totals of files and bytes, without the entries below it.
     pub(crate) fn own_sums(&self) -> Sums {
         if self.is_directory() {
-            return Sums { directories: 1, ..Sums::default() };
+            let (versioned, locked) = (self.has_versions().into(), self.more.lock.is_some().into());
+            return Sums { directories: 1, versioned, locked, ..Sums::default() };
         }
         let bytes = if self.is_file() { self.length().unwrap_or(0) } else { 0 };
-        Sums { files: 1, directories: 0, bytes }
+        Sums { files: 1, bytes, ..Sums::default() }
     }
 
     /// Records a change of the content of a file, or of the names in a directory.
@@ -383,6 +426,8 @@ impl fmt::Display for Changes {
             ("entries_max", entries_max.map(|limit| limit.to_string())),
             ("bytes_max", bytes_max.map(|limit| limit.to_string())),
             ("extended", (!extended.is_empty()).then(|| extended.len().to_string())),
+            ("retention", self.retention.map(|retention| format!("{}:{}", retention.mode, retention.until))),
+            ("legal_hold", self.legal_hold.map(|is_on| is_on.to_string())),
         ];
         words.iter().try_for_each(|(name, value)| match value {
             Some(value) => write!(f, " {name}={value}"),

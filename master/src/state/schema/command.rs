@@ -11,6 +11,7 @@ use gfs_proto::locks::{LockRange, LockTarget};
 use gfs_proto::path::FilePath;
 use gfs_proto::size::ChunkBytes;
 use gfs_proto::time::UnixMs;
+use gfs_proto::versions::{VersionId, Versioning};
 use gfs_proto::volume::VolumeState;
 
 use crate::state::schema::access::AccessChange;
@@ -19,6 +20,7 @@ use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Changes, Condition};
 use crate::state::schema::checks::{Fault, Round};
 use crate::state::schema::codec::{self, DecodeError, Framed, record, tagged};
+use crate::state::schema::editions::{ObjectLock, ProtectionChange, VersionRemoval};
 use crate::state::schema::events::EventPosition;
 use crate::state::schema::format::{EntryKind, Point, ServerDirectories};
 use crate::state::schema::locks::HolderInfo;
@@ -43,6 +45,8 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
 /// - 13: tags 101 to 119. Directories can have versions, object locks and events
 pub const LEVEL: u32 = 13;
+/// From this level on, a directory can keep old versions, and have an object lock.
+pub const VERSIONS_LEVEL: u32 = 13;
 /// From this level on, changes below a directory can leave events.
 pub const EVENTS_LEVEL: u32 = 13;
 /// From this level on, a cluster can have volumes.
@@ -652,6 +656,34 @@ tagged! {
         }
         /// An empty volume refuses all names from now on.
         100 RetireVolume {}
+        /// Sets whether a directory keeps versions, and its lock. This and the next four commands need level 13.
+        101 SetVersions {
+            at: Address,
+            versioning: Option<Versioning>,
+            lock: Option<ObjectLock>,
+        }
+        /// Adds a delete marker, whether or not a file has the name.
+        102 MarkDeleted {
+            at: Address,
+        }
+        /// Removes one version of a path. If it was the latest, the next one takes its place.
+        103 RemoveVersion {
+            at: Address,
+            version: VersionId,
+            options: VersionRemoval,
+        }
+        /// Makes an old version the current file.
+        104 RestoreVersion {
+            at: Address,
+            /// `None`: the file that was deleted last.
+            version: Option<VersionId>,
+        }
+        105 Retain {
+            at: Address,
+            /// `None`: the current file.
+            version: Option<VersionId>,
+            change: ProtectionChange,
+        }
         /// Begins to keep the events below a directory, or notes that they are still wanted. This and the next three
         /// commands need level 13.
         110 OpenQueue {

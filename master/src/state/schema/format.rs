@@ -56,6 +56,7 @@
 //!             id(8) 03 directory(8) name            nothing: a further name of a file
 //!             id(8) 04 client(8)                    nothing: a session that holds the file
 //!             id(8) 06                              Sums of the deleted entries that count for a directory's quota
+//!             id(8) 07 to 09                        old versions below a directory (`editions.rs`)
 //! name        directory(8) name                     id of the entry
 //! file_chunk  file(8) index(4)                      handle
 //! chunk       handle(8)                             Chunk
@@ -78,6 +79,7 @@ use gfs_proto::time::UnixMs;
 use crate::state::schema::actor::Ownership;
 pub use crate::state::schema::attributes::{Attributes, Sums};
 use crate::state::schema::codec::{record, sparse, tagged};
+use crate::state::schema::editions::EditionKey;
 use crate::state::schema::reply::Reply;
 
 record! {
@@ -169,6 +171,10 @@ tagged! {
         3 Trash {
             /// Until when the entry can be restored.
             collect_at: UnixMs,
+        }
+        /// An old version. From cluster version 13 on.
+        4 Edition {
+            at: EditionKey,
         }
     }
 }

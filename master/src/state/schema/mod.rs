@@ -10,6 +10,7 @@ pub mod attributes;
 pub mod checks;
 pub(crate) mod codec;
 pub mod command;
+pub mod editions;
 pub mod events;
 pub mod format;
 pub mod locks;

@@ -11,6 +11,7 @@ use gfs_proto::id::{
 use gfs_proto::locks::LockRange;
 use gfs_proto::path::{FilePath, PathError};
 use gfs_proto::time::UnixMs;
+use gfs_proto::versions::{VersionId, VersionRule};
 
 use crate::state::schema::access::AccessRefusal;
 use crate::state::schema::address::Address;
@@ -39,6 +40,7 @@ impl Rejected {
                 | Self::TooEarly {}
                 | Self::Draining { .. }
                 | Self::Claimed { .. }
+                | Self::Unfinished { .. }
                 | Self::TooLarge { what: Limit::Snapshot {} | Limit::Truncation {}, .. }
         )
     }
@@ -176,6 +178,16 @@ tagged! {
         24 Unlocked {
             /// 0 if the session has no locks left.
             mark: u64,
+        }
+        /// The path has a new delete marker.
+        25 Marked {
+            /// The file that has lost the name.
+            file: Option<EntryId>,
+            marker: VersionId,
+        }
+        26 VersionRemoved {
+            /// `None` for a marker.
+            file: Option<EntryId>,
         }
     }
 }
@@ -372,6 +384,18 @@ tagged! {
         46 Volume {
             why: VolumeRefusal,
         }
+        /// This and the next one are from cluster version 13 on.
+        47 Versions {
+            what: String,
+            rule: VersionRule,
+            /// The date of the rules that have one.
+            until: UnixMs,
+        }
+        /// A file that would become immutable may still be written. Temporary: the leader ends its leases.
+        48 Unfinished {
+            file: EntryId,
+            handle: ChunkHandle,
+        }
     }
 }
 
@@ -447,6 +471,7 @@ tagged! {
         13 Reserved {}
         14 TrashTime {}
         15 AboveVolume {}
+        20 Versions {}
     }
 }
 
@@ -475,6 +500,7 @@ impl fmt::Display for Denial {
             Self::ForeignLink {} => "it leads through another user's symbolic link in a sticky directory",
             Self::Reserved {} => "only an administrator may do this",
             Self::TrashTime {} => "under a quota, only an administrator may lengthen the time in the trash",
+            Self::Versions {} => "only the owner of the directory that has the versions may do this",
             Self::AboveVolume {} => {
                 "a directory above a volume gives x to everybody: protect the volume's own directory"
             }
@@ -548,6 +574,8 @@ impl fmt::Display for Applied {
                 write!(f, "made {} of {} files", files.iter().flatten().count(), files.len())
             }
             Self::Locked { token, .. } => write!(f, "locked with token {token}"),
+            Self::Marked { marker, .. } => write!(f, "delete marker {marker}"),
+            Self::VersionRemoved { .. } => f.write_str("version removed"),
             Self::LockInUse {} => f.write_str("the lock is in use"),
             Self::Unlocked { mark } => write!(f, "unlocked, mark {mark}"),
             Self::Claimed { first, is_empty } => {
@@ -581,7 +609,9 @@ impl fmt::Display for Rejected {
             Self::Shared { handle } => {
                 write!(f, "{handle} belongs to several files, so it must be copied before it is written")
             }
-            Self::StillWritable { handle } => write!(f, "{handle} may still be written"),
+            Self::StillWritable { handle } | Self::Unfinished { handle, .. } => {
+                write!(f, "{handle} may still be written")
+            }
             Self::Frozen { entry } => write!(f, "a snapshot of {entry} is being made"),
             Self::SnapshotCancelled { handle } if handle.raw() == 0 => {
                 f.write_str("the disks of the masters are nearly full, so no snapshot was made")
@@ -609,6 +639,7 @@ impl fmt::Display for Rejected {
             | Self::Elsewhere { .. }
             | Self::HoldsVolume { .. }
             | Self::Volume { .. }
+            | Self::Versions { .. }
             | Self::Denied { .. }
             | Self::DeletionsStopped {}
             | Self::OverQuota { .. }
@@ -684,7 +715,9 @@ impl From<Rejected> for Error {
                 Self::TooLarge { what: what.to_string(), size, limit }
             }
             Rejected::NoSuchChunk { handle } => Self::NoSuchChunk { handle },
-            Rejected::Shared { handle } | Rejected::StillWritable { handle } => Self::GrantPending { handle },
+            Rejected::Shared { handle }
+            | Rejected::StillWritable { handle }
+            | Rejected::Unfinished { handle, .. } => Self::GrantPending { handle },
             Rejected::VersionMismatch { handle, asked, here } => {
                 Self::VersionMismatch { handle, asked, here }
             }
@@ -706,6 +739,7 @@ impl From<Rejected> for Error {
             Rejected::TooEarly {} => Self::NotUpgraded { what: rejected.to_string() },
             Rejected::DeletionsStopped {} => Self::DeletionsStopped {},
             Rejected::Access { why } => Self::from(&why),
+            Rejected::Versions { what, rule, until } => Self::Versions { what, rule, until },
             Rejected::Volume { why } => Self::from(&why),
             Rejected::Elsewhere { asked, path } => Self::Elsewhere {
                 asked_base: asked.base,

@@ -250,6 +250,12 @@ impl Model {
             | Command::BecomeVolume { .. }
             | Command::FollowRoot { .. }
             | Command::RetireVolume { .. }
+            // `versions/against_model.rs` has a model for these.
+            | Command::SetVersions { .. }
+            | Command::MarkDeleted { .. }
+            | Command::RemoveVersion { .. }
+            | Command::RestoreVersion { .. }
+            | Command::Retain { .. }
             | Command::ChangeAccess { .. }
             | Command::RegisterMaster { .. } => panic!("the model has no {command}"),
         }

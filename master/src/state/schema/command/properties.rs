@@ -4,7 +4,7 @@ use gfs_proto::id::ClientId;
 
 use super::{
     ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, COPIES_LEVEL, Command, EVENTS_LEVEL,
-    GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VOLUMES_LEVEL,
+    GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VERSIONS_LEVEL, VOLUMES_LEVEL,
 };
 use crate::state::schema::attributes::Condition;
 
@@ -26,6 +26,7 @@ impl Command {
             | Self::PublishAll { .. }
             | Self::Claim { .. }
             | Self::Add { .. }
+            | Self::MarkDeleted { .. }
             | Self::OpenQueue { .. }
             | Self::SetExtended { value: Some(_), .. } => true,
             Self::Bootstrap { .. }
@@ -85,6 +86,10 @@ impl Command {
             | Self::BecomeVolume { .. }
             | Self::FollowRoot { .. }
             | Self::RetireVolume { .. }
+            | Self::SetVersions { .. }
+            | Self::RemoveVersion { .. }
+            | Self::RestoreVersion { .. }
+            | Self::Retain { .. }
             | Self::Unclaim { .. }
             | Self::CloseQueue { .. }
             | Self::NoteDelivery { .. }
@@ -133,6 +138,21 @@ impl Command {
 
     /// The lowest level at which the command may be proposed.
     pub fn required_level(&self) -> u32 {
+        if let Self::Make { changes, .. }
+        | Self::Change { changes, .. }
+        | Self::Move { changes, .. }
+        | Self::MoveIf { changes, .. }
+        | Self::Publish { changes, .. }
+        | Self::Add { changes, .. } = self
+            && changes.protects()
+        {
+            return VERSIONS_LEVEL;
+        }
+        if let Self::PublishAll { files } = self
+            && files.iter().any(|file| file.0.changes.protects())
+        {
+            return VERSIONS_LEVEL;
+        }
         match self.tag() {
             0..=25 => 0,
             26..=49 => 1,
@@ -147,6 +167,7 @@ impl Command {
             87..=92 => CHECKS_LEVEL,
             93..=95 => LOCKS_LEVEL,
             96..=100 => VOLUMES_LEVEL,
+            101..=105 => VERSIONS_LEVEL,
             110..=113 => EVENTS_LEVEL,
             _ => LEVEL,
         }

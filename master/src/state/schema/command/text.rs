@@ -189,6 +189,22 @@ impl fmt::Display for Command {
             Self::FollowRoot { position, .. } => {
                 write!(f, "follow the root group at index {}", position.index)
             }
+            Self::SetVersions { at, versioning, lock } => {
+                write!(f, "set the versions of {at}: {versioning:?}, lock {lock:?}")
+            }
+            Self::MarkDeleted { at } => write!(f, "mark {at} as deleted"),
+            Self::RemoveVersion { at, version, options } => {
+                let bypass = if options.bypasses_governance { ", bypassing governance" } else { "" };
+                write!(f, "remove version {version} of {at}{bypass}")
+            }
+            Self::RestoreVersion { at, version: None } => write!(f, "restore the last version of {at}"),
+            Self::RestoreVersion { at, version: Some(version) } => {
+                write!(f, "restore version {version} of {at}")
+            }
+            Self::Retain { at, version: None, change } => write!(f, "retain {at}: {change:?}"),
+            Self::Retain { at, version: Some(version), change } => {
+                write!(f, "retain version {version} of {at}: {change:?}")
+            }
             Self::RetireVolume {} => f.write_str("retire this volume"),
             Self::SetBackupPeriod { period_ms } => write!(f, "expect a backup every {period_ms} ms"),
             Self::CopyChunk { file, index, old, version, copy, members } => {

@@ -9,6 +9,7 @@ use gfs_proto::id::{
 use gfs_proto::lock_ranges::{LockMode, Span};
 use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::time::UnixMs;
+use gfs_proto::versions::VersionId;
 
 use super::golden_level_1::{self, golden, golden_enum};
 use crate::state::schema::checks::{Acquittal, Alarm, BackupPeriod, Backups, Fault, Round, RowPosition};
@@ -16,6 +17,7 @@ use crate::state::schema::format::{self, system};
 use crate::state::schema::locks::{self, HolderInfo, LastGrant, LockHolder, LockSummary};
 use crate::state::schema::reply::{Limit, Quota};
 use crate::state::tests::script::path;
+use crate::state::tests::versions;
 use crate::state::tests::volumes;
 use crate::state::{
     Address, Applied, Attributes, Changes, Command, Condition, Entry, EntryKind, Framed, KindFilter, Place,
@@ -48,6 +50,7 @@ fn changes() -> Changes {
         entries_max: Some(1),
         bytes_max: Some(300),
         extended: vec![("user.a".to_owned(), vec![0, 255])],
+        ..Changes::default()
     }
 }
 
@@ -153,6 +156,7 @@ fn locks() -> Vec<Command> {
     ]
     .into_iter()
     .chain(volumes::golden::commands())
+    .chain(versions::golden::commands())
     .chain(crate::state::tests::events::golden::commands())
     .collect()
 }
@@ -262,6 +266,8 @@ fn applied() -> Vec<Applied> {
         Applied::Locked { ranges: ranges(), token: 300, mark: 2, others_released: 3 },
         Applied::LockInUse {},
         Applied::Unlocked { mark: 300 },
+        Applied::Marked { file: Some(FILE), marker: VersionId::Marker(300) },
+        Applied::VersionRemoved { file: None },
     ]
 }
 
@@ -285,6 +291,7 @@ fn rejected() -> Vec<Rejected> {
     ]
     .into_iter()
     .chain(volumes::golden::rejected())
+    .chain(versions::golden::rejected())
     .collect()
 }
 
@@ -442,7 +449,7 @@ fn rows_of_level_2_keep_their_golden_bytes() {
     ];
     let mut encoded = golden_enum(EntryKind::TAGS, &kinds, EntryKind::tag);
     encoded += &golden("file", &file());
-    encoded += &golden("sums", &Sums { files: 1, directories: 2, bytes: 300 });
+    encoded += &golden("sums", &Sums { files: 1, directories: 2, bytes: 300, ..Sums::default() });
     encoded += &golden("noted", &WatchedChunk { index: ChunkIndex::from_raw(2), point: POINT });
     let plans = ServerPlans { drains: true, maintenance_until: Some(TIME) };
     let (address, rack) = ("s:1".to_owned(), "r".to_owned());

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use gfs_fuzz::Dice;
 use proptest::prelude::*;
 
-use crate::fuzz::generator::{Generator, Scope, empty_volume, small_tree};
+use crate::fuzz::generator::{Generator, Scope, empty_volume, small_tree, versioned_trees};
 use crate::state::schema::command::LEVEL;
 use crate::state::tests::compatibility::first_release::Numbers;
 use crate::state::tests::script::{self, World};
@@ -22,7 +22,7 @@ pub(in crate::state::tests) fn apply_random_commands(
     apply_after_opening(small_tree(), world, bytes, is_wanted)
 }
 
-fn apply_after_opening(
+pub(in crate::state::tests) fn apply_after_opening(
     opening: Vec<Command>,
     world: &mut World,
     bytes: &[u8],
@@ -60,9 +60,13 @@ pub(in crate::state::tests) fn world_at_level(level: u64) -> World {
 fn generator_makes_every_command_succeed() {
     let mut commands = BTreeSet::new();
     let mut results = BTreeSet::new();
-    for seed in 0..270 {
+    for seed in 0..300 {
         let mut world = world_at_level(LEVEL.into());
-        let opening = if seed < 240 { small_tree() } else { empty_volume() };
+        let opening = match seed {
+            0..240 => small_tree(),
+            240..270 => empty_volume(),
+            _ => versioned_trees(),
+        };
         for (command, answer) in apply_after_opening(opening, &mut world, &bytes_of_seed(seed), |_| true) {
             if let Ok(applied) = answer {
                 commands.insert(command);

@@ -1,0 +1,251 @@
+//! Finds the versions of a path, and decides who may see an old one (`schema/editions.rs` explains the words).
+
+use gfs_proto::id::EntryId;
+use gfs_proto::time::UnixMs;
+use gfs_proto::versions::{VersionId, VersionRule, is_hidden_name};
+
+use crate::state::lookup::{path_permissions, path_walk, read};
+use crate::state::schema::actor::{READ, SEARCH};
+use crate::state::schema::address::Address;
+use crate::state::schema::attributes::FormerDirectory;
+use crate::state::schema::codec::decode;
+use crate::state::schema::editions::{self, Edition, EditionKey, refusal};
+use crate::state::schema::format::{self, Entry};
+use crate::state::schema::reply::Rejected;
+use crate::state::schema::table::{Row, Table, View};
+
+/// A name that has versions: it lies below a top, and is not hidden.
+pub(crate) struct VersionedName<'a> {
+    /// The directories from the root to the top.
+    pub(crate) down_to_top: &'a [Entry],
+    pub(crate) top: &'a Entry,
+    /// The directories between the top and the name that exist.
+    pub(crate) below_top: &'a [Entry],
+    pub(crate) key: String,
+}
+
+impl<'a> VersionedName<'a> {
+    /// `rest` is the path below the last one of `ancestors`.
+    pub(crate) fn of(ancestors: &'a [Entry], rest: &str) -> Option<Self> {
+        let (down_to_top, below_top) =
+            ancestors.split_at(ancestors.iter().position(Entry::has_versions)? + 1);
+        let mut key: String = below_top.iter().flat_map(|directory| [directory.name(), "/"]).collect();
+        key.push_str(rest);
+        let is_hidden = key.split('/').any(is_hidden_name);
+        (!is_hidden).then_some(Self { down_to_top, top: down_to_top.last()?, below_top, key })
+    }
+}
+
+/// Where the address of a version leads.
+pub(crate) struct VersionPath {
+    /// The directories from the root on, as far as they exist.
+    pub(crate) ancestors: Vec<Entry>,
+    /// The names after them, with slashes between them.
+    pub(crate) rest: String,
+    /// The entry that has the name now.
+    pub(crate) entry: Option<Entry>,
+}
+
+/// One version of a path.
+pub(crate) enum Version {
+    Current(Entry),
+    Old(EditionKey, Edition),
+}
+
+impl VersionPath {
+    pub(crate) fn find(view: &dyn View, at: &Address) -> Result<Self, Rejected> {
+        let is_directory = || Rejected::IsADirectory { path: at.path.clone() };
+        let (mut ancestors, mut reached) = path_walk::resolve_existing_directories(view, at, false)?;
+        let count = at.path.names().count();
+        if reached == count {
+            reached = count.checked_sub(1).ok_or_else(is_directory)?;
+            ancestors.pop();
+        }
+        let rest = at.path.names().skip(reached).collect::<Vec<_>>().join("/");
+        let directory = ancestors.last().ok_or_else(is_directory)?.id;
+        let entry = read::child_id(view, directory, &rest)?.map(|id| read::entry(view, id)).transpose()?;
+        Ok(Self { ancestors, rest, entry })
+    }
+
+    pub(crate) fn name(&self) -> Option<VersionedName<'_>> {
+        VersionedName::of(&self.ancestors, &self.rest)
+    }
+    pub(crate) fn require_name(&self, at: &Address) -> Result<VersionedName<'_>, Rejected> {
+        self.name().ok_or_else(|| refusal(VersionRule::NoVersions, at))
+    }
+    pub(crate) fn current(&self) -> Option<&Entry> {
+        self.entry.as_ref().filter(|entry| entry.is_file())
+    }
+
+    /// The id that clients see for the current file. If its directory was moved here, the key may have a `null` edition.
+    pub(crate) fn id_of_current(&self, view: &dyn View, file: &Entry) -> VersionId {
+        let has_null = |name: VersionedName<'_>| {
+            view.get(Table::Entry, &editions::null_key(name.top.id, &name.key)).is_some()
+        };
+        let has_id = file.more.has_version_id || self.name().is_some_and(has_null);
+        if has_id { VersionId::File(file.id) } else { VersionId::Null }
+    }
+
+    /// The version with this id, or the latest one, if the caller may see it.
+    pub(crate) fn version(
+        &self,
+        view: &dyn View,
+        id: Option<VersionId>,
+        at: &Address,
+    ) -> Result<Version, Rejected> {
+        let is_meant = |file: &&Entry| {
+            id.is_none_or(|id| id == VersionId::File(file.id) || id == self.id_of_current(view, file))
+        };
+        if let Some(file) = self.current().filter(is_meant) {
+            return Ok(Version::Current(file.clone()));
+        }
+        let missing = || match id {
+            Some(_) => refusal(VersionRule::NoSuchVersion, at),
+            None => Rejected::NotFound { path: at.path.clone() },
+        };
+        let name = self.name().ok_or_else(missing)?;
+        let found = match id {
+            Some(id) => by_id(view, name.top.id, &name.key, id)?,
+            None => newest(view, &name, 1)?.pop().filter(|(_, edition)| edition.old_since.is_none()),
+        };
+        match found {
+            Some((place, edition)) if may_see(view, name.top, &edition, None)? => {
+                Ok(Version::Old(place, edition))
+            }
+            Some(_) | None => Err(missing()),
+        }
+    }
+}
+
+pub(crate) fn decode_edition((key, value): &Row) -> Result<(EditionKey, Edition), Rejected> {
+    EditionKey::parse(key).zip(decode(value).ok()).ok_or(Rejected::Damaged {})
+}
+
+/// The newest editions of a key.
+pub(crate) fn newest(
+    view: &dyn View,
+    name: &VersionedName<'_>,
+    limit: usize,
+) -> Result<Vec<(EditionKey, Edition)>, Rejected> {
+    let (top, key) = (name.top.id, &name.key);
+    let rows =
+        view.scan(Table::Entry, &editions::key_prefix(top, key), &editions::end_of_key(top, key), limit);
+    rows.iter().map(decode_edition).collect()
+}
+
+pub(crate) fn by_id(
+    view: &dyn View,
+    top: EntryId,
+    key: &str,
+    id: VersionId,
+) -> Result<Option<(EditionKey, Edition)>, Rejected> {
+    let order = match id {
+        VersionId::Null => read::row(view, Table::Entry, &editions::null_key(top, key))?,
+        VersionId::File(_) | VersionId::Marker(_) => {
+            place_of(view, top, id)?.filter(|place| place.key == key).map(|place| place.order)
+        }
+    };
+    let Some(order) = order else { return Ok(None) };
+    let place = EditionKey { top, key: key.to_owned(), order };
+    let edition = read::row(view, Table::Entry, &place.row_key())?.ok_or(Rejected::Damaged {})?;
+    Ok(Some((place, edition)))
+}
+
+/// Where the edition with this [unique id](Edition::unique_id) is, if the top has it.
+pub(crate) fn place_of(view: &dyn View, top: EntryId, id: VersionId) -> Result<Option<EditionKey>, Rejected> {
+    Ok(match id {
+        VersionId::Null => None,
+        VersionId::File(file) => {
+            let file: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(file))?;
+            file.and_then(|file| file.edition_key().filter(|place| place.top == top).cloned())
+        }
+        VersionId::Marker(id) => {
+            let order = editions::order_of_marker(id);
+            read::row(view, Table::Entry, &editions::marker_key(top, order))?.map(|key| EditionKey {
+                top,
+                key,
+                order,
+            })
+        }
+    })
+}
+
+/// When a newer version came; `None` for the latest one. A marker does not notice a directory that is moved over it.
+pub(crate) fn old_since(
+    view: &dyn View,
+    at: &EditionKey,
+    edition: &Edition,
+) -> Result<Option<UnixMs>, Rejected> {
+    if edition.old_since.is_some() {
+        return Ok(edition.old_since);
+    }
+    let mut id = at.top;
+    for name in at.key.split('/') {
+        let Some(child) = read::child_id(view, id, name)? else { return Ok(None) };
+        id = child;
+    }
+    let current = read::entry(view, id)?;
+    Ok(current.is_file().then_some(current.created_at.max(edition.made_at)))
+}
+
+/// A former directory of an edition as it is now, or as it was if it is gone.
+pub(crate) fn present_or_former(
+    view: &dyn View,
+    former: &FormerDirectory,
+) -> Result<FormerDirectory, Rejected> {
+    let present: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(former.id))?;
+    Ok(present.as_ref().map_or_else(|| former.clone(), FormerDirectory::of))
+}
+
+/// Whether the caller, who has reached the top, may know of an edition. For a list, it must also be allowed to read the
+/// directories from the depth `listed_from` on; the top has the depth 0.
+// Guard version_escapes: an old version stays as private as its directory.
+pub(crate) fn may_see(
+    view: &dyn View,
+    top: &Entry,
+    edition: &Edition,
+    listed_from: Option<usize>,
+) -> Result<bool, Rejected> {
+    let Some(actor) = view.actor() else { return Ok(true) };
+    let is_listed = |depth| listed_from.is_some_and(|first| depth >= first);
+    if !actor.may(top, if is_listed(0) { READ | SEARCH } else { SEARCH }) {
+        return Ok(false);
+    }
+    for (former, depth) in edition.directories.iter().zip(1..) {
+        let directory = present_or_former(view, former)?;
+        if !actor.could_search(&directory) || (is_listed(depth) && !actor.could_list(&directory)) {
+            return Ok(false);
+        }
+    }
+    // The directory may have been moved into a private one.
+    match edition.directories.last() {
+        Some(parent) if read::has_path(view, parent.id)? => {
+            match path_permissions::entry_by_id(view, parent.id) {
+                Err(Rejected::Denied { .. }) => Ok(false),
+                reached => reached.map(|_| true),
+            }
+        }
+        Some(_) | None => Ok(true),
+    }
+}
+
+/// Whether a directory has neither names nor editions.
+pub(crate) fn is_empty(view: &dyn View, directory: &Entry) -> bool {
+    let has_editions = || !first_rows(view, directory.id, 1).is_empty();
+    read::is_empty(view, directory.id) && !(directory.has_versions() && has_editions())
+}
+
+pub(crate) fn first_rows(view: &dyn View, top: EntryId, limit: usize) -> Vec<Row> {
+    view.scan(Table::Entry, &editions::key_prefix(top, ""), &editions::end_of_prefix(top, ""), limit)
+}
+
+/// Whether the entry is an old version in a directory that is not deleted.
+pub(crate) fn is_kept(view: &dyn View, entry: &Entry) -> Result<bool, Rejected> {
+    entry.edition_key().map_or(Ok(false), |at| read::has_path(view, at.top))
+}
+
+/// The path that an old version had, if its top is not deleted.
+pub(crate) fn former_path(view: &dyn View, entry: &Entry) -> Result<Option<String>, Rejected> {
+    let Some(at) = entry.edition_key() else { return Ok(None) };
+    Ok(read::path_of(view, at.top)?.map(|top| format!("{top}/{}", at.key)))
+}

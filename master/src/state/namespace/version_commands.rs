@@ -1,0 +1,287 @@
+//! The commands that turn versions on, and that add, remove and restore single versions.
+
+use gfs_proto::versions::{VersionId, VersionRule, Versioning};
+
+use crate::state::change::Change;
+use crate::state::events::note;
+use crate::state::lookup::editions::{self, Version, VersionPath, VersionedName};
+use crate::state::lookup::permissions::{self, DataUse};
+use crate::state::lookup::{frozen, path_permissions, path_walk, read};
+use crate::state::metadata::directory_sums::{self, SumsChange};
+use crate::state::metadata::quota;
+use crate::state::namespace::entries::{self, NameSlot, NewEntry, RemoveOptions};
+use crate::state::namespace::{claimed_directories, object_lock, trash, versions};
+use crate::state::schema::address::Address;
+use crate::state::schema::attributes::{Changes, Condition, Sums};
+use crate::state::schema::command::KindFilter;
+use crate::state::schema::editions::{Edition, EditionKey, ObjectLock, VersionRemoval, refusal};
+use crate::state::schema::format::{Entry, EntryKind};
+use crate::state::schema::reply::{Applied, Denial, Rejected};
+
+/// How many editions a restore without an id looks at to find a file behind the markers.
+const MARKERS_SKIPPED_MAX: usize = 1000;
+/// The right to search a directory, for its group and for others.
+const SEARCH_FOR_OTHERS: u32 = 0o011;
+
+pub(crate) fn configure(
+    change: &mut Change<'_>,
+    at: &Address,
+    versioning: Option<Versioning>,
+    lock: Option<ObjectLock>,
+) -> Result<Applied, Rejected> {
+    let view = change.view();
+    let old = frozen::read_changeable_entry(view, &path_walk::look_up(view, at)?)?;
+    if !old.is_directory() {
+        return Err(Rejected::NotADirectory { path: at.path.clone() });
+    }
+    permissions::require(view, at, Denial::Reserved {}, |_| lock.is_none())?;
+    permissions::require(view, at, Denial::Owner {}, |actor| actor.owns(&old))?;
+    // The totals tell whether a tree has versions or locks.
+    if read::uncounted_entries(view)?.is_some() {
+        return Err(Rejected::TooEarly {});
+    }
+    let mut ancestors = path_walk::directories_from_root(view, old.id)?;
+    let is_reserved =
+        |entry: &Entry| entry.parent().is_some_and(|id| path_permissions::is_reserved(id, entry.name()));
+    let is_at_border =
+        old.parent().is_none() || old.more.volumes_below > 0 || ancestors.iter().any(is_reserved);
+    ancestors.pop();
+    let below = read::directory_sums(view, old.id)?;
+    let mut new = old.clone();
+    new.more.versioning = versioning.or(lock.map(|_| Versioning::On)).unwrap_or(old.more.versioning);
+    let rules = [
+        (VersionRule::Border, new.has_versions() && is_at_border),
+        (VersionRule::Nested, ancestors.iter().any(Entry::has_versions) || below.versioned > 0),
+        (
+            VersionRule::LockNeedsVersions,
+            lock.or(old.more.lock).is_some() && new.more.versioning != Versioning::On,
+        ),
+        (VersionRule::HasVersions, !new.has_versions() && below.versions > 0),
+        (
+            VersionRule::LockNeedsEmpty,
+            lock.is_some() && old.more.lock.is_none() && below.files + below.versions > 0,
+        ),
+    ];
+    if let Some((rule, _)) = rules.into_iter().find(|(_, is_broken)| *is_broken) {
+        return Err(refusal(rule, at));
+    }
+    if let Some(lock) = lock {
+        claimed_directories::check_not_claimed(change, old.id)?;
+        new.more.lock = Some(object_lock::checked_settings(change, lock, old.more.lock, at)?);
+    }
+    new.mark_attributes_changed(change.date(), change.change_counter());
+    change.put_entry(&new);
+    note::attributes_changed(change, &new, std::iter::empty())?;
+    directory_sums::update_sums(change, &ancestors, SumsChange::replacing(old.own_sums(), new.own_sums()))?;
+    Ok(Applied::Entry { entry: new })
+}
+
+impl VersionPath {
+    /// The last directory that exists, with the rest of the path as the name.
+    fn slot(&self) -> Result<NameSlot, Rejected> {
+        let parent = self.ancestors.last().ok_or(Rejected::Damaged {})?.id;
+        Ok(NameSlot {
+            ancestors: self.ancestors.clone(),
+            parent,
+            name: self.rest.clone(),
+            entry: self.entry.clone(),
+        })
+    }
+}
+
+/// Adds a delete marker. An entry that has the name is removed, unless it is a directory.
+pub(crate) fn mark_deleted(change: &mut Change<'_>, at: &Address) -> Result<Applied, Rejected> {
+    let path = VersionPath::find(change.view(), at)?;
+    let name = path.require_name(at)?;
+    if path.entry.as_ref().is_some_and(|entry| !entry.is_directory()) {
+        let (only, condition) = (&KindFilter::File {}, Condition::default());
+        let options = RemoveOptions { recursive: false, only, forever: false, condition };
+        if let marked @ Applied::Marked { .. } = entries::remove(change, at, &options)? {
+            return Ok(marked);
+        }
+    } else {
+        permissions::check_add(change.view(), path.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
+        quota::check_addition(change.view(), name.down_to_top, Sums::of_edition(None))?;
+    }
+    Ok(Applied::Marked { file: None, marker: versions::add_marker(change, &name)? })
+}
+
+pub(crate) fn remove_version(
+    change: &mut Change<'_>,
+    at: &Address,
+    id: VersionId,
+    options: &VersionRemoval,
+) -> Result<Applied, Rejected> {
+    let view = change.view();
+    let path = VersionPath::find(view, at)?;
+    let name = path.require_name(at)?;
+    permissions::require(view, at, Denial::Versions {}, |actor| actor.owns(name.top))?;
+    let version = path.version(view, Some(id), at)?;
+    let (file, is_latest) = match &version {
+        Version::Current(file) => (Some(file.clone()), true),
+        Version::Old(place, edition) => (
+            edition.file.map(|id| read::entry(view, id)).transpose()?,
+            editions::old_since(view, place, edition)?.is_none(),
+        ),
+    };
+    let count = editions::newest(view, &name, 2)?.len() + usize::from(path.current().is_some());
+    if (options.only_if_old && is_latest) || (options.only_if_alone && count > 1) {
+        return Err(Rejected::Changed { entry: path.current().unwrap_or(name.top).id });
+    }
+    if let Some(file) = &file {
+        object_lock::check_is_unprotected(change, file, options.bypasses_governance, at)?;
+    }
+    match version {
+        Version::Current(file) => {
+            let slot = path.slot()?;
+            note::removed(change, slot.as_name(), &file)?;
+            if let Some(file) = unlink_current(change, &slot, file, at)? {
+                trash::move_to_trash(change, file, &slot, false)?;
+            }
+        }
+        Version::Old(place, edition) => versions::discard_edition(change, &name, &place, &edition)?,
+    }
+    if is_latest {
+        promote_newest(change, &path, at, options)?;
+    }
+    Ok(Applied::VersionRemoved { file: file.map(|file| file.id) })
+}
+
+/// Takes a file out of the totals, and returns it if this is its only name. The caller then gives it a new place.
+fn unlink_current(
+    change: &mut Change<'_>,
+    slot: &NameSlot,
+    file: Entry,
+    at: &Address,
+) -> Result<Option<Entry>, Rejected> {
+    permissions::check_remove(change.view(), slot.directory()?, &file, at)?;
+    frozen::check_not_frozen(change.view(), slot.parent)?;
+    if !file.is_file() || file.more.further_names > 0 {
+        return entries::unlink_and_trash_if_last(change, slot, file, false).map(|_| None);
+    }
+    directory_sums::update_ancestors_after_removal(change, &slot.ancestors, &file)?;
+    Ok(Some(file))
+}
+
+/// Makes the newest edition the latest version. A file stays an old version if it can't have its name.
+fn promote_newest(
+    change: &mut Change<'_>,
+    path: &VersionPath,
+    at: &Address,
+    options: &VersionRemoval,
+) -> Result<(), Rejected> {
+    let name = path.require_name(at)?;
+    let Some((place, edition)) = editions::newest(change.view(), &name, 1)?.pop() else { return Ok(()) };
+    if edition.file.is_none() {
+        change.put_entry_row(place.row_key(), &Edition { old_since: None, ..edition });
+        return Ok(());
+    }
+    if !editions::may_see(change.view(), name.top, &edition, None)? {
+        return Ok(());
+    }
+    let promoted = change.try_part(|change| {
+        let file = versions::take_edition(change, name.down_to_top, &place, &edition)?;
+        name_again(change, path, at, (file.ok_or(Rejected::Damaged {})?, &edition), &options.for_directories)
+    });
+    match promoted {
+        Ok(_)
+        | Err(Rejected::AlreadyExists { .. } | Rejected::Versions { rule: VersionRule::Private, .. }) => {
+            Ok(())
+        }
+        Err(rejected) => Err(rejected),
+    }
+}
+
+pub(crate) fn restore_version(
+    change: &mut Change<'_>,
+    at: &Address,
+    id: Option<VersionId>,
+) -> Result<Applied, Rejected> {
+    let view = change.view();
+    let path = VersionPath::find(view, at)?;
+    let name = path.require_name(at)?;
+    let (place, edition) = match id.map(|id| path.version(view, Some(id), at)).transpose()? {
+        Some(Version::Current(entry)) => return Ok(Applied::Moved { replaced: None, entry }),
+        Some(Version::Old(place, edition)) => (place, edition),
+        None => {
+            let newest = newest_file(change, &name, at)?;
+            path.entry
+                .as_ref()
+                .map_or(Ok(newest), |_| Err(Rejected::AlreadyExists { path: at.path.clone() }))?
+        }
+    };
+    let file = versions::take_edition(change, name.down_to_top, &place, &edition)?;
+    let file = file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?;
+    permissions::check_data(change.view(), &file, DataUse::Read)?;
+    versions::outdate_marker(change, &name)?;
+    if let Some(current) = path.entry.clone().filter(|entry| !entry.is_directory())
+        && let Some(current) = unlink_current(change, &path.slot()?, current, at)?
+    {
+        versions::keep(change, &name, current)?;
+    }
+    let entry = name_again(change, &path, at, (file, &edition), &[])?;
+    Ok(Applied::Moved { replaced: path.entry.map(|old| old.id), entry })
+}
+
+fn newest_file(
+    change: &Change<'_>,
+    name: &VersionedName<'_>,
+    at: &Address,
+) -> Result<(EditionKey, Edition), Rejected> {
+    let all = editions::newest(change.view(), name, MARKERS_SKIPPED_MAX)?;
+    match all.into_iter().find(|(_, edition)| edition.file.is_some()) {
+        Some(found) if editions::may_see(change.view(), name.top, &found.1, None)? => Ok(found),
+        Some(_) | None => Err(refusal(VersionRule::NoSuchVersion, at)),
+    }
+}
+
+/// Gives the file of a former edition its name. Makes missing directories as they were, with these extended attributes.
+fn name_again(
+    change: &mut Change<'_>,
+    path: &VersionPath,
+    at: &Address,
+    (mut file, edition): (Entry, &Edition),
+    extended: &[(String, Vec<u8>)],
+) -> Result<Entry, Rejected> {
+    let depth = path.require_name(at)?.down_to_top.len();
+    let former = edition.directories.iter().map(|former| editions::present_or_former(change.view(), former));
+    let former = former.collect::<Result<Vec<_>, _>>()?;
+    let mut ancestors = path.ancestors.clone();
+    let mut names = path.rest.split('/');
+    let (parent, name) = loop {
+        let parent = ancestors.last().ok_or(Rejected::Damaged {})?;
+        let name = names.next().ok_or(Rejected::Damaged {})?;
+        if read::child_id(change.view(), parent.id, name)?.is_some() {
+            return Err(Rejected::AlreadyExists { path: at.path.clone() });
+        }
+        let Some(was) = former.get(ancestors.len() - depth) else { break (parent, name) };
+        let [owner, group] = [was.owner, was.group].map(|id| Some(id).filter(|id| *id != 0));
+        let changes = &Changes {
+            mode: Some(was.mode),
+            owner,
+            group,
+            extended: extended.to_vec(),
+            ..Changes::default()
+        };
+        let new = NewEntry::without_content(name, EntryKind::Directory {}, changes);
+        let made = entries::insert_entry(change, &ancestors, new)?;
+        ancestors.push(made);
+    };
+    permissions::check_add(change.view(), parent, at)?;
+    frozen::check_not_frozen(change.view(), parent.id)?;
+    claimed_directories::check_not_claimed(change, parent.id)?;
+    let below_top = ancestors.get(depth..).unwrap_or_default();
+    quota::check_addition(change.view(), below_top, file.own_sums())?;
+    // Guard version_escapes: another directory may have the name of a private one by now.
+    let opened = former.iter().zip(below_top).fold(0, |opened, (was, is)| opened | (is.mode() & !was.mode));
+    let closed_mode = file.mode() & !((opened & SEARCH_FOR_OTHERS) * 0o7);
+    if closed_mode != file.mode() {
+        file.check_is_mutable().map_err(|_| refusal(VersionRule::Private, at))?;
+        file.more.mode = Some(closed_mode);
+        file.mark_attributes_changed(change.date(), change.change_counter());
+    }
+    change.put_in_directory(&mut file, parent.id, name);
+    directory_sums::update_ancestors_after_add(change, &ancestors, &file)?;
+    note::created(change, note::Name { ancestors: &ancestors, name }, &file)?;
+    Ok(file)
+}
