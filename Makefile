@@ -23,7 +23,7 @@ help:
 	@echo "              posix and doors use closed clusters; with OPEN=1, open ones"
 	@echo "make verify   formatting and lints, changes nothing"
 	@echo "make fix      formats, and applies what the lints can correct"
-	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python and iproute2 (DOORS=name for one)"
+	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python, iproute2 and micromamba (DOORS=name for one)"
 	@echo "make page     clicks through the web page in Chromium, and takes screenshots; needs Chromium and npm (PARTS=name for one)"
 	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
 	@echo "make jepsen-volumes  only the runs of make jepsen with two volumes, on open and closed clusters (10 minutes)"
@@ -83,7 +83,7 @@ test: setup
 releases: setup
 	@tests/releases/build $(RELEASES)
 
-# The programs come from PyPI and crates.io, and are kept in target/doors. Building those in Rust takes minutes, once.
+# The programs come from PyPI, crates.io and conda-forge, and are kept in target/doors. Building those in Rust takes minutes, once.
 DOORS ?=
 doors: build
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/doors/run $(DOORS)

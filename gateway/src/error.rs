@@ -1,6 +1,6 @@
 //! Converts errors of the cluster to errors of S3.
 
-use gfs_client::fs::Cause;
+use gfs_client::fs::{Cause, VersionRule};
 use hyper::StatusCode;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
@@ -64,6 +64,9 @@ pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
         Cause::CrossesVolumes { .. } => key_is_in_volume("another volume than its bucket"),
         Cause::HoldsVolume { .. } => custom_error("BucketHoldsVolume", StatusCode::CONFLICT, text),
         Cause::Denied { .. } | Cause::NotLoggedIn { .. } => s3_error!(AccessDenied, "{text}"),
+        Cause::Versions { rule, .. } => version_error(rule, text),
+        // Clients would repeat a 503.
+        Cause::NotUpgraded { .. } => s3_error!(NotImplemented, "{text}"),
         Cause::TooLarge { .. } => s3_error!(EntityTooLarge, "{text}"),
         // Choose status codes that S3 clients don't retry: space does not become free by itself.
         Cause::OverQuota { .. } => quota_exceeded(text),
@@ -79,6 +82,31 @@ pub(crate) fn to_s3_error(error: impl Into<Cause>) -> S3Error {
             s3_error!(ServiceUnavailable, "{text}")
         }
     }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other rules protect a version")]
+fn version_error(rule: VersionRule, text: String) -> S3Error {
+    use VersionRule::*;
+    let code = match rule {
+        NoSuchVersion | NoVersions => return no_such_version(),
+        NoLock => return bucket_has_no_lock(),
+        IsMarker => S3ErrorCode::MethodNotAllowed,
+        TooLong | InThePast => S3ErrorCode::InvalidArgument,
+        Nested | Border | HasVersions | LockNeedsEmpty | LockNeedsVersions => S3ErrorCode::InvalidBucketState,
+        _ => S3ErrorCode::AccessDenied,
+    };
+    S3Error::with_message(code, text)
+}
+
+pub(crate) fn no_such_version() -> S3Error {
+    s3_error!(NoSuchVersion, "The specified version does not exist.")
+}
+
+pub(crate) fn bucket_has_no_lock() -> S3Error {
+    s3_error!(
+        InvalidRequest,
+        "Bucket is missing Object Lock Configuration: create a bucket with x-amz-bucket-object-lock-enabled"
+    )
 }
 
 /// Creates an error for which S3 has no code.

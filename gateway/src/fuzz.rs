@@ -24,9 +24,11 @@ use crate::http::routing;
 use crate::lifecycle::{Rule, s3_form};
 use crate::mapping::object_paths::{BucketRoot, is_hidden_name};
 use crate::mapping::stored_metadata::{ContentRecord, DirectoryKind, StoredHeaders, Tags, encode_record};
+use crate::mapping::versions::NewLock;
 use crate::notification_rules::Notifications;
 use crate::operations::multipart::part_files::{PartRecord, UploadRecord, upload_directory};
 use crate::operations::multipart::uploads;
+use crate::operations::versions::page_marker::PageMarker;
 use crate::operations::{get_object, list_objects, object_attributes, tagging};
 use crate::s3s_fixes::aws_chunked::ChunkSplitter;
 use crate::s3s_fixes::xml_bodies::BODIES;
@@ -116,6 +118,9 @@ fn requests(data: &[u8]) {
     if let Ok(stored) = StoredHeaders::from_request(&headers, None) {
         assert_eq!(read_back(&encode_record(&stored)), Some(stored));
     }
+    if let Ok(lock) = NewLock::from_request(&headers) {
+        assert_eq!(read_back(&encode_record(&lock)), Some(lock));
+    }
     let values = headers.values().filter_map(|value| value.to_str().ok().map(str::to_owned));
     values.chain(parameters_of(&uri).map(|(_, value)| value)).for_each(|value| parse_as_anything(&value));
 }
@@ -124,6 +129,9 @@ fn parse_as_anything(text: &str) {
     drop(WriteCondition::parse(Some(text), None));
     drop(tagging::parse_tags(Some(text)));
     drop(list_objects::parse_continuation_token(text));
+    if let Ok(marker) = PageMarker::parse(text) {
+        assert_eq!(PageMarker::parse(&marker.to_string()).unwrap(), marker);
+    }
     if let Ok(range) = uploads::parse_copy_range(Some(text), 1000) {
         assert!(range.start < range.end && range.end <= 1000, "{text}");
     }

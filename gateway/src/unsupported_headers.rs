@@ -14,6 +14,8 @@ enum HeaderRule {
     Served,
     /// The header is a condition that these operations check. In all others, the request is refused.
     ServedIn(&'static [&'static str]),
+    /// The header asks for a lock, which these operations set. In all others, the request is refused.
+    LockIn(&'static [&'static str]),
     /// The header is ignored, because this changes nothing for the data.
     Harmless,
     /// The request is refused, unless the header has one of these values: they ask for what the gateway does anyway.
@@ -29,13 +31,15 @@ enum RefusalReason {
     Rights,
 }
 
-use HeaderRule::{Harmless, Refused, Served, ServedIn};
+use HeaderRule::{Harmless, LockIn, Refused, Served, ServedIn};
 use RefusalReason::{Condition, Encryption, Lock, Part, Rights};
 
 pub(crate) const ENCRYPTION: &str = "x-amz-server-side-encryption";
 /// The one accepted encryption: that of the disks.
 pub(crate) const AES256: &str = "AES256";
 
+/// Operations whose headers describe a new object.
+const BEGINNING: &[&str] = &["PutObject", "CopyObject", "CreateMultipartUpload"];
 /// Operations that give an object its content.
 const STORING: &[&str] = &["PutObject", "CopyObject", "CreateMultipartUpload", "CompleteMultipartUpload"];
 const STORING_OR_DELETING: &[&str] =
@@ -60,9 +64,8 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("if-unmodified-since", Refused(Condition, &[])),
     ("x-amz-acl", Refused(Rights, &["private", "bucket-owner-full-control", "bucket-owner-read"])),
     ("x-amz-api-version", Harmless),
-    ("x-amz-bucket-object-lock-enabled", Refused(Lock, &["false", "False"])),
-    // There is no lock that could be bypassed.
-    ("x-amz-bypass-governance-retention", Harmless),
+    ("x-amz-bucket-object-lock-enabled", LockIn(&["CreateBucket"])),
+    ("x-amz-bypass-governance-retention", Served),
     ("x-amz-cf-*", Harmless),
     // A copy has the checksum of its source.
     ("x-amz-checksum-algorithm", Served),
@@ -95,7 +98,9 @@ const HEADERS: &[(&str, HeaderRule)] = &[
     ("x-amz-mfa", Harmless),
     ("x-amz-mp-object-size", Served),
     ("x-amz-object-annotation-directive", Harmless),
-    ("x-amz-object-lock-legal-hold", Refused(Lock, &["OFF"])),
+    ("x-amz-object-lock-legal-hold", LockIn(BEGINNING)),
+    ("x-amz-object-lock-mode", LockIn(BEGINNING)),
+    ("x-amz-object-lock-retain-until-date", LockIn(BEGINNING)),
     ("x-amz-object-lock-*", Refused(Lock, &[])),
     ("x-amz-object-ownership", Harmless),
     ("x-amz-region-set", Harmless),
@@ -161,7 +166,9 @@ fn check_encryption_is_possible(headers: &HeaderMap) -> S3Result<()> {
 fn check_header(operation: &str, name: &str, value: &str) -> S3Result<()> {
     match rule_for_header(name) {
         Some(Served | Harmless) => Ok(()),
-        Some(ServedIn(operations)) if operations.contains(&operation) => Ok(()),
+        Some(ServedIn(operations) | LockIn(operations)) if operations.contains(&operation) => Ok(()),
+        Some(LockIn(_)) if matches!(value, "OFF" | "false" | "False") => Ok(()),
+        Some(LockIn(_)) => Err(refusal_error(Lock, name)),
         Some(ServedIn(_)) => Err(refusal_error(Condition, name)),
         Some(Refused(_, allowed)) if allowed.contains(&value) => Ok(()),
         Some(Refused(why, _)) => Err(refusal_error(why, name)),
@@ -195,7 +202,8 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
         ),
         Lock => s3_error!(
             InvalidRequest,
-            "Bucket is missing Object Lock Configuration: {name} is not supported, and the object could be deleted"
+            "{name} is not supported in this request: send a retention or a legal hold with the request that begins \
+             an upload"
         ),
         Rights => s3_error!(
             AccessControlListNotSupported,
@@ -247,9 +255,7 @@ mod tests {
             ("NotImplemented", ("x-amz-server-side-encryption", "aws:kms")),
             ("InvalidArgument", ("x-amz-server-side-encryption", "AES192")),
             ("NotImplemented", ("x-amz-server-side-encryption-customer-key", "AAAA")),
-            ("InvalidRequest", ("x-amz-object-lock-mode", "GOVERNANCE")),
             ("InvalidRequest", ("x-amz-object-lock-event-hold", "ON")),
-            ("InvalidRequest", ("x-amz-object-lock-legal-hold", "ON")),
             ("AccessControlListNotSupported", ("x-amz-acl", "public-read")),
             ("AccessControlListNotSupported", ("x-amz-grant-read", "id=1")),
         ] {
@@ -272,6 +278,14 @@ mod tests {
             checked("CopyObject", ("x-amz-copy-source-range", "bytes=0-1")),
             refused("NotImplemented")
         );
+    }
+
+    #[test]
+    fn locks_are_accepted_only_where_they_are_set() {
+        for header in [("x-amz-object-lock-mode", "GOVERNANCE"), ("x-amz-object-lock-legal-hold", "ON")] {
+            assert_eq!(checked("CreateMultipartUpload", header), Ok(()));
+            assert_eq!(checked("CompleteMultipartUpload", header), refused("InvalidRequest"));
+        }
     }
 
     #[test]

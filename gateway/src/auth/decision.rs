@@ -388,7 +388,6 @@ impl RequestContext {
 }
 
 /// The rights that operations need only in buckets with versions or locks. All are about the request's own bucket.
-#[allow(dead_code, reason = "the operations on versions and locks call these")]
 impl RequestContext {
     fn may_as_manager(&self, action: Action, object: Option<&str>) -> bool {
         let path = self.caller.gateway.store.root.bucket_path(&self.bucket);

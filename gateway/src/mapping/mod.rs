@@ -8,4 +8,5 @@ pub(crate) mod empty_directories;
 pub(crate) mod object_paths;
 pub(crate) mod stored_metadata;
 pub(crate) mod symlinks;
+pub(crate) mod versions;
 pub(crate) mod volumes;

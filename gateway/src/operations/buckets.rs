@@ -55,12 +55,25 @@ impl Gateway {
         })
     }
 
-    pub(crate) async fn create_bucket(&self, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
+    pub(crate) async fn create_bucket(
+        &self,
+        context: &RequestContext,
+        input: CreateBucketInput,
+    ) -> S3Result<CreateBucketOutput> {
+        let is_locked = input.object_lock_enabled_for_bucket == Some(true);
+        if is_locked {
+            context.check_may_lock_bucket()?;
+        }
         let made = self.store.fs.create_dir(self.store.root.bucket_path(&input.bucket)).await;
         // An earlier bucket of this name may have had settings.
         self.settings.forget(&input.bucket);
         match made {
-            Ok(_) => Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }),
+            Ok(bucket) => {
+                if is_locked {
+                    self.lock_new_bucket(&bucket).await?;
+                }
+                Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) })
+            }
             Err(error) if failed_with!(error, AlreadyExists) => Err(s3_error!(
                 BucketAlreadyOwnedByYou,
                 "Your previous request to create the named bucket succeeded and you already own it."
@@ -76,7 +89,7 @@ impl Gateway {
         }
     }
 
-    /// Deletes a bucket with its directories and unfinished uploads. Fails if it contains an object.
+    /// Deletes a bucket with its directories and unfinished uploads. Fails if it contains an object or a version.
     pub(crate) async fn delete_bucket(&self, name: &str) -> S3Result<()> {
         let fs = &self.store.fs;
         let path = self.store.root.bucket_path(name);
@@ -94,6 +107,12 @@ impl Gateway {
                 Err(error) if failed_with!(error, NotEmpty) => {}
                 removed => return removed.map_err(to_s3_error),
             }
+        }
+        if self.store.own_fs().own_usage(bucket.id).await.map_err(to_s3_error)?.versions > 0 {
+            return Err(s3_error!(
+                BucketNotEmpty,
+                "The bucket you tried to delete is not empty: delete all its versions"
+            ));
         }
         let directories =
             empty_directories::directories_if_no_objects(fs, bucket.id).await.map_err(to_s3_error)?;

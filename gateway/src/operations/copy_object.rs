@@ -1,7 +1,7 @@
-//! `CopyObject`. Source and copy share their data until one of them is written. Between volumes, and with lent
-//! rights, the data is streamed.
+//! `CopyObject`. Source and copy share their data until one of them is written. Between volumes, from old
+//! versions, and with lent rights, the data is streamed.
 
-use gfs_client::fs::{Attributes, Changes, New};
+use gfs_client::fs::{Attributes, Changes, New, Versioning};
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, ETag, MetadataDirective,
     TaggingDirective,
@@ -17,7 +17,8 @@ use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, HEADERS, PARTS, REDIRECT, RequestId, StoredHeaders, TAGS, Tags, etag_of,
     random_id, truncate_to_seconds,
 };
-use crate::operations::get_object::{Object, ReadConditions, refuse_other_versions};
+use crate::mapping::versions::version_header;
+use crate::operations::get_object::{Object, ReadConditions};
 use crate::operations::put_object::PUT_BYTES_MAX;
 use crate::operations::tagging::parse_tags;
 use crate::storage::object_store::{ContentSource, HeadersAndTags, ObjectWrite, mode_without_set_id};
@@ -30,6 +31,8 @@ pub(crate) struct Source {
     address: ObjectAddress,
     /// Whether it is read with the rights of its bucket's owner.
     is_lent: bool,
+    /// Whether the request names a version.
+    has_version: bool,
 }
 
 /// What a request wants of its source, and what it changes in the copy.
@@ -87,12 +90,18 @@ impl CopyRequest {
 }
 
 /// Asks no master, because another client may have replaced the copy already.
-fn result_of_copy(source: &Object, stored: &Attributes) -> CopyObjectResult {
+fn result_of_copy(source: &Object, stored: &Attributes) -> CopyObjectOutput {
     let known = source.content.as_ref().map(|content| ETag::Strong(content.etag.clone()));
-    CopyObjectResult {
+    let result = CopyObjectResult {
         e_tag: known.or_else(|| Some(etag_of(stored))),
         last_modified: Some(truncate_to_seconds(stored.modified).into()),
         ..CopyObjectResult::default()
+    };
+    CopyObjectOutput {
+        copy_object_result: Some(result),
+        copy_source_version_id: source.version.clone(),
+        version_id: version_header(stored.version_id),
+        ..CopyObjectOutput::default()
     }
 }
 
@@ -106,10 +115,13 @@ impl Gateway {
         target.validate_key()?;
         let condition = context.write_condition()?;
         let request = CopyRequest::parse(input, context)?;
+        let lock = self.new_lock_for(context, &target).await?;
         let (source, object) = self.open_copy_source(&input.copy_source, context).await?;
         // A copy can't be answered with "not modified": every unmet condition is a failed precondition.
         request.conditions.check(&object).map_err(|_| precondition_failed())?;
-        let result = if source.address == target {
+        let is_to_itself = source.address == target;
+        let keeps_versions = is_to_itself && self.keeps_versions_of(&object.attributes).await?;
+        if is_to_itself && !(keeps_versions && (source.has_version || !lock.is_none())) {
             // Clients copy an object to itself with one of these headers to update its date, so each counts as a
             // change.
             let is_change = ["x-amz-storage-class", "x-amz-server-side-encryption", REDIRECT];
@@ -121,6 +133,8 @@ impl Gateway {
                      object's metadata"
                 ));
             }
+        }
+        let output = if is_to_itself && !keeps_versions {
             condition.check(Some(&object.attributes))?;
             let at = self.store.at(&target.path()).await.map_err(to_replaced_or_s3_error)?;
             let change = self.store.fs.change(at, request.changes_for(&object, &context.request_id));
@@ -138,11 +152,24 @@ impl Gateway {
             let description = request.description_for(&object);
             result_of_copy(&object, &self.put_directory_object(&target, &description, &condition).await?)
         } else {
-            let write =
-                ObjectWrite { address: &target, condition: &condition, request_id: &context.request_id };
+            let write = ObjectWrite {
+                address: &target,
+                condition: &condition,
+                request_id: &context.request_id,
+                lock,
+            };
             self.copy_file(&source, object, write, &request).await?
         };
-        Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() })
+        Ok(output)
+    }
+
+    /// Whether a copy of this entry onto itself makes a version, instead of changing the entry.
+    async fn keeps_versions_of(&self, entry: &Attributes) -> S3Result<bool> {
+        let Some(directory) = entry.parent.filter(|_| entry.is_file() && !entry.is_old_version) else {
+            return Ok(entry.is_old_version);
+        };
+        let usage = self.store.own_fs().own_usage(directory).await.map_err(to_replaced_or_s3_error)?;
+        Ok(usage.versioning != Versioning::Off)
     }
 
     /// The source of a copy, if the access key may read it.
@@ -155,7 +182,9 @@ impl Gateway {
         // Some programs encode the key like a web form, with a plus instead of a space.
         let plain = context.header("x-amz-copy-source").filter(|text| text.contains('+'));
         match (opened, plain) {
-            (Err(error), Some(plain)) if *error.code() == S3ErrorCode::NoSuchKey => {
+            (Err(error), Some(plain))
+                if matches!(error.code(), S3ErrorCode::NoSuchKey | S3ErrorCode::NoSuchVersion) =>
+            {
                 let source = CopySource::parse(&plain.replace('+', "%20")).map_err(|_| no_such_key())?;
                 self.open_source_if_allowed(&source, context).await
             }
@@ -171,15 +200,21 @@ impl Gateway {
         let CopySource::Bucket { bucket, key, version_id } = source else {
             return Err(s3_error!(NotImplemented, "copies from access points are not supported"));
         };
-        refuse_other_versions(version_id.as_deref())?;
+
         let address = self.store.root.address_of(bucket, key);
         if !address.can_exist() {
             return Err(no_such_key());
         }
         // Guard copy_source: the source is decided in its own bucket, and read with the rights that it gets there.
         let reader = context.decide_object("GetObject", bucket, key, version_id.as_deref()).await?;
-        let object = reader.open_object(&address).await?;
-        Ok((Source { address, is_lent: reader.store.borrower().is_some() }, object))
+        let object = match reader.open_version(&address, version_id.as_deref()).await {
+            Err(error) if *error.code() == S3ErrorCode::MethodNotAllowed => {
+                return Err(s3_error!(InvalidRequest, "the source of a copy can't be a delete marker"));
+            }
+            opened => opened?,
+        };
+        let has_version = version_id.as_deref().is_some_and(|id| !id.is_empty());
+        Ok((Source { address, has_version, is_lent: reader.store.borrower().is_some() }, object))
     }
 
     async fn copy_file(
@@ -188,7 +223,7 @@ impl Gateway {
         mut object: Object,
         write: ObjectWrite<'_>,
         request: &CopyRequest,
-    ) -> S3Result<CopyObjectResult> {
+    ) -> S3Result<CopyObjectOutput> {
         let fs = &self.store.fs;
         self.store.check_condition_early(write).await?;
         let staging = self.store.staging_for(write.address).await?;
@@ -201,7 +236,11 @@ impl Gateway {
             let mut kept = Changes::new();
             // A snapshot would find its source by the path, through links, and with the rights of the target.
             let is_lent = source.is_lent || self.store.borrower().is_some();
-            let snapshot = if is_lent { None } else { Some(fs.copy(source.address.path(), &hidden).await) };
+            let snapshot = if is_lent || object.attributes.is_old_version {
+                None
+            } else {
+                Some(fs.copy(source.address.path(), &hidden).await)
+            };
             match snapshot
                 .filter(|made| !made.as_ref().is_err_and(|error| failed_with!(error, CrossesVolumes)))
             {
@@ -211,8 +250,9 @@ impl Gateway {
                     let opened = fs.open_with_attributes(&hidden, &[CONTENT, HEADERS, TAGS]).await;
                     let (file, copy) = opened.map_err(to_s3_error)?;
                     if copy.modified != object.attributes.modified {
-                        // The source was replaced since the lookup. The newer object is as good, unless there are conditions.
-                        if request.has_conditions() {
+                        // The source was replaced since the lookup. The newer object is as good, unless it is another version or there are
+                        // conditions.
+                        if request.has_conditions() || object.version.is_some() {
                             return Err(object_replaced());
                         }
                         object = Object::of_file(file, copy).await?;

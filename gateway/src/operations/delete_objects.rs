@@ -1,12 +1,13 @@
-//! `DeleteObject` and `DeleteObjects`. Deleted objects go to the trash.
+//! `DeleteObject` and `DeleteObjects`. Deleted objects go to the trash, or become old versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use gfs_client::fs::{At, Attributes, Changes, Error};
+use gfs_client::fs::{At, Attributes, Changes, Error, VersionId, Versioning};
 use s3s::dto::{
-    self, DeleteObjectInput, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject, ETagCondition,
+    self, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject,
+    ETagCondition,
 };
 use s3s::{S3Result, s3_error};
 
@@ -14,8 +15,9 @@ use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{failed_with, no_such_key, precondition_failed, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, DIRECTORY, DirectoryKind, etag_of};
+use crate::mapping::versions::parse_version_id;
 use crate::mapping::{symlinks, volumes};
-use crate::operations::get_object::refuse_other_versions;
+use crate::operations::versions::remove::{Deleted, Deletion};
 use crate::s3s_fixes::responses::to_xml_safe;
 use crate::storage::object_store::{HeadersAndTags, etag_matches, too_many_conflicts};
 
@@ -27,19 +29,59 @@ const KEYS_MAX: usize = 1000;
 const ATTEMPTS: u32 = 16;
 
 impl Gateway {
-    pub(crate) async fn delete_object(&self, input: DeleteObjectInput) -> S3Result<()> {
-        refuse_other_versions(input.version_id.as_deref())?;
+    pub(crate) async fn delete_object(
+        &self,
+        context: &RequestContext,
+        input: DeleteObjectInput,
+    ) -> S3Result<DeleteObjectOutput> {
+        let version = parse_version_id(input.version_id.as_deref())?;
         let address = self.store.root.address_of(&input.bucket, &input.key);
         let parents = address.parent_paths().into_iter().collect();
         if let Some(link) = symlinks::select_symlinks(&self.store.fs, parents).await?.first() {
             return Err(symlinks::behind_link_error(link));
         }
-        if self.remove_if_present(&address, input.if_match.as_ref()).await? {
+        let deletion = Deletion {
+            address: &address,
+            version,
+            condition: input.if_match.as_ref(),
+            wants_bypass: input.bypass_governance_retention == Some(true),
+        };
+        let deleted = self.delete(context, deletion, None).await?;
+        if deleted.has_removed {
             self.remove_empty_implied_directories(address.parent_paths()).await;
-        } else {
-            self.store.check_bucket(&address.bucket).await?;
         }
-        Ok(())
+        Ok(DeleteObjectOutput {
+            delete_marker: deleted.marker.map(|_| true),
+            version_id: version.or(deleted.marker).map(|id| id.to_string()),
+            request_charged: None,
+        })
+    }
+
+    /// Deletes an object or a version. `versioning` is that of the bucket, if the caller knows it.
+    async fn delete(
+        &self,
+        context: &RequestContext,
+        deletion: Deletion<'_>,
+        versioning: Option<Versioning>,
+    ) -> S3Result<Deleted> {
+        let address = deletion.address;
+        let has_versions = || async move {
+            let versioning = match versioning {
+                Some(known) => known,
+                None => self.versions_of_bucket(&address.bucket).await?.versioning,
+            };
+            S3Result::<bool>::Ok(versioning != Versioning::Off && !address.is_directory())
+        };
+        if let Some(id) = deletion.version
+            && (has_versions().await? || id != VersionId::Null)
+        {
+            return Box::pin(self.remove_version(context, &deletion, id)).await;
+        }
+        let mut deleted = self.remove_if_present(address, deletion.condition).await?;
+        if !deleted.has_removed && has_versions().await? {
+            deleted.marker = Box::pin(self.mark_missing_object(address)).await?;
+        }
+        Ok(deleted)
     }
 
     pub(crate) async fn delete_objects(
@@ -51,7 +93,9 @@ impl Gateway {
         if objects.is_empty() || objects.len() > KEYS_MAX {
             return Err(s3_error!(MalformedXML, "the request must contain 1 to {KEYS_MAX} keys"));
         }
-        self.store.check_bucket(&self.store.root.bucket_path(&input.bucket)).await?;
+        let versioning =
+            self.versions_of_bucket(&self.store.root.bucket_path(&input.bucket)).await?.versioning;
+        let wants_bypass = input.bypass_governance_retention == Some(true);
         let parents = objects
             .iter()
             .flat_map(|object| self.store.root.address_of(&input.bucket, &object.key).parent_paths());
@@ -59,24 +103,22 @@ impl Gateway {
         let deletions = objects.into_iter().map(|object| {
             let address = self.store.root.address_of(&input.bucket, &object.key);
             async move {
-                let condition = object.e_tag.map(ETagCondition::ETag);
+                let condition = object.e_tag.clone().map(ETagCondition::ETag);
                 let removed = async {
                     let version = object.version_id.as_deref();
-                    let gateway = context.decide_object("DeleteObject", &context.bucket, &address.key, version).await?;
+                    let gateway =
+                        context.decide_object("DeleteObject", &context.bucket, &address.key, version).await?;
                     volumes::check_changeable(&self.store.fs, &address)?;
-                    refuse_other_versions(object.version_id.as_deref())?;
-                    if object.size.is_some() || object.last_modified_time.is_some() {
-                        return Err(s3_error!(
-                            NotImplemented,
-                            "Size and LastModifiedTime are not supported: delete the object on condition with its ETag"
-                        ));
-                    }
+                    refuse_other_conditions(&object)?;
                     if let Some(link) = address.parent_paths().iter().find(|parent| links.contains(*parent)) {
                         return Err(symlinks::behind_link_error(link));
                     }
-                    Ok(gateway.remove_if_present(&address, condition.as_ref()).await?.then_some(gateway))
+                    let version = parse_version_id(version)?;
+                    let deletion =
+                        Deletion { address: &address, version, condition: condition.as_ref(), wants_bypass };
+                    Ok((gateway.delete(context, deletion, Some(versioning)).await?, gateway))
                 };
-                (removed.await, address)
+                (removed.await, address, object.version_id)
             }
         });
         let mut deletions = stream::iter(deletions).buffered(DELETIONS);
@@ -84,21 +126,27 @@ impl Gateway {
         let mut errors = Vec::new();
         // The directories that may be empty now, for lent rights and for own ones.
         let mut emptied: BTreeMap<bool, (Arc<Self>, BTreeSet<String>)> = BTreeMap::new();
-        while let Some((removed, address)) = deletions.next().await {
+        while let Some((removed, address, version_id)) = deletions.next().await {
             let key = Some(to_xml_safe(&address.key));
+            let version_id = version_id.filter(|id| !id.is_empty()).map(|id| to_xml_safe(&id));
             match removed {
-                Ok(remover) => {
-                    if let Some(remover) = remover {
+                Ok((Deleted { has_removed, marker }, remover)) => {
+                    if has_removed {
                         let entry = emptied.entry(remover.store.borrower().is_some());
                         entry.or_insert_with(|| (remover, BTreeSet::new())).1.extend(address.parent_paths());
                     }
-                    deleted.push(DeletedObject { key, ..DeletedObject::default() });
+                    deleted.push(DeletedObject {
+                        key,
+                        version_id,
+                        delete_marker: marker.map(|_| true),
+                        delete_marker_version_id: marker.map(|id| id.to_string()),
+                    });
                 }
                 Err(error) => errors.push(dto::Error {
                     code: Some(error.code().as_str().to_owned()),
                     key,
                     message: error.message().map(str::to_owned),
-                    version_id: None,
+                    version_id,
                 }),
             }
         }
@@ -114,31 +162,32 @@ impl Gateway {
         })
     }
 
-    /// Deletes an object. Returns whether an entry was removed. In S3 it is no error to delete a missing object.
+    /// Deletes the current object. In S3 it is no error to delete a missing object.
     async fn remove_if_present(
         &self,
         address: &ObjectAddress,
         condition: Option<&ETagCondition>,
-    ) -> S3Result<bool> {
+    ) -> S3Result<Deleted> {
         if !address.can_exist() {
-            return Ok(false);
+            return Ok(Deleted::default());
         }
         if address.is_directory() {
-            return self.remove_or_unmark_dir_object(address, condition).await;
+            let has_removed = self.remove_or_unmark_dir_object(address, condition).await?;
+            return Ok(Deleted { has_removed, marker: None });
         }
         for _ in 0..ATTEMPTS {
             let Some(at) = self.at_if_directory_exists(&address.path()).await? else {
-                return condition.map_or(Ok(false), |_| Err(no_such_key()));
+                return condition.map_or(Ok(Deleted::default()), |_| Err(no_such_key()));
             };
             let mut remove = self.store.fs.remove(at).only_file();
             if let Some(condition) = condition {
                 remove = remove.if_unchanged(&self.check_etag(address, condition).await?);
             }
-            match remove.await {
-                Ok(()) => return Ok(true),
+            match remove.returning_marker().await {
+                Ok(marker) => return Ok(Deleted { has_removed: true, marker }),
                 Err(error) if failed_with!(error, Changed) => {}
                 Err(error) if failed_with!(error, NotFound | NotADirectory | IsADirectory | HoldsVolume) => {
-                    return Ok(false);
+                    return Ok(Deleted::default());
                 }
                 Err(error) => return Err(to_s3_error(error)),
             }
@@ -248,4 +297,14 @@ impl Gateway {
             removed => removed,
         }
     }
+}
+
+fn refuse_other_conditions(object: &dto::ObjectIdentifier) -> S3Result<()> {
+    if object.size.is_some() || object.last_modified_time.is_some() {
+        return Err(s3_error!(
+            NotImplemented,
+            "Size and LastModifiedTime are not supported: delete the object on condition with its ETag"
+        ));
+    }
+    Ok(())
 }

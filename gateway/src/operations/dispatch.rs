@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use s3s::dto::*;
-use s3s::{S3, S3Error, S3Request, S3Response, S3Result, s3_error};
+use s3s::{S3, S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext, access_denied};
 use crate::error::repeat_if_replaced;
 use crate::operations::buckets::full_control_acl;
-use crate::operations::get_object::refuse_other_versions;
+
 use crate::operations::list_objects::fixed_owner;
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::encryption::DefaultEncryption;
@@ -39,7 +39,7 @@ impl S3 for S3Api {
         ok_response(gateway_of(&request)?.list_buckets(&*context_of(&request)?, request.input).await?)
     }
     async fn create_bucket(&self, request: S3Request<CreateBucketInput>) -> Answer<CreateBucketOutput> {
-        ok_response(gateway_of(&request)?.create_bucket(request.input).await?)
+        ok_response(gateway_of(&request)?.create_bucket(&*context_of(&request)?, request.input).await?)
     }
     async fn delete_bucket(&self, request: S3Request<DeleteBucketInput>) -> Answer<DeleteBucketOutput> {
         gateway_of(&request)?.delete_bucket(&request.input.bucket).await?;
@@ -96,8 +96,7 @@ impl S3 for S3Api {
         ok_response(repeat_if_replaced(|| context.gateway.copy_object(context, input)).await?)
     }
     async fn delete_object(&self, request: S3Request<DeleteObjectInput>) -> Answer<DeleteObjectOutput> {
-        gateway_of(&request)?.delete_object(request.input).await?;
-        ok_response(DeleteObjectOutput::default())
+        ok_response(gateway_of(&request)?.delete_object(&*context_of(&request)?, request.input).await?)
     }
     async fn delete_objects(&self, request: S3Request<DeleteObjectsInput>) -> Answer<DeleteObjectsOutput> {
         ok_response(gateway_of(&request)?.delete_objects(&*context_of(&request)?, request.input).await?)
@@ -108,9 +107,9 @@ impl S3 for S3Api {
         request: S3Request<GetObjectTaggingInput>,
     ) -> Answer<GetObjectTaggingOutput> {
         let gateway = gateway_of(&request)?;
-        refuse_other_versions(request.input.version_id.as_deref())?;
+
         let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
-        ok_response(GetObjectTaggingOutput { tag_set: gateway.get_tags(&address).await?, version_id: None })
+        ok_response(gateway.get_tags(&address, request.input.version_id.as_deref()).await?)
     }
     async fn put_object_tagging(
         &self,
@@ -118,20 +117,81 @@ impl S3 for S3Api {
     ) -> Answer<PutObjectTaggingOutput> {
         let gateway = gateway_of(&request)?;
         let input = request.input;
-        refuse_other_versions(input.version_id.as_deref())?;
+
         let address = gateway.store.root.address_of(&input.bucket, &input.key);
-        gateway.put_tags(&address, input.tagging.tag_set).await?;
-        ok_response(PutObjectTaggingOutput::default())
+        let version_id =
+            gateway.put_tags(&address, input.version_id.as_deref(), input.tagging.tag_set).await?;
+        ok_response(PutObjectTaggingOutput { version_id })
     }
     async fn delete_object_tagging(
         &self,
         request: S3Request<DeleteObjectTaggingInput>,
     ) -> Answer<DeleteObjectTaggingOutput> {
         let gateway = gateway_of(&request)?;
-        refuse_other_versions(request.input.version_id.as_deref())?;
+
         let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
-        gateway.put_tags(&address, Vec::new()).await?;
-        ok_response(DeleteObjectTaggingOutput::default())
+        let version_id = gateway.put_tags(&address, request.input.version_id.as_deref(), Vec::new()).await?;
+        ok_response(DeleteObjectTaggingOutput { version_id })
+    }
+
+    async fn get_bucket_versioning(
+        &self,
+        request: S3Request<GetBucketVersioningInput>,
+    ) -> Answer<GetBucketVersioningOutput> {
+        ok_response(gateway_of(&request)?.get_versioning(&request.input.bucket).await?)
+    }
+    async fn put_bucket_versioning(
+        &self,
+        request: S3Request<PutBucketVersioningInput>,
+    ) -> Answer<PutBucketVersioningOutput> {
+        gateway_of(&request)?
+            .put_versioning(&request.input.bucket, request.input.versioning_configuration)
+            .await?;
+        ok_response(PutBucketVersioningOutput::default())
+    }
+    async fn get_object_lock_configuration(
+        &self,
+        request: S3Request<GetObjectLockConfigurationInput>,
+    ) -> Answer<GetObjectLockConfigurationOutput> {
+        let lock = gateway_of(&request)?.get_lock_configuration(&request.input.bucket).await?;
+        ok_response(GetObjectLockConfigurationOutput { object_lock_configuration: Some(lock) })
+    }
+    async fn put_object_lock_configuration(
+        &self,
+        request: S3Request<PutObjectLockConfigurationInput>,
+    ) -> Answer<PutObjectLockConfigurationOutput> {
+        let (context, input) = (context_of(&request)?, request.input);
+        let lock = input.object_lock_configuration.unwrap_or_default();
+        context.gateway.put_lock_configuration(&context, &input.bucket, lock).await?;
+        ok_response(PutObjectLockConfigurationOutput::default())
+    }
+    async fn get_object_retention(
+        &self,
+        request: S3Request<GetObjectRetentionInput>,
+    ) -> Answer<GetObjectRetentionOutput> {
+        let retention = gateway_of(&request)?.get_retention(request.input).await?;
+        ok_response(GetObjectRetentionOutput { retention: Some(retention) })
+    }
+    async fn put_object_retention(
+        &self,
+        request: S3Request<PutObjectRetentionInput>,
+    ) -> Answer<PutObjectRetentionOutput> {
+        gateway_of(&request)?.put_retention(&*context_of(&request)?, request.input).await?;
+        ok_response(PutObjectRetentionOutput::default())
+    }
+    async fn get_object_legal_hold(
+        &self,
+        request: S3Request<GetObjectLegalHoldInput>,
+    ) -> Answer<GetObjectLegalHoldOutput> {
+        let legal_hold = gateway_of(&request)?.get_legal_hold(request.input).await?;
+        ok_response(GetObjectLegalHoldOutput { legal_hold: Some(legal_hold) })
+    }
+    async fn put_object_legal_hold(
+        &self,
+        request: S3Request<PutObjectLegalHoldInput>,
+    ) -> Answer<PutObjectLegalHoldOutput> {
+        gateway_of(&request)?.put_legal_hold(request.input).await?;
+        ok_response(PutObjectLegalHoldOutput::default())
     }
 
     async fn create_multipart_upload(
@@ -328,18 +388,10 @@ impl S3 for S3Api {
     }
     async fn get_object_acl(&self, request: S3Request<GetObjectAclInput>) -> Answer<GetObjectAclOutput> {
         let gateway = gateway_of(&request)?;
-        gateway
-            .open_object(&gateway.store.root.address_of(&request.input.bucket, &request.input.key))
-            .await?;
+        let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
+        gateway.open_version(&address, request.input.version_id.as_deref()).await?;
         let grants = Some(full_control_acl());
         ok_response(GetObjectAclOutput { grants, owner: Some(fixed_owner()), request_charged: None })
-    }
-    async fn get_bucket_versioning(
-        &self,
-        request: S3Request<GetBucketVersioningInput>,
-    ) -> Answer<GetBucketVersioningOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        ok_response(GetBucketVersioningOutput::default())
     }
     async fn get_bucket_tagging(
         &self,
@@ -348,36 +400,9 @@ impl S3 for S3Api {
         check_bucket(&request, &request.input.bucket).await?;
         Err(s3_error!(NoSuchTagSet, "The TagSet does not exist"))
     }
-    async fn get_object_lock_configuration(
-        &self,
-        request: S3Request<GetObjectLockConfigurationInput>,
-    ) -> Answer<GetObjectLockConfigurationOutput> {
-        check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(
-            ObjectLockConfigurationNotFoundError,
-            "Object Lock configuration does not exist for this bucket"
-        ))
-    }
-    async fn get_object_retention(
-        &self,
-        request: S3Request<GetObjectRetentionInput>,
-    ) -> Answer<GetObjectRetentionOutput> {
-        Err(no_object_lock_error(&request, &request.input.bucket).await)
-    }
-    async fn get_object_legal_hold(
-        &self,
-        request: S3Request<GetObjectLegalHoldInput>,
-    ) -> Answer<GetObjectLegalHoldOutput> {
-        Err(no_object_lock_error(&request, &request.input.bucket).await)
-    }
 }
 
 async fn check_bucket<T>(request: &S3Request<T>, name: &str) -> S3Result<()> {
     let gateway = gateway_of(request)?;
     gateway.store.check_bucket(&gateway.store.root.bucket_path(name)).await.map(drop)
-}
-
-async fn no_object_lock_error<T>(request: &S3Request<T>, bucket: &str) -> S3Error {
-    let missing = s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration");
-    check_bucket(request, bucket).await.err().unwrap_or(missing)
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gfs_client::fs::{Attributes, Error, File};
+use gfs_client::fs::{Attributes, File};
 use hyper::header::{CACHE_CONTROL, ETAG, EXPIRES, HeaderValue, IF_RANGE, LAST_MODIFIED};
 use s3s::dto::{
     ETag, ETagCondition, GetObjectInput, GetObjectOutput, HeadObjectInput, HeadObjectOutput, StreamingBlob,
@@ -22,6 +22,7 @@ use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DIRECTORY, DirectoryKind, HEADERS, StoredHeaders, TAGS, Tags, decode_record,
     etag_of, truncate_to_seconds,
 };
+use crate::mapping::versions::{legal_hold_name, mode_name, version_header};
 use crate::transfer::checksums::{S3Checksum, set_checksum};
 use crate::transfer::download::Download;
 
@@ -31,6 +32,8 @@ pub(crate) struct Object {
     pub(crate) attributes: Attributes,
     pub(crate) length: u64,
     pub(crate) content: Option<ContentRecord>,
+    /// The id of the version, if answers name it.
+    pub(crate) version: Option<String>,
 }
 
 impl Object {
@@ -40,7 +43,13 @@ impl Object {
             None => file.len().await.map_err(to_replaced_or_s3_error)?,
         };
         let content = ContentRecord::stored_with(&attributes);
-        Ok(Self { file: Some(file), attributes, length, content })
+        Ok(Self {
+            file: Some(file),
+            version: version_header(attributes.version_id),
+            attributes,
+            length,
+            content,
+        })
     }
     pub(crate) fn headers(&self) -> StoredHeaders {
         StoredHeaders::stored_with(&self.attributes)
@@ -125,6 +134,7 @@ impl ReadConditions {
 macro_rules! response_with_headers {
     ($output:ident, $object:expr, $part:expr, $sum:expr) => {{
         let headers = $object.headers();
+        let Attributes { retention, legal_hold, .. } = $object.attributes;
         let mut output = $output {
             accept_ranges: Some("bytes".to_owned()),
             cache_control: headers.cache_control,
@@ -139,7 +149,11 @@ macro_rules! response_with_headers {
             expires: headers.expires.and_then(timestamp_from_seconds),
             last_modified: Some($object.modified_in_whole_seconds().into()),
             metadata: Some(headers.metadata.into_iter().collect()),
+            object_lock_legal_hold_status: legal_hold.map(|is_on| legal_hold_name(is_on).to_owned().into()),
+            object_lock_mode: retention.map(|retention| mode_name(retention.mode).to_owned().into()),
+            object_lock_retain_until_date: retention.map(|retention| retention.until.into()),
             parts_count: $part.count,
+            version_id: $object.version.clone(),
             website_redirect_location: headers.redirect,
             ..$output::default()
         };
@@ -219,7 +233,12 @@ impl Gateway {
         if !address.can_exist() {
             return Err(no_such_key());
         }
-        let at = self.store.at(&address.path()).await.map_err(to_no_such_key_or_s3_error)?;
+        let at = match self.store.at(&address.path()).await {
+            Err(error) if failed_with!(error, NotFound) => {
+                return Err(self.explain_missing_object(address).await);
+            }
+            at => at.map_err(to_no_such_key_or_s3_error)?,
+        };
         if address.is_directory() {
             let looked = self.store.fs.attributes_with_extended(at, &[DIRECTORY, HEADERS, TAGS]).await;
             let attributes = looked.map_err(to_no_such_key_or_s3_error)?;
@@ -229,14 +248,17 @@ impl Gateway {
                 return Err(no_such_key());
             }
             self.check_may_open(address, &attributes).await?;
-            return Ok(Object { file: None, attributes, length: 0, content: None });
+            return Ok(Object { file: None, attributes, length: 0, content: None, version: None });
         }
         let opened = self.store.fs.open_with_attributes(at, &[CONTENT, HEADERS, TAGS]).await;
         let (file, attributes) = match opened {
             Ok(opened) => opened,
             // The entry is a FIFO, a device, or a link that is not followed: not an object.
             Err(error) if failed_with!(error, BadArgument) => return Err(no_such_key()),
-            Err(error) => return Err(self.missing_bucket_or_read_error(address, error).await),
+            Err(error) if failed_with!(error, NotFound) => {
+                return Err(self.explain_missing_object(address).await);
+            }
+            Err(error) => return Err(to_no_such_key_or_s3_error(error)),
         };
         self.check_may_open(address, &attributes).await?;
         Object::of_file(file, attributes).await
@@ -250,22 +272,11 @@ impl Gateway {
         Ok(())
     }
 
-    /// If an object is missing, checks whether its whole bucket is missing, and returns that error instead.
-    async fn missing_bucket_or_read_error(&self, address: &ObjectAddress, error: Error) -> S3Error {
-        if failed_with!(error, NotFound)
-            && let Err(error) = self.store.check_bucket(&address.bucket).await
-        {
-            return error;
-        }
-        to_no_such_key_or_s3_error(error)
-    }
-
     pub(crate) async fn get_object(
         &self,
         context: &RequestContext,
         input: &GetObjectInput,
     ) -> S3Result<S3Response<GetObjectOutput>> {
-        refuse_other_versions(input.version_id.as_deref())?;
         let address = self.store.root.address_of(&input.bucket, &input.key);
         let conditions = ReadConditions {
             matching: input.if_match.clone(),
@@ -273,7 +284,7 @@ impl Gateway {
             modified: input.if_modified_since.clone(),
             unmodified: input.if_unmodified_since.clone(),
         };
-        let object = self.open_object(&address).await?;
+        let object = self.open_version(&address, input.version_id.as_deref()).await?;
         conditions.check(&object)?;
         let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
         let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
@@ -298,8 +309,8 @@ impl Gateway {
         context: &RequestContext,
         input: &HeadObjectInput,
     ) -> S3Result<S3Response<HeadObjectOutput>> {
-        refuse_other_versions(input.version_id.as_deref())?;
-        let object = self.open_object(&self.store.root.address_of(&input.bucket, &input.key)).await?;
+        let address = self.store.root.address_of(&input.bucket, &input.key);
+        let object = self.open_version(&address, input.version_id.as_deref()).await?;
         let conditions = ReadConditions {
             matching: input.if_match.clone(),
             none: input.if_none_match.clone(),
@@ -330,17 +341,6 @@ impl Gateway {
             None if part.header.is_some() => Ok(None),
             None => Ok(object.content.as_ref().and_then(|content| content.sum.clone())),
         }
-    }
-}
-
-/// Refuses requests for a certain version. Each object has only one version, which S3 calls "null".
-pub(crate) fn refuse_other_versions(version: Option<&str>) -> S3Result<()> {
-    match version {
-        None | Some("null" | "") => Ok(()),
-        Some(_) => Err(s3_error!(
-            NoSuchVersion,
-            "objects have only one version: `gfs undelete` restores deleted objects"
-        )),
     }
 }
 

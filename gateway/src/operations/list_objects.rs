@@ -1,12 +1,11 @@
-//! `ListObjects` in both versions, and `ListObjectVersions`.
+//! `ListObjects` in both versions.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use gfs_client::fs::Attributes;
 use s3s::dto::{
-    CommonPrefix, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput, ListObjectsInput,
-    ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, Object, ObjectStorageClass, ObjectVersion,
-    ObjectVersionStorageClass, Owner,
+    CommonPrefix, EncodingType, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
+    Object, ObjectStorageClass, Owner,
 };
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
@@ -17,9 +16,9 @@ use crate::s3s_fixes::responses::to_xml_safe;
 use crate::storage::bucket_walk::{BucketWalk, ListQuery, WalkItem};
 
 /// Maximum number of items on a page, as in S3.
-const PAGE_MAX: i32 = 1000;
+pub(super) const PAGE_MAX: i32 = 1000;
 
-/// The parameters that all three calls have.
+/// The parameters that both calls have.
 struct PageRequest<'a> {
     bucket: &'a str,
     prefix: Option<&'a str>,
@@ -29,7 +28,7 @@ struct PageRequest<'a> {
     encoding: Option<&'a EncodingType>,
 }
 
-/// A macro, because the three inputs have the same fields, but different types.
+/// A macro, because the two inputs have the same fields, but different types.
 macro_rules! page_request {
     ($input:ident, $after:expr) => {
         PageRequest {
@@ -114,21 +113,26 @@ pub(crate) fn escape_name(text: &str, is_encoded: bool) -> String {
     text.split('/').map(urlencoding::encode).collect::<Vec<_>>().join("/")
 }
 
+/// Returns the number of items that a page may have.
+pub(super) fn check_page_request(max_keys: Option<i32>, encoding: Option<&EncodingType>) -> S3Result<u32> {
+    if encoding.is_some_and(|encoding| encoding.as_str() != EncodingType::URL) {
+        return Err(s3_error!(InvalidArgument, "Invalid Encoding Method specified in Request"));
+    }
+    u32::try_from(max_keys.unwrap_or(PAGE_MAX).min(PAGE_MAX))
+        .map_err(|_| s3_error!(InvalidArgument, "max-keys is negative"))
+}
+
 impl Gateway {
     async fn list_page(&self, request: PageRequest<'_>, context: &RequestContext) -> S3Result<ListPage> {
         let PageRequest { bucket, prefix, delimiter, after, max_keys, encoding } = request;
-        let count = max_keys.unwrap_or(PAGE_MAX).min(PAGE_MAX);
-        let count = usize::try_from(count).map_err(|_| s3_error!(InvalidArgument, "max-keys is negative"))?;
-        if encoding.is_some_and(|encoding| encoding.as_str() != EncodingType::URL) {
-            return Err(s3_error!(InvalidArgument, "Invalid Encoding Method specified in Request"));
-        }
+        let count = check_page_request(max_keys, encoding)?;
         let text = |text: Option<&str>| text.unwrap_or_default().to_owned();
         let query = ListQuery {
             bucket: self.store.root.bucket_path(bucket),
             prefix: text(prefix),
             delimiter: text(delimiter),
             after: text(after),
-            count: u32::try_from(count).unwrap_or_default(),
+            count,
         };
         self.store.check_bucket(&query.bucket).await?;
         let mut page = ListPage { items: Vec::new(), is_truncated: false, encoding: encoding.cloned() };
@@ -138,7 +142,7 @@ impl Gateway {
         let mut walk =
             BucketWalk::new(&self.store, context.rights.clone(), query).await.map_err(to_s3_error)?;
         while let Some(item) = walk.next().await.map_err(to_s3_error)? {
-            if page.items.len() == count {
+            if page.items.len() == count as usize {
                 page.is_truncated = true;
                 break;
             }
@@ -215,41 +219,6 @@ impl Gateway {
             start_after: input.start_after.map(|after| page.escape(after)),
             encoding_type: page.encoding,
             request_charged: None,
-        })
-    }
-
-    /// Lists the versions of objects. Each object has one version with the id "null", as in an S3 bucket
-    /// without versioning.
-    pub(crate) async fn list_object_versions(
-        &self,
-        context: &RequestContext,
-        input: ListObjectVersionsInput,
-    ) -> S3Result<ListObjectVersionsOutput> {
-        let page = self.list_page(page_request!(input, input.key_marker.as_deref()), context).await?;
-        let version = |object: Object| ObjectVersion {
-            e_tag: object.e_tag,
-            is_latest: Some(true),
-            key: object.key,
-            last_modified: object.last_modified,
-            owner: Some(fixed_owner()),
-            size: object.size,
-            storage_class: Some(ObjectVersionStorageClass::from_static(ObjectVersionStorageClass::STANDARD)),
-            version_id: Some("null".to_owned()),
-            ..ObjectVersion::default()
-        };
-        Ok(ListObjectVersionsOutput {
-            name: Some(input.bucket),
-            prefix: Some(page.escape(input.prefix.unwrap_or_default())),
-            key_marker: Some(page.escape(input.key_marker.unwrap_or_default())),
-            max_keys: Some(input.max_keys.unwrap_or(PAGE_MAX)),
-            is_truncated: Some(page.is_truncated),
-            next_key_marker: page.next_marker().map(|last| page.escape(last)),
-            next_version_id_marker: page.is_truncated.then(|| "null".to_owned()),
-            versions: page.objects().map(|objects| objects.into_iter().map(version).collect()),
-            common_prefixes: page.common_prefixes(),
-            delimiter: page.escaped_delimiter(input.delimiter),
-            encoding_type: page.encoding,
-            ..ListObjectVersionsOutput::default()
         })
     }
 }

@@ -18,3 +18,4 @@ pub(crate) mod object_attributes;
 mod policies;
 pub(crate) mod put_object;
 pub(crate) mod tagging;
+pub(crate) mod versions;

@@ -13,7 +13,7 @@ use s3s::dto::{
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::to_replaced_or_s3_error;
 use crate::mapping::stored_metadata::{PARTS, etag_of, truncate_to_seconds};
-use crate::operations::get_object::{Object, refuse_other_versions};
+use crate::operations::get_object::Object;
 use crate::transfer::checksums::{S3Checksum, set_checksum};
 
 /// Maximum number of bytes that are stored for the checksums of an object's parts. The masters keep them in memory.
@@ -63,8 +63,8 @@ impl Gateway {
         context: &RequestContext,
         input: &GetObjectAttributesInput,
     ) -> S3Result<GetObjectAttributesOutput> {
-        refuse_other_versions(input.version_id.as_deref())?;
-        let object = self.open_object(&self.store.root.address_of(&input.bucket, &input.key)).await?;
+        let address = self.store.root.address_of(&input.bucket, &input.key);
+        let object = self.open_version(&address, input.version_id.as_deref()).await?;
         // s3s does not split the header at its commas.
         let wanted =
             context.headers.get_all("x-amz-object-attributes").iter().filter_map(|text| text.to_str().ok());
@@ -87,6 +87,7 @@ impl Gateway {
             object_parts: parts,
             object_size: i64::try_from(object.length).ok().filter(|_| wants(ObjectAttributes::OBJECT_SIZE)),
             storage_class: wants(ObjectAttributes::STORAGE_CLASS).then(class),
+            version_id: object.version.clone(),
             ..GetObjectAttributesOutput::default()
         })
     }

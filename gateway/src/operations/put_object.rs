@@ -8,9 +8,10 @@ use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{DIRECTORY, DirectoryKind, StoredHeaders, etag_of};
+use crate::mapping::versions::version_header;
 use crate::operations::tagging::parse_tags;
 use crate::storage::object_store::{
-    ATTEMPTS, HeadersAndTags, ObjectWrite, WriteCondition, too_many_conflicts,
+    ATTEMPTS, HeadersAndTags, ObjectWrite, StoredObject, WriteCondition, too_many_conflicts,
 };
 use crate::transfer::checksums::{Algorithm, BodyHasher, set_checksum};
 use crate::transfer::upload::UploadBody;
@@ -51,6 +52,7 @@ impl Gateway {
         let address = self.store.root.address_of(&input.bucket, &input.key);
         address.validate_key()?;
         let condition = context.write_condition()?;
+        let lock = self.new_lock_for(context, &address).await?;
         let headers = StoredHeaders::from_request(&context.headers, input.metadata.take())?;
         let description = HeadersAndTags { headers, tags: parse_tags(input.tagging.as_deref())? };
         let body = parse_upload_body(input.body.take(), input.content_length, context, None, PUT_BYTES_MAX)?;
@@ -64,11 +66,13 @@ impl Gateway {
             let made = self.put_directory_object(&address, &description, &condition).await?;
             return Ok(PutObjectOutput { e_tag: Some(etag_of(&made)), ..PutObjectOutput::default() });
         }
-        let write = ObjectWrite { address: &address, condition: &condition, request_id: &context.request_id };
+        let write =
+            ObjectWrite { address: &address, condition: &condition, request_id: &context.request_id, lock };
         let length = Some(body.length).filter(|_| !body.may_be_shorter);
-        let content = self.store.store_object(write, body, &description).await?;
+        let StoredObject { content, version } = self.store.store_object(write, body, &description).await?;
         let mut output =
             PutObjectOutput { e_tag: Some(ETag::Strong(content.etag)), ..PutObjectOutput::default() };
+        output.version_id = version_header(version);
         output.expiration =
             self.expiration_of_new(&input.bucket, &input.key, length, &description.tags).await;
         set_checksum!(output, &content.sum);

@@ -1,6 +1,6 @@
 //! The tags of objects: their limits, and the calls that read and replace them.
 
-use s3s::dto::Tag;
+use s3s::dto::{GetObjectTaggingOutput, Tag};
 use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::Gateway;
@@ -49,17 +49,28 @@ fn validate_tags(pairs: Vec<(String, String)>) -> S3Result<Tags> {
 }
 
 impl Gateway {
-    pub(crate) async fn get_tags(&self, address: &ObjectAddress) -> S3Result<Vec<Tag>> {
-        let tags = self.open_object(address).await?.tags();
-        Ok(tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect())
+    pub(crate) async fn get_tags(
+        &self,
+        address: &ObjectAddress,
+        version: Option<&str>,
+    ) -> S3Result<GetObjectTaggingOutput> {
+        let object = self.open_version(address, version).await?;
+        let tags = object.tags().into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) });
+        Ok(GetObjectTaggingOutput { tag_set: tags.collect(), version_id: object.version })
     }
-    pub(crate) async fn put_tags(&self, address: &ObjectAddress, tags: Vec<Tag>) -> S3Result<()> {
+    /// Returns the id of the version that has got the tags.
+    pub(crate) async fn put_tags(
+        &self,
+        address: &ObjectAddress,
+        version: Option<&str>,
+        tags: Vec<Tag>,
+    ) -> S3Result<Option<String>> {
         let pairs = tags.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
         let tags = &validate_tags(pairs.collect())?;
         repeat_if_replaced(|| async move {
-            let object = self.open_object(address).await?;
+            let object = self.open_version(address, version).await?;
             let set = self.store.fs.set_extended(&object.attributes, TAGS, encode_record(tags)).await;
-            set.map(drop).map_err(to_replaced_or_s3_error)
+            set.map(|_| object.version).map_err(to_replaced_or_s3_error)
         })
         .await
     }

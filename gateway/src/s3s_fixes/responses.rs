@@ -65,6 +65,8 @@ pub(crate) fn finalize_response(
         Some(bytes) => {
             let text = String::from_utf8_lossy(&bytes);
             let text = if is_error { add_message_and_request_id(&text, id) } else { text };
+            let text =
+                if operation == "ListObjectVersions" { name_delete_markers(&text).into() } else { text };
             Body::from(fix_returns_and_etag_quotes(text, operation).into_owned())
         }
         None => body,
@@ -90,6 +92,21 @@ fn fix_returns_and_etag_quotes<'a>(text: Cow<'a, str>, operation: &str) -> Cow<'
     }
     // `GetObjectAttributes` is the only operation whose ETags have no quotes in S3.
     text.replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>").into()
+}
+
+/// Turns each `Version` without a size into a `DeleteMarker`. Clients such as `mc` need both in one order, but s3s
+/// writes two lists.
+fn name_delete_markers(list: &str) -> String {
+    let mut named = String::with_capacity(list.len());
+    for part in list.split_inclusive("</Version>") {
+        match part.strip_suffix("</Version>").and_then(|part| part.split_once("<Version>")) {
+            Some((before, marker)) if !marker.contains("<Size>") => {
+                named.extend([before, "<DeleteMarker>", marker, "</DeleteMarker>"]);
+            }
+            _ => named.push_str(part),
+        }
+    }
+    named
 }
 
 /// Strips the second XML declaration that s3s sends if a slow `CompleteMultipartUpload` fails after the response has
@@ -132,6 +149,16 @@ mod tests {
         assert_eq!(fix_returns_and_etag_quotes(to_xml_safe("Icon\r").into(), "ListObjects"), "Icon&#13;");
         // A name with the stand-in itself does not become another one.
         assert_eq!(fix_returns_and_etag_quotes(to_xml_safe("\u{fdd0}").into(), "ListObjects"), "\u{fffd}");
+    }
+
+    #[test]
+    fn delete_markers_keep_their_place_among_the_versions() {
+        let (file, marker) =
+            ("<Version><Size>0</Size></Version>", "<Key>&lt;Size&gt;</Key><VersionId>d1</VersionId>");
+        assert_eq!(
+            name_delete_markers(&format!("<R>{file}<Version>{marker}</Version>{file}</R>")),
+            format!("<R>{file}<DeleteMarker>{marker}</DeleteMarker>{file}</R>")
+        );
     }
 
     #[tokio::test]

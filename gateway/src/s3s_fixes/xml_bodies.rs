@@ -89,6 +89,19 @@ pub(crate) const BODIES: &[XmlBody] = &[
             "QueueConfiguration/Filter/S3Key/FilterRule/Value",
         ],
     },
+    XmlBody { parameter: "versioning", root: "VersioningConfiguration", leaves: &["Status", "MfaDelete"] },
+    XmlBody {
+        parameter: "object-lock",
+        root: "ObjectLockConfiguration",
+        leaves: &[
+            "ObjectLockEnabled",
+            "Rule/DefaultRetention/Mode",
+            "Rule/DefaultRetention/Days",
+            "Rule/DefaultRetention/Years",
+        ],
+    },
+    XmlBody { parameter: "retention", root: "Retention", leaves: &["Mode", "RetainUntilDate"] },
+    XmlBody { parameter: "legal-hold", root: "LegalHold", leaves: &["Status"] },
     // Each further setting with a body in XML has an entry here.
 ];
 

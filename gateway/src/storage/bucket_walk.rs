@@ -53,6 +53,13 @@ pub(crate) struct ListQuery {
     pub(crate) count: u32,
 }
 
+impl ListQuery {
+    /// The object after which the list begins.
+    pub(crate) fn address_after(&self) -> ObjectAddress {
+        ObjectAddress { bucket: self.bucket.clone(), key: self.after.clone() }
+    }
+}
+
 pub(crate) struct BucketWalk {
     /// Its user must be able to read the objects, too.
     store: Arc<ObjectStore>,

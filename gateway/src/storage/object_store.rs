@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use gfs_client::fs::{Attributes, Cause, Changes, Error, Gfs, New, User, Version};
+use gfs_client::fs::{Attributes, Cause, Changes, Error, Gfs, New, User, Version, VersionId};
 use s3s::dto::{ETag, ETagCondition};
 use s3s::{S3Error, S3Result, s3_error};
 use tokio::sync::OwnedSemaphorePermit;
@@ -15,6 +15,7 @@ use crate::mapping::stored_metadata::{
     CONTENT, ContentRecord, DirectoryKind, RequestId, StoredHeaders, TAGS, Tags, encode_record, etag_of,
     random_id,
 };
+use crate::mapping::versions::NewLock;
 use crate::storage::confinement::Confinement;
 use crate::storage::guarded_buckets::GuardedBuckets;
 use crate::transfer::memory_pool::MemoryPool;
@@ -127,6 +128,20 @@ pub(crate) struct ObjectWrite<'a> {
     pub(crate) condition: &'a WriteCondition,
     /// Tells whether an earlier attempt of the same request has written the object.
     pub(crate) request_id: &'a RequestId,
+    pub(crate) lock: NewLock,
+}
+
+/// What the answer to an upload says about its object.
+pub(crate) struct StoredObject {
+    pub(crate) content: ContentRecord,
+    pub(crate) version: VersionId,
+}
+
+impl StoredObject {
+    /// An earlier attempt of the request may have stored `file`.
+    fn new(file: &Attributes, sent: ContentRecord) -> Self {
+        Self { content: ContentRecord::stored_with(file).unwrap_or(sent), version: file.version_id }
+    }
 }
 
 /// Where the content of an object is before the object gets its name.
@@ -161,7 +176,7 @@ impl ObjectStore {
         write: ObjectWrite<'_>,
         body: UploadBody,
         description: &HeadersAndTags,
-    ) -> S3Result<ContentRecord> {
+    ) -> S3Result<StoredObject> {
         let memory =
             if body.length <= SMALL_BYTES { self.memory.try_reserve_small_object(body.length) } else { None };
         if memory.is_some() {
@@ -169,7 +184,7 @@ impl ObjectStore {
             let content = ContentRecord::new(hashed, write.request_id);
             let changes = description.add_to(content.add_to(Changes::new()));
             let stored = self.publish_object(write, ContentSource::Memory(&bytes), changes).await?;
-            return Ok(ContentRecord::stored_with(&stored).unwrap_or(content));
+            return Ok(StoredObject::new(&stored, content));
         }
         self.check_condition_early(write).await?;
         let staging = self.staging_for(write.address).await?;
@@ -185,7 +200,7 @@ impl ObjectStore {
             let changes =
                 description.add_to(content.add_to(Changes::new().replication(None).mode(FILE_MODE)));
             let stored = self.publish_object(write, ContentSource::Hidden(&hidden, length), changes).await?;
-            Ok(ContentRecord::stored_with(&stored).unwrap_or(content))
+            Ok(StoredObject::new(&stored, content))
         };
         let stored = stored.await;
         if stored.is_err() {
@@ -196,7 +211,7 @@ impl ObjectStore {
 
     /// Fails early, before content is sent or parts are copied. The masters check the condition again at the end.
     pub(crate) async fn check_condition_early(&self, write: ObjectWrite<'_>) -> S3Result<()> {
-        let ObjectWrite { address, condition, request_id } = write;
+        let ObjectWrite { address, condition, request_id, .. } = write;
         if *condition == WriteCondition::Always {
             return Ok(());
         }
@@ -232,13 +247,13 @@ impl ObjectStore {
         source: ContentSource<'_>,
         changes: Changes,
     ) -> S3Result<Attributes> {
-        let ObjectWrite { address, condition, request_id } = write;
+        let ObjectWrite { address, condition, request_id, .. } = write;
         let path = address.path();
         let group = match source {
             ContentSource::Memory(_) => None,
             ContentSource::Hidden(..) => self.group_of_new_file(address).await?,
         };
-        let changes = group.into_iter().fold(changes, Changes::group);
+        let changes = group.into_iter().fold(write.lock.add_to(changes), Changes::group);
         let mut must_look = false;
         for _ in 0..ATTEMPTS {
             let is_small = matches!(source, ContentSource::Memory(_)) && !self.is_confined();

@@ -21,6 +21,11 @@ fn websites_use_presigned_urls_forms_and_cors() {
     run_door("websites", "0");
 }
 
+#[test]
+fn buckets_keep_versions_and_locks() {
+    run_door("versions", "0");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_objects_end_although_the_time_is_kept() {
     let cluster = Cluster::start(Shape::default()).await.unwrap();

@@ -25,6 +25,7 @@ mod files;
 mod findings;
 mod fsck;
 mod gateway_keys;
+mod gateway_versions;
 mod groups;
 mod habits;
 mod healing;

@@ -78,6 +78,11 @@ impl OldVersions {
         self.request.extended.push(name.into());
         self
     }
+    /// Only the versions, markers and common prefixes that the modes of files and directories show to everybody.
+    pub fn only_public(mut self) -> Self {
+        self.request.only_public = true;
+        self
+    }
     /// How many versions and common prefixes a page has at most: up to 1,000, which is the default.
     pub fn page_size(mut self, versions: u32) -> Self {
         self.request.limit = versions;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gfs_client::fs::{Changes, File};
 use s3s::crypto::{Checksum as _, Md5};
@@ -16,10 +16,13 @@ use crate::config::CLIENT_PATIENCE;
 use crate::error::to_s3_error;
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{CONTENT, ContentRecord, PARTS, RequestId, random_id, to_hex};
+use crate::mapping::versions::version_header;
 use crate::operations::multipart::part_files::{StoredPart, Upload, UploadParts};
 use crate::operations::object_attributes::encode_part_checksums;
 use crate::s3s_fixes::responses::to_xml_safe;
-use crate::storage::object_store::{ContentSource, HeadersAndTags, ObjectWrite, WriteCondition};
+use crate::storage::object_store::{
+    ContentSource, HeadersAndTags, ObjectWrite, StoredObject, WriteCondition,
+};
 use crate::transfer::checksums::{Algorithm, S3Checksum, set_checksum};
 use crate::transfer::upload::writer_for_reserved_memory;
 
@@ -83,12 +86,14 @@ impl Gateway {
         let content = match self.find_upload(&input.bucket, &input.key, &input.upload_id).await {
             Ok(upload) => {
                 let condition = condition_of_upload(&upload, condition, context)?;
-                let write = ObjectWrite { address: &address, condition: &condition, request_id: &request_id };
+                let lock = upload.record.lock.without_ended_retention(SystemTime::now());
+                let write =
+                    ObjectWrite { address: &address, condition: &condition, request_id: &request_id, lock };
                 self.assemble_object(write, &upload, &mut input).await
             }
             Err(error) => Err(error),
         };
-        let content = match content {
+        let StoredObject { content, version } = match content {
             // An earlier attempt of this request may have completed the upload.
             Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => {
                 self.content_of_completed_upload(&address, &request_id, error).await?
@@ -100,6 +105,7 @@ impl Gateway {
             bucket: Some(input.bucket),
             key: Some(to_xml_safe(&input.key)),
             e_tag: Some(ETag::Strong(content.etag)),
+            version_id: version_header(version),
             ..CompleteMultipartUploadOutput::default()
         };
         set_checksum!(output, &content.sum);
@@ -113,10 +119,13 @@ impl Gateway {
         address: &ObjectAddress,
         request_id: &RequestId,
         error: S3Error,
-    ) -> S3Result<ContentRecord> {
+    ) -> S3Result<StoredObject> {
         let looked = self.store.fs.attributes_with_extended(address.path(), &[CONTENT]).await;
         let stored = looked.ok().filter(|file| request_id.has_written(file));
-        stored.and_then(|file| ContentRecord::stored_with(&file)).ok_or(error)
+        let describe = |file| {
+            Some(StoredObject { content: ContentRecord::stored_with(&file)?, version: file.version_id })
+        };
+        stored.and_then(describe).ok_or(error)
     }
 
     async fn assemble_object(
@@ -124,7 +133,7 @@ impl Gateway {
         write: ObjectWrite<'_>,
         upload: &Upload,
         input: &mut CompleteMultipartUploadInput,
-    ) -> S3Result<ContentRecord> {
+    ) -> S3Result<StoredObject> {
         let wanted = input.multipart_upload.take().and_then(|upload| upload.parts).unwrap_or_default();
         let parts = self.read_stored_parts(upload, 0).await?;
         let has_unfinished = parts.has_unfinished;
@@ -154,9 +163,9 @@ impl Gateway {
         if published.is_err() && is_copy {
             self.store.remove_hidden_best_effort(&file).await;
         }
-        published?;
+        let version = published?.version_id;
         self.store.remove_hidden_best_effort(&upload.path).await;
-        Ok(content)
+        Ok(StoredObject { content, version })
     }
 
     /// Joins all parts in one file. Returns its path, and whether it is another file than the upload's `data`.

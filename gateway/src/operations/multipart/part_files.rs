@@ -18,6 +18,7 @@ use crate::auth::request_context::Gateway;
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{StoredHeaders, Tags, decode_record, encode_record, random_id, to_hex};
+use crate::mapping::versions::NewLock;
 use crate::storage::confinement::Borrower;
 use crate::storage::staging::Staging;
 use crate::transfer::checksums::{Algorithm, S3Checksum};
@@ -47,7 +48,10 @@ const PART_1_WAITS: [Duration; 5] = [
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct UploadRecord {
+    #[serde(alias = "locked_key")]
     pub(crate) key: String,
+    #[serde(default, skip_serializing_if = "NewLock::is_none")]
+    pub(crate) lock: NewLock,
     #[serde(default)]
     pub(crate) headers: StoredHeaders,
     #[serde(default)]
@@ -77,6 +81,17 @@ impl UploadRecord {
     /// Guard uploads_of_others: lent rights reach the owner's directory, which has the uploads of all borrowers.
     pub(crate) fn is_open_to(&self, borrower: Option<&Borrower>) -> bool {
         borrower.is_none_or(|borrower| self.borrower.as_deref() == Some(borrower.name()))
+    }
+}
+
+impl UploadRecord {
+    /// An older gateway would complete the upload without its lock. It can't read a record that lacks the field `key`.
+    fn encode(&self) -> bytes::Bytes {
+        let record = encode_record(self);
+        match record.strip_prefix(br#"{"key""#).filter(|_| !self.lock.is_none()) {
+            Some(rest) => [br#"{"locked_key""#, rest].concat().into(),
+            None => record,
+        }
     }
 }
 
@@ -145,8 +160,7 @@ impl Gateway {
         record: &UploadRecord,
     ) -> S3Result<String> {
         let id = random_id();
-        let new =
-            New::directory().changes(Changes::new().mode(0o700).extended(UPLOAD, encode_record(record)));
+        let new = New::directory().changes(Changes::new().mode(0o700).extended(UPLOAD, record.encode()));
         let (_, made) = self.store.create_staged(staging, &format!("{UPLOAD_PREFIX}{id}"), new).await?;
         self.store.fs.make((made.id, DATA), New::file()).await.map_err(to_s3_error)?;
         Ok(id)
@@ -302,6 +316,7 @@ mod tests {
     #[test]
     fn stored_records_keep_their_format() {
         let record = UploadRecord {
+            lock: NewLock::default(),
             borrower: None,
             key: "a".into(),
             headers: StoredHeaders::default(),
@@ -327,5 +342,12 @@ mod tests {
             upload_directory("/b/.gfs-uploads", &"a".repeat(32)).unwrap(),
             format!("/b/.gfs-uploads/upload-{}", "a".repeat(32))
         );
+    }
+
+    #[test]
+    fn older_gateways_cannot_read_an_upload_with_a_lock() {
+        let stored = r#"{"locked_key":"a","lock":{"retention":null,"legal_hold":true},"headers":{},"tags":{},"algorithm":null,"is_whole":false}"#;
+        let record: UploadRecord = serde_json::from_str(stored).unwrap();
+        assert_eq!((record.key.as_str(), &*record.encode()), ("a", stored.as_bytes()));
     }
 }

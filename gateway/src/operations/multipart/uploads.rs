@@ -56,13 +56,15 @@ impl Gateway {
             ));
         }
         let condition = &context.write_condition()?;
-        let write = ObjectWrite { address: &address, condition, request_id: &context.request_id };
+        let lock = self.new_lock_for(context, &address).await?;
+        let write = ObjectWrite { address: &address, condition, request_id: &context.request_id, lock };
         self.store.check_condition_early(write).await?;
         let bucket = self.store.check_bucket(&address.bucket).await?;
         let staging = self.store.staging_for(&address).await?;
         let header = |name: &str| context.header(name).map(str::to_owned);
         let record = UploadRecord {
             key: input.key.clone(),
+            lock,
             headers: StoredHeaders::from_request(&context.headers, input.metadata.take())?,
             tags: parse_tags(input.tagging.as_deref())?,
             algorithm,
@@ -127,7 +129,11 @@ impl Gateway {
             ..CopyPartResult::default()
         };
         set_checksum!(result, &part.sum);
-        Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() })
+        Ok(UploadPartCopyOutput {
+            copy_part_result: Some(result),
+            copy_source_version_id: object.version,
+            ..UploadPartCopyOutput::default()
+        })
     }
 
     pub(crate) async fn abort_upload(&self, input: AbortMultipartUploadInput) -> S3Result<()> {

@@ -1,0 +1,9 @@
+//! Versions and object lock. The masters decide both: these handlers translate.
+
+mod configuration;
+mod list;
+mod lock;
+mod old_versions;
+mod open;
+pub(crate) mod page_marker;
+pub(crate) mod remove;
