@@ -127,6 +127,7 @@ fn requests(data: &[u8]) {
 
 fn parse_as_anything(text: &str) {
     drop(WriteCondition::parse(Some(text), None));
+    drop(WriteCondition::parse(None, Some(text)));
     drop(tagging::parse_tags(Some(text)));
     drop(list_objects::parse_continuation_token(text));
     if let Ok(marker) = PageMarker::parse(text) {

@@ -188,7 +188,7 @@ fn refusal_error(why: RefusalReason, name: &str) -> S3Error {
     match why {
         Condition => s3_error!(
             NotImplemented,
-            "{name} is not supported in this request: objects are written on condition with If-None-Match: * or \
+            "{name} is not supported in this request: objects are written on condition with If-None-Match or \
              If-Match, and deleted with If-Match"
         ),
         Part => s3_error!(

@@ -124,6 +124,11 @@ def conditions():
     put("once", b"1", IfNoneMatch="*")
     refused("PreconditionFailed", put, key="once", body=b"2", IfNoneMatch="*")
     refused("NoSuchKey", put, key="never", body=b"2", IfMatch='"x"')
+    for size in [10, 2 * MIB]:
+        etag = put(f"unless-{size}", bytes(size), IfNoneMatch='"x"')["ETag"]
+        refused("PreconditionFailed", put, key=f"unless-{size}", body=b"1" * size, IfNoneMatch=etag)
+        assert put(f"unless-{size}", b"2" * size, IfNoneMatch='"x"')["ETag"] != etag
+        s3.delete_object(Bucket="bucket", Key=f"unless-{size}")
     # Eight concurrent writers: only one may replace each version, whatever the size of the object.
     for size in [10, 2 * MIB]:
         won = []
@@ -491,6 +496,29 @@ def details():
     assert listed["LastModified"] == s3.head_object(Bucket="bucket", Key="detail.css")["LastModified"]
 
 
+def tags_and_acls():
+    bucket, tags = {"Bucket": "tagged"}, [{"Key": "team", "Value": "web"}]
+    s3.create_bucket(**bucket)
+    s3.put_bucket_tagging(**bucket, Tagging={"TagSet": tags})
+    many = lambda count, value: {"TagSet": [{"Key": str(number), "Value": value} for number in range(count)]}
+    refused("InvalidTag", s3.put_bucket_tagging, **bucket, Tagging=many(51, ""))
+    refused("InvalidRequest", s3.put_bucket_tagging, **bucket, Tagging=many(20, "x" * 200))
+    assert s3.get_bucket_tagging(**bucket)["TagSet"] == tags
+    s3.delete_bucket_tagging(**bucket)
+    refused("NoSuchTagSet", s3.get_bucket_tagging, **bucket)
+
+    put("a", bucket="tagged")
+    acl = {name: s3.get_bucket_acl(**bucket)[name] for name in ("Owner", "Grants")}
+    public = {"Grantee": {"Type": "Group", "URI": "http://acs.amazonaws.com/groups/global/AllUsers"}, "Permission": "READ"}
+    for call, target in [(s3.put_bucket_acl, bucket), (s3.put_object_acl, {**bucket, "Key": "a"})]:
+        call(**target, ACL="private")
+        call(**target, AccessControlPolicy=acl)
+        refused("AccessControlListNotSupported", call, **target, ACL="public-read")
+        for grants in ([], [public], acl["Grants"] + [public]):
+            refused("NotImplemented", call, **target, AccessControlPolicy={**acl, "Grants": grants})
+    refused("NoSuchKey", s3.put_object_acl, **bucket, Key="missing", ACL="private")
+
+
 def settings():
     """Starts another gateway, whose buckets are in subdomains, with a port for metrics and few connections."""
     gfs("mkdir", "/second")
@@ -527,6 +555,6 @@ def settings():
 
 
 more = [unsigned_headers, refusals, conditional_copies, names, owners, slow_clients, files, other_writers, details]
-for test in [buckets, objects, conditions, lists, directories, copies, parts, signatures, *more, settings]:
+for test in [buckets, objects, conditions, lists, directories, copies, parts, signatures, *more, tags_and_acls, settings]:
     test()
     print("ok:", test.__name__, flush=True)

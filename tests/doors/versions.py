@@ -210,6 +210,52 @@ def only_managing_keys_remove_versions():
     refused("NoSuchKey", Bucket("bucket").get, "plain")
 
 
+def policies_decide_on_versions():
+    vault = Bucket.new("ruled", ObjectLockEnabledForBucket=True)
+    governed = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": in_days(1)}
+    old = {key: {"VersionId": vault.put(key, b"old")} for key in ("free", "denied")}
+    kept = {key: {"VersionId": vault.put(key, b"new", **governed), "BypassGovernanceRetention": True} for key in old}
+
+    def statement(effect, actions, key="*", **more):
+        resources = [f"arn:aws:s3:::ruled/{key}"] if key else ["arn:aws:s3:::ruled"]
+        return {"Effect": effect, "Action": [f"s3:{action}" for action in actions], "Resource": resources, **more}
+
+    def key_with(*statements):
+        with open("policy.json", "w") as file:
+            json.dump({"Statement": statements}, file)
+        return Bucket("ruled", client_with("--policy", "policy.json"))
+
+    def cannot(bucket, key):
+        source = {"Bucket": "ruled", "Key": key, **old[key]}
+        for call in (bucket.get_object, bucket.get_object_tagging, bucket.delete_object_tagging, bucket.delete_object):
+            refused("AccessDenied", call, key, **old[key])
+        refused("AccessDenied", bucket.copy_object, "copy", CopySource=source)
+        refused("AccessDenied", bucket.get_object_retention, key)
+        refused("AccessDenied", bucket.put_object_legal_hold, key, LegalHold={"Status": "ON"})
+        refused("AccessDenied", bucket.put, key, **governed)
+        assert bucket.delete_objects(Delete={"Objects": [{"Key": key, **old[key]}]})["Errors"][0]["Code"] == "AccessDenied"
+        refused("AccessDenied", bucket.list_object_versions)
+        assert bucket.get(key) == b"new"
+
+    plain = statement("Allow", ["GetObject", "PutObject", "DeleteObject", "GetObjectTagging", "DeleteObjectTagging"])
+    cannot(key_with(plain, statement("Allow", ["ListBucket"], None)), "free")
+    remover = key_with(statement("Allow", ["GetObjectVersion", "DeleteObjectVersion"]))
+    assert remover.get_object("free", **old["free"])["Body"].read() == b"old"
+    remover.delete_object("free", **old["free"])
+    refused("AccessDenied", remover.delete_object, "free", **kept["free"])
+
+    everybody = {"Principal": "*"}
+    denied = ["*ObjectVersion*", "*ObjectRetention", "PutObjectLegalHold"]
+    statements = [statement("Deny", denied, "denied", **everybody), statement("Deny", ["ListBucketVersions"], None, **everybody)]
+    vault.put_bucket_policy(Policy=json.dumps({"Statement": statements}))
+    cannot(vault, "denied")
+    vault.put_bucket_policy(Policy=json.dumps({"Statement": [statement("Deny", ["BypassGovernanceRetention"], "denied", **everybody)]}))
+    refused("AccessDenied", vault.delete_object, "denied", **kept["denied"])
+    refused("AccessDenied", vault.put_object_retention, "denied", **kept["denied"], Retention={})
+    key_with(statement("Allow", ["DeleteObjectVersion", "BypassGovernanceRetention"])).delete_object("free", **kept["free"])
+    assert [key for key, _, _ in vault.listed()[0]] == ["denied", "denied"]
+
+
 def strangers_see_no_private_versions():
     bucket = Bucket.new("public", "Enabled")
     versions = {key: bucket.put(key, b"x") for key in ("page", "secret", "private/plan")}
@@ -317,6 +363,7 @@ for test in (
     one_writer_creates_over_a_marker,
     lists_agree_with_a_model,
     only_managing_keys_remove_versions,
+    policies_decide_on_versions,
     strangers_see_no_private_versions,
     links_lead_to_no_versions_of_other_buckets,
     locks_hold,

@@ -3,8 +3,8 @@
 use futures::StreamExt;
 use gfs_client::fs::At;
 use s3s::dto::{
-    Bucket, CreateBucketInput, CreateBucketOutput, Grant, Grantee, ListBucketsInput, ListBucketsOutput,
-    Permission, Type,
+    AccessControlPolicy, Bucket, CreateBucketInput, CreateBucketOutput, Grant, Grantee, ListBucketsInput,
+    ListBucketsOutput, Permission, Type,
 };
 use s3s::{S3Result, s3_error};
 
@@ -151,4 +151,21 @@ pub(crate) fn full_control_acl() -> Vec<Grant> {
         grantee: Some(grantee),
         permission: Some(Permission::from_static(Permission::FULL_CONTROL)),
     }]
+}
+
+/// Accepts only the list that everything has. `unsupported_headers` has refused the canned ACLs that are another one.
+pub(crate) fn check_acl_is_unchanged(is_canned: bool, sent: Option<&AccessControlPolicy>) -> S3Result<()> {
+    let is_of_owner = |grant: &Grant| {
+        let grantee = grant.grantee.as_ref().filter(|grantee| grantee.type_.as_str() == Type::CANONICAL_USER);
+        grantee.is_some_and(|grantee| grantee.id == fixed_owner().id)
+            && grant.permission.as_ref().is_some_and(|right| right.as_str() == Permission::FULL_CONTROL)
+    };
+    let is_unchanged = sent.map_or(is_canned, |sent| {
+        sent.owner.as_ref().is_none_or(|owner| owner.id == fixed_owner().id)
+            && matches!(sent.grants.as_deref(), Some([grant]) if is_of_owner(grant))
+    });
+    if is_unchanged {
+        return Ok(());
+    }
+    Err(s3_error!(NotImplemented, "the only ACL is `private`: a bucket policy gives rights to others"))
 }

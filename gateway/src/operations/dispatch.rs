@@ -7,8 +7,7 @@ use s3s::{S3, S3Request, S3Response, S3Result, s3_error};
 
 use crate::auth::request_context::{Gateway, RequestContext, access_denied};
 use crate::error::repeat_if_replaced;
-use crate::operations::buckets::full_control_acl;
-
+use crate::operations::buckets::{check_acl_is_unchanged, full_control_acl};
 use crate::operations::list_objects::fixed_owner;
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::encryption::DefaultEncryption;
@@ -132,6 +131,28 @@ impl S3 for S3Api {
         let address = gateway.store.root.address_of(&request.input.bucket, &request.input.key);
         let version_id = gateway.put_tags(&address, request.input.version_id.as_deref(), Vec::new()).await?;
         ok_response(DeleteObjectTaggingOutput { version_id })
+    }
+
+    async fn get_bucket_tagging(
+        &self,
+        request: S3Request<GetBucketTaggingInput>,
+    ) -> Answer<GetBucketTaggingOutput> {
+        let tag_set = gateway_of(&request)?.get_bucket_tags(&request.input.bucket).await?;
+        ok_response(GetBucketTaggingOutput { tag_set })
+    }
+    async fn put_bucket_tagging(
+        &self,
+        request: S3Request<PutBucketTaggingInput>,
+    ) -> Answer<PutBucketTaggingOutput> {
+        gateway_of(&request)?.put_bucket_tags(&request.input.bucket, request.input.tagging.tag_set).await?;
+        ok_response(PutBucketTaggingOutput::default())
+    }
+    async fn delete_bucket_tagging(
+        &self,
+        request: S3Request<DeleteBucketTaggingInput>,
+    ) -> Answer<DeleteBucketTaggingOutput> {
+        gateway_of(&request)?.put_bucket_tags(&request.input.bucket, Vec::new()).await?;
+        ok_response(DeleteBucketTaggingOutput::default())
     }
 
     async fn get_bucket_versioning(
@@ -380,7 +401,7 @@ impl S3 for S3Api {
         ok_response(DeletePublicAccessBlockOutput::default())
     }
 
-    // Buckets have none of the following features. Clients ask for them, and expect these answers.
+    // Buckets and objects have one fixed ACL. Clients ask for it, and store it again.
 
     async fn get_bucket_acl(&self, request: S3Request<GetBucketAclInput>) -> Answer<GetBucketAclOutput> {
         check_bucket(&request, &request.input.bucket).await?;
@@ -393,12 +414,17 @@ impl S3 for S3Api {
         let grants = Some(full_control_acl());
         ok_response(GetObjectAclOutput { grants, owner: Some(fixed_owner()), request_charged: None })
     }
-    async fn get_bucket_tagging(
-        &self,
-        request: S3Request<GetBucketTaggingInput>,
-    ) -> Answer<GetBucketTaggingOutput> {
+    async fn put_bucket_acl(&self, request: S3Request<PutBucketAclInput>) -> Answer<PutBucketAclOutput> {
+        check_acl_is_unchanged(request.input.acl.is_some(), request.input.access_control_policy.as_ref())?;
         check_bucket(&request, &request.input.bucket).await?;
-        Err(s3_error!(NoSuchTagSet, "The TagSet does not exist"))
+        ok_response(PutBucketAclOutput::default())
+    }
+    async fn put_object_acl(&self, request: S3Request<PutObjectAclInput>) -> Answer<PutObjectAclOutput> {
+        let (gateway, input) = (gateway_of(&request)?, request.input);
+        check_acl_is_unchanged(input.acl.is_some(), input.access_control_policy.as_ref())?;
+        let address = gateway.store.root.address_of(&input.bucket, &input.key);
+        gateway.open_version(&address, input.version_id.as_deref()).await?;
+        ok_response(PutObjectAclOutput::default())
     }
 }
 

@@ -57,6 +57,10 @@ impl Object {
     pub(crate) fn tags(&self) -> Tags {
         decode_record(&self.attributes, TAGS).unwrap_or_default()
     }
+    /// The checksum of the whole object. Answers name its type also beside the checksum of a part.
+    fn checksum(&self) -> Option<&S3Checksum> {
+        self.content.as_ref()?.sum.as_ref()
+    }
     fn tag_count(&self) -> Option<i32> {
         i32::try_from(self.tags().len()).ok().filter(|count| *count > 0)
     }
@@ -144,7 +148,7 @@ macro_rules! response_with_headers {
             content_length: i64::try_from($part.range.end - $part.range.start).ok(),
             content_range: $part.header,
             content_type: headers.content_type.or_else(|| Some($object.default_content_type().to_owned())),
-            checksum_type: $sum.as_ref().map(S3Checksum::checksum_type),
+            checksum_type: $sum.as_ref().and($object.checksum()).map(S3Checksum::checksum_type),
             e_tag: Some(etag_of(&$object.attributes)),
             expires: headers.expires.and_then(timestamp_from_seconds),
             last_modified: Some($object.modified_in_whole_seconds().into()),
@@ -339,7 +343,7 @@ impl Gateway {
             Some(number) => self.checksum_of_part(object, number).await,
             // The stored checksum is for the whole object, so it is not sent with a range.
             None if part.header.is_some() => Ok(None),
-            None => Ok(object.content.as_ref().and_then(|content| content.sum.clone())),
+            None => Ok(object.checksum().cloned()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The tags of objects: their limits, and the calls that read and replace them.
+//! The tags of objects and buckets: their limits, and the calls that read and replace them.
 
 use s3s::dto::{GetObjectTaggingOutput, Tag};
 use s3s::{S3Result, s3_error};
@@ -9,7 +9,8 @@ use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{TAGS, Tags, encode_record};
 
 /// Limits on tags, as in S3.
-const TAGS_MAX: usize = 10;
+const OBJECT_TAGS_MAX: usize = 10;
+const BUCKET_TAGS_MAX: usize = 50;
 const TAG_NAME_MAX: usize = 128;
 const TAG_VALUE_MAX: usize = 256;
 
@@ -24,17 +25,28 @@ pub(crate) fn parse_tags(header: Option<&str>) -> S3Result<Tags> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         Ok((decode(name)?, decode(value)?))
     });
-    validate_tags(pairs.collect::<S3Result<_>>()?)
+    validate_tags(pairs.collect::<S3Result<_>>()?, OBJECT_TAGS_MAX)
 }
 
-fn validate_tags(pairs: Vec<(String, String)>) -> S3Result<Tags> {
+fn from_tag_set(tags: Vec<Tag>, count_max: usize) -> S3Result<Tags> {
+    let pairs = tags.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
+    validate_tags(pairs.collect(), count_max)
+}
+fn to_tag_set(tags: Tags) -> Vec<Tag> {
+    tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect()
+}
+
+fn validate_tags(pairs: Vec<(String, String)>, count_max: usize) -> S3Result<Tags> {
     let count = pairs.len();
     let tags: Tags = pairs.into_iter().collect();
     if tags.len() < count {
         return Err(s3_error!(InvalidTag, "Cannot provide multiple Tags with the same key"));
     }
-    if count > TAGS_MAX {
-        return Err(s3_error!(InvalidTag, "an object can have at most {TAGS_MAX} tags"));
+    if count > count_max {
+        return Err(s3_error!(
+            InvalidTag,
+            "an object can have at most {OBJECT_TAGS_MAX} tags, and a bucket {BUCKET_TAGS_MAX}"
+        ));
     }
     let is_long = |(name, value): (&String, &String)| {
         name.is_empty() || name.chars().count() > TAG_NAME_MAX || value.chars().count() > TAG_VALUE_MAX
@@ -55,8 +67,7 @@ impl Gateway {
         version: Option<&str>,
     ) -> S3Result<GetObjectTaggingOutput> {
         let object = self.open_version(address, version).await?;
-        let tags = object.tags().into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) });
-        Ok(GetObjectTaggingOutput { tag_set: tags.collect(), version_id: object.version })
+        Ok(GetObjectTaggingOutput { tag_set: to_tag_set(object.tags()), version_id: object.version })
     }
     /// Returns the id of the version that has got the tags.
     pub(crate) async fn put_tags(
@@ -65,13 +76,21 @@ impl Gateway {
         version: Option<&str>,
         tags: Vec<Tag>,
     ) -> S3Result<Option<String>> {
-        let pairs = tags.into_iter().map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
-        let tags = &validate_tags(pairs.collect())?;
+        let tags = &from_tag_set(tags, OBJECT_TAGS_MAX)?;
         repeat_if_replaced(|| async move {
             let object = self.open_version(address, version).await?;
             let set = self.store.fs.set_extended(&object.attributes, TAGS, encode_record(tags)).await;
             set.map(|_| object.version).map_err(to_replaced_or_s3_error)
         })
         .await
+    }
+
+    pub(crate) async fn get_bucket_tags(&self, bucket: &str) -> S3Result<Vec<Tag>> {
+        let tags = self.read_settings(bucket).await?.tags;
+        tags.map(to_tag_set).ok_or_else(|| s3_error!(NoSuchTagSet, "The TagSet does not exist"))
+    }
+    pub(crate) async fn put_bucket_tags(&self, bucket: &str, tags: Vec<Tag>) -> S3Result<()> {
+        let tags = Some(from_tag_set(tags, BUCKET_TAGS_MAX)?).filter(|tags| !tags.is_empty());
+        self.replace_setting(bucket, |settings| &mut settings.tags, tags).await
     }
 }

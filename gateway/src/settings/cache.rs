@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gfs_client::fs::{Attributes, Gfs};
+use gfs_client::fs::{Attributes, EntryId, Gfs};
 use parking_lot::Mutex;
 use s3s::{S3Result, s3_error};
 use tokio::sync::watch;
@@ -73,6 +73,8 @@ struct Known {
     /// Whether any bucket of the cluster has settings. If none has, no bucket is looked up.
     has_any: Option<Lookup<bool>>,
     buckets: BTreeMap<String, Lookup<Option<Arc<Bucket>>>>,
+    /// The directory of the buckets, and when it was seen to pass no versions on to them.
+    without_versions: Option<(EntryId, Instant)>,
 }
 
 #[derive(Clone)]
@@ -101,6 +103,15 @@ impl SettingsCache {
         let mut known = self.0.known.lock();
         known.has_any = None;
         known.buckets.remove(name);
+    }
+
+    /// Whether this parent of a bucket has lately had no versions, nor a directory above it.
+    pub(crate) fn is_without_versions(&self, parent: EntryId) -> bool {
+        let known = self.0.known.lock().without_versions;
+        known.is_some_and(|(directory, since)| directory == parent && since.elapsed() < KNOWN_FOR)
+    }
+    pub(crate) fn note_without_versions(&self, parent: EntryId) {
+        self.0.known.lock().without_versions = Some((parent, Instant::now()));
     }
 
     fn lookup_of_any(&self) -> Lookup<bool> {

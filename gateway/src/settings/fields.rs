@@ -54,6 +54,7 @@ settings! {
     pub(crate) notifications: crate::notification_rules::Notifications = "notifications", 4 << 10;
     pub(crate) policy: crate::policy::stored::BucketPolicy = "policy", 24 << 10;
     pub(crate) public_access_block: crate::policy::stored::PublicAccessBlock = "public-access-block", 256;
+    pub(crate) tags: crate::mapping::stored_metadata::Tags = "tags", 3 << 10;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +68,7 @@ pub enum SettingsError {
     )]
     Unreadable { name: String, file: String },
     #[error(
-        "the bucket's setting {name:?} would take {bytes} bytes, and at most {bytes_max} fit: use fewer rules"
+        "the bucket's setting {name:?} would take {bytes} bytes, and at most {bytes_max} fit: use fewer rules or tags"
     )]
     TooLarge { name: &'static str, bytes: usize, bytes_max: usize },
     #[error("other programs keep changing the settings of this bucket: try again")]
@@ -169,6 +170,14 @@ mod tests {
         let removed = attributes("trusted.gfs.bucket.lifecycle", "");
         assert_eq!(Settings::default().differences(&stored).unwrap(), Vec::from_iter(removed.clone()));
         assert!(Settings::decode("f", &removed).unwrap().is_empty());
+    }
+
+    #[test]
+    fn stored_tags_keep_their_format() {
+        let stored = attributes("trusted.gfs.bucket.tags", r#"{"version":1,"value":{"team":"web"}}"#);
+        let settings = Settings::decode("f", &stored).unwrap();
+        assert_eq!(settings.tags.as_ref().unwrap()["team"], "web");
+        assert_eq!(settings.differences(&BTreeMap::new()).unwrap(), Vec::from_iter(stored));
     }
 
     #[test]

@@ -75,6 +75,8 @@ pub(crate) enum WriteCondition {
     New,
     /// The object must exist and have this ETag.
     Replacing(ETagCondition),
+    /// The object must be missing, or have another ETag.
+    Unless(ETag),
 }
 
 impl WriteCondition {
@@ -87,20 +89,21 @@ impl WriteCondition {
             (None, None) => Ok(Self::Always),
             (None, Some(ETagCondition::Any)) => Ok(Self::New),
             (Some(wanted), None) => Ok(Self::Replacing(wanted)),
-            (_, Some(_)) => Err(s3_error!(
-                NotImplemented,
-                "writes support only If-Match with an ETag, or If-None-Match with *"
-            )),
+            (None, Some(ETagCondition::ETag(unwanted))) => Ok(Self::Unless(unwanted)),
+            (Some(_), Some(_)) => {
+                Err(s3_error!(NotImplemented, "a write can have If-Match or If-None-Match, but not both"))
+            }
         }
     }
 
     /// Checks the condition against the object that is there, if any.
     pub(crate) fn check(&self, existing: Option<&Attributes>) -> S3Result<()> {
         match (self, existing) {
-            (Self::Always, _) | (Self::New, None) => Ok(()),
+            (Self::Always, _) | (Self::New | Self::Unless(_), None) => Ok(()),
             (Self::Replacing(_), None) => Err(no_such_key()),
             (Self::Replacing(wanted), Some(existing)) if etag_matches(wanted, &etag_of(existing)) => Ok(()),
-            (Self::New | Self::Replacing(_), Some(_)) => Err(precondition_failed()),
+            (Self::Unless(unwanted), Some(existing)) if !unwanted.weak_cmp(&etag_of(existing)) => Ok(()),
+            (Self::New | Self::Replacing(_) | Self::Unless(_), Some(_)) => Err(precondition_failed()),
         }
     }
 }
@@ -269,7 +272,7 @@ impl ObjectStore {
             // The masters make new objects in groups, but replace one at a time.
             let is_new = is_small && !must_look && existing.is_none() && *condition == WriteCondition::Always;
             let mut unchanged = None;
-            if let WriteCondition::Replacing(_) = condition {
+            if let WriteCondition::Replacing(_) | WriteCondition::Unless(_) = condition {
                 if let Some(own) = existing.as_ref().filter(|file| request_id.has_written(file)) {
                     return Ok(own.clone());
                 }
@@ -308,6 +311,9 @@ impl ObjectStore {
                         .ok_or_else(precondition_failed);
                 }
                 Err(error) if failed_with!(error, Changed) => {}
+                Err(error)
+                    if failed_with!(error, AlreadyExists)
+                        && matches!(condition, WriteCondition::Unless(_)) => {}
                 Err(error) if failed_with!(error, NotFound) => {
                     self.create_parent_directories(address).await?;
                     if let ContentSource::Hidden(hidden, _) = source

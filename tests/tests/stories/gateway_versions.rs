@@ -60,6 +60,7 @@ async fn volumes_and_directories_above_buckets_have_versions() {
         let stored = ask("PUT /photos/a/b", &["--data-binary", "first"]);
         let id = stored.lines().find_map(|line| line.strip_prefix("x-amz-version-id: ")).expect(&stored);
         assert_answer(&ask("DELETE /photos/a/b", &[]), 204, "x-amz-delete-marker: true");
+        assert_answer(&ask("GET /photos/a/b", &[]), 404, "x-amz-delete-marker: true");
         assert_answer(&ask("GET /photos?versions=", &[]), 200, "</DeleteMarker><Version>");
         assert_answer(&ask(&format!("GET /photos/a/b?versionId={id}"), &[]), 200, "first");
         s3.stop();

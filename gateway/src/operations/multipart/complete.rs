@@ -242,7 +242,7 @@ fn condition_of_upload(
     let begun = WriteCondition::parse(upload.record.matching.as_deref(), upload.record.none.as_deref())?;
     let header = match sent {
         WriteCondition::Always => return Ok(begun),
-        WriteCondition::New => "if-none-match",
+        WriteCondition::New | WriteCondition::Unless(_) => "if-none-match",
         WriteCondition::Replacing(_) => "if-match",
     };
     let is_allowed = begun == WriteCondition::Always || begun == sent || context.signed.contains(header);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{At, Attributes, DefaultRetention, ObjectLock, Versioning};
+use gfs_client::fs::{At, Attributes, DefaultRetention, EntryId, ObjectLock, Versioning};
 use s3s::dto::{
     self, BucketVersioningStatus, GetBucketVersioningOutput, MFADelete, ObjectLockConfiguration,
     ObjectLockEnabled, ObjectLockRule, VersioningConfiguration,
@@ -25,11 +25,18 @@ pub(crate) struct BucketVersions {
 
 impl Gateway {
     pub(crate) async fn versions_in(&self, bucket: &Attributes) -> S3Result<BucketVersions> {
-        // The root of the cluster can't have versions.
-        if bucket.versioning != Versioning::Off || self.store.root.path() == "/" {
+        // The root of the cluster can't have versions, and the top of a volume inherits none.
+        let parent = bucket.parent.filter(|_| self.store.root.path() != "/" && !bucket.is_volume_top());
+        let may_inherit = |parent: &EntryId| {
+            bucket.versioning == Versioning::Off && !self.settings.is_without_versions(*parent)
+        };
+        let Some(parent) = parent.filter(may_inherit) else {
             return Ok(BucketVersions { versioning: bucket.versioning, lock: bucket.object_lock });
-        }
+        };
         let usage = self.store.own_fs().own_usage(bucket.id).await.map_err(to_s3_error)?;
+        if usage.versioning == Versioning::Off {
+            self.settings.note_without_versions(parent);
+        }
         Ok(BucketVersions { versioning: usage.versioning, lock: usage.object_lock })
     }
     pub(crate) async fn versions_of_bucket(&self, path: &str) -> S3Result<BucketVersions> {

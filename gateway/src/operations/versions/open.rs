@@ -93,7 +93,7 @@ impl Gateway {
 
     /// Why a key has no object: its bucket is missing, a marker has deleted it, or it never had one.
     pub(crate) async fn explain_missing_object(&self, address: &ObjectAddress) -> S3Error {
-        let versions = match self.store.check_bucket(&address.bucket).await {
+        let versions = match self.versions_of_bucket(&address.bucket).await {
             Ok(bucket) => bucket.versioning,
             Err(error) => return error,
         };
