@@ -24,6 +24,10 @@ impl Lifecycle {
     /// Sets or removes the simple rule, and keeps all others. Returns `None` if no rule is left.
     pub fn with_simple_days(mut self, days: Option<u32>) -> Option<Self> {
         self.rules.retain(|rule| rule.id != SIMPLE_ID);
+        if self.rules.is_empty() {
+            // Nothing is left of what that user has stored, who may be gone by now.
+            self.user = None;
+        }
         self.rules.extend(days.map(|days| Rule::expiring_all(SIMPLE_ID, days)));
         (!self.rules.is_empty()).then_some(self)
     }

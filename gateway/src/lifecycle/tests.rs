@@ -162,3 +162,12 @@ fn simple_rule_leaves_the_others_alone() {
     assert_eq!(both.with_simple_days(None), Some(others));
     assert_eq!(Lifecycle::default().with_simple_days(Some(1)).unwrap().with_simple_days(None), None);
 }
+
+#[test]
+fn simple_rule_is_a_users_only_beside_rules_of_that_user() {
+    let user = Some(crate::access_keys::KeyUser { name: "ann".to_owned(), uid: 1501 });
+    let user_after =
+        |stored| Lifecycle { user: user.clone(), ..stored }.with_simple_days(Some(7)).unwrap().user;
+    assert_eq!(user_after(parsed(&[IN_A_DAY]).unwrap()), user);
+    assert_eq!(user_after(Lifecycle::default().with_simple_days(Some(1)).unwrap()), None);
+}

@@ -31,7 +31,7 @@ async fn start_gateway(cluster: &Cluster, day_seconds: u32, rate: u32) -> Option
 impl Scene {
     /// A cluster with the bucket `logs`, and a gateway that removes `rate` objects a second.
     async fn start(shape: Shape, day_seconds: u32, rate: u32) -> Option<Self> {
-        let cluster = Cluster::start(Shape { chunkservers: 1, ..shape }).await.unwrap();
+        let cluster = Cluster::start(Shape { chunkservers: 2, ..shape }).await.unwrap();
         let s3 = start_gateway(&cluster, day_seconds, rate).await?;
         let (fs, key) = (cluster.connect().await.unwrap(), Key::new(&cluster, &[]));
         fs.create_dir("/logs").await.unwrap();
