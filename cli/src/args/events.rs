@@ -11,7 +11,7 @@ const WATCH_HELP: &str = "\
 Prints each change below the directory when it is committed, in order, through whichever program it is made: created, written, \
 changed, removed or moved. A user sees only the changes in directories that the user may list.
 
-The masters keep the changes for a day, so a later run can continue at a bookmark. `gap` means that changes are missing: list the \
+The masters keep the changes for 26 hours, so a later run can continue at a bookmark. `gap` means that changes are missing: list the \
 directory then.
 
 Examples:

@@ -17,8 +17,9 @@ use crate::state::schema::format::{self, Entry};
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Table, View};
 
-/// How long watchers' events are kept, and how long a directory stays watched after its last watcher has left.
-pub(crate) const KEPT_FOR_WATCHERS: Duration = Duration::from_secs(24 * 3600);
+/// How long watchers' events are kept, and how long a directory stays watched after its last watcher has left. It
+/// is more than a day, so that a daily job finds its bookmark even if it is late, or the clocks were put back.
+pub(crate) const KEPT_FOR_WATCHERS: Duration = Duration::from_secs(26 * 3600);
 /// How long a gateway has the duty to send, unless it takes it again.
 pub(crate) const DUTY: Duration = Duration::from_secs(20);
 /// A page ends after this many events or bytes, so that it takes a master a few milliseconds.
