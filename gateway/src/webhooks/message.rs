@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gfs_client::fs::{Attributes, EntryId};
+use gfs_client::fs::{Attributes, EntryId, VersionId};
 use gfs_proto::pb::{self, EventKind, FileKind};
 use s3s::dto::{Timestamp, TimestampFormat};
 use serde::de::DeserializeOwned;
@@ -112,6 +112,7 @@ pub(super) fn event_below(top: &pb::Event, below: &str, entry: &Attributes) -> p
         entry_kind: kind.into(),
         length: entry.length,
         modified_ns: modified.as_nanos().try_into().unwrap_or(i64::MAX),
+        version: (entry.version_id != VersionId::Null).then(|| entry.version_id.to_string()),
         records: entry.extended.iter().map(record).collect(),
         ..pb::Event::default()
     }

@@ -26,7 +26,8 @@ const CURSOR_EVENTS: u64 = 512;
 /// The pause after a failed post doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A sender without events ends after this time, so that idle buckets cost the masters' log nothing.
+/// A sender without events lets its duty run out, so that idle buckets cost the masters' log nothing. It ends only after
+/// that: no other sender would begin before.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// After a page with fewer events the queue is nearly empty, and there is time to make up for lost ones.
 const SHORT_PAGE: usize = 32;
@@ -106,6 +107,7 @@ impl Sender {
             }
             // After the page, so that a rule holds for every change since it was stored.
             if !page.events.is_empty() {
+                self.note_if_due().await?;
                 self.look_up_route().await;
             }
             for event in &page.events {
@@ -115,7 +117,9 @@ impl Sender {
                 busy_at = Instant::now();
             }
             self.sent = page.next.unwrap_or_default();
-            self.note_if_due().await?;
+            if self.unnoted() > 0 {
+                self.note_if_due().await?;
+            }
             if !page.has_gap && page.events.len() < SHORT_PAGE {
                 self.make_up_for_lost_events().await?;
             }
@@ -138,8 +142,13 @@ impl Sender {
         if self.queue.sender == self.id { Ok(()) } else { Err(Stop::Relieved) }
     }
 
+    /// How many events were sent since the cursor has moved.
+    fn unnoted(&self) -> u64 {
+        self.sent.number.saturating_sub(self.queue.first.unwrap_or_default().number)
+    }
+
     async fn note_if_due(&mut self) -> Result<(), Stop> {
-        let unnoted = self.sent.number.saturating_sub(self.queue.first.unwrap_or_default().number);
+        let unnoted = self.unnoted();
         let period = if unnoted > 0 { CURSOR_PERIOD } else { RENEWAL };
         if unnoted >= CURSOR_EVENTS || self.noted_at.elapsed() >= period {
             self.note(None).await

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use gfs_tests::eventually;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -14,10 +14,30 @@ use tokio_util::task::AbortOnDropHandle;
 /// Longer than the duty of a killed sender and the longest pause of the next one.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 
+/// What the stories need of a message. A hundred thousand whole ones would take a gigabyte.
+#[derive(Clone, Debug)]
+pub(super) struct Message {
+    /// The last part of the event's name, such as `Put`.
+    pub(super) event: String,
+    pub(super) key: String,
+    pub(super) object: Value,
+}
+
+impl Message {
+    fn parse(body: &[u8]) -> Option<Self> {
+        let mut all: Value = serde_json::from_slice(body).ok()?;
+        Some(Self {
+            event: all["EventName"].as_str()?.rsplit(':').next()?.to_owned(),
+            key: all["Key"].as_str()?.to_owned(),
+            object: all["Records"][0]["s3"]["object"].take(),
+        })
+    }
+}
+
 #[derive(Default)]
 struct Shared {
     is_dead: AtomicBool,
-    messages: Mutex<Vec<Value>>,
+    messages: Mutex<Vec<Message>>,
 }
 
 pub(super) struct Receiver {
@@ -50,10 +70,10 @@ impl Receiver {
     }
 
     /// All messages so far, once one about this key has come.
-    pub(super) async fn messages_until(&self, key: &str, patience: Duration) -> Vec<Value> {
+    pub(super) async fn messages_until(&self, key: &str, patience: Duration) -> Vec<Message> {
         let has_come = async || {
             let messages = self.shared.messages.lock().unwrap();
-            let is_there = messages.iter().rev().take(1000).any(|message| message["Key"] == key);
+            let is_there = messages.iter().rev().take(1000).any(|message| message.key == key);
             ensure!(is_there, "{} messages, the last is {:?}", messages.len(), messages.last());
             Ok(messages.clone())
         };
@@ -77,7 +97,7 @@ async fn serve(socket: TcpStream, shared: Arc<Shared>) -> Result<()> {
         let mut body = vec![0; length];
         socket.read_exact(&mut body).await?;
         ensure!(!shared.is_dead.load(Ordering::Relaxed), "dead");
-        shared.messages.lock().unwrap().push(serde_json::from_slice(&body)?);
+        shared.messages.lock().unwrap().push(Message::parse(&body).context("no message")?);
         socket.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await?;
     }
 }

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
-use gfs_client::fs::{Changes, Gfs};
+use gfs_client::fs::{Changes, Gfs, Versioning};
 use gfs_tests::{Cluster, Shape, eventually, gfs_has_faults};
-use serde_json::Value;
 
-use super::receiver::{PATIENCE, Receiver};
+use super::receiver::{Message, PATIENCE, Receiver};
 use crate::access::{closed, json_of, operate};
 use crate::findings::seen::{see, see_no_more, until_finding};
 use crate::gateway_keys::{Gateway, Key};
@@ -44,15 +43,13 @@ async fn subscribe(cluster: &Cluster, receiver: &Receiver) -> Option<Gateway> {
     Some(s3)
 }
 
-fn lines(messages: &[Value]) -> Vec<String> {
-    let line = |message: &Value| {
-        format!(
-            "{} {}",
-            message["EventName"].as_str().unwrap().rsplit(':').next().unwrap(),
-            message["Key"].as_str().unwrap()
-        )
-    };
-    messages.iter().map(line).collect()
+fn lines(messages: &[Message]) -> Vec<String> {
+    messages.iter().map(|message| format!("{} {}", message.event, message.key)).collect()
+}
+
+/// The text between `start` and the next `end`.
+fn between<'a>(answer: &'a str, start: &str, end: char) -> &'a str {
+    answer.split_once(start).and_then(|(_, rest)| rest.split(end).next()).expect(answer)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,7 +87,7 @@ async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
     let messages = receiver.messages_until("photos/in/last", PATIENCE).await;
     let expected = "Put in/a, Put in/large, Delete in/a, Put in/large, Put in/tree/a, Delete in/tree/, Delete in/tree/a, Put in/last";
     assert_eq!(lines(&messages).join(", ").replace("photos/", ""), expected);
-    let object = |at: usize| &messages[at]["Records"][0]["s3"]["object"];
+    let object = |at: usize| &messages[at].object;
     assert_eq!(object(0)["eTag"], "1cb251ec0d568de6a929b520c4aed8d1");
     assert_eq!([0, 1, 3].map(|at| object(at)["size"].as_u64().unwrap()), [4, 3 << 20, 5]);
 
@@ -99,6 +96,75 @@ async fn webhook_hears_of_changes_through_each_door_of_a_volume() {
     assert!(complaint(&cluster.run_gfs(&["webhook", "remove", "app"]).unwrap()).contains("--force"));
     operate(&cluster, &["webhook", "remove", "app", "--force"]);
     assert!(!s3.ask(&ann, "GET /photos?notification=", &[]).contains("QueueConfiguration"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn multipart_upload_and_append_give_one_event_each() {
+    let cluster = Cluster::start(Shape { chunkservers: 2, ..Shape::default() }).await.unwrap();
+    let receiver = Receiver::start().await;
+    let Some(s3) = subscribe(&cluster, &receiver).await else { return };
+    let (fs, key) = (cluster.connect().await.unwrap(), Key::new(&cluster, &[]));
+    let upload = between(&s3.ask(&key, "POST /box/parts?uploads=", &[]), "<UploadId>", '<').to_owned();
+    let part =
+        s3.ask(&key, &format!("PUT /box/parts?partNumber=1&uploadId={upload}"), &["--data-binary", "text"]);
+    let parts = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>",
+        between(&part, "etag: ", '\r')
+    );
+    let flags = ["--header", "content-type: text/xml", "--data-binary", &parts];
+    assert_answer(&s3.ask(&key, &format!("POST /box/parts?uploadId={upload}"), &flags), 200, "-1");
+    let file = fs.open("/box/parts").await.unwrap();
+    for text in ["one", "two"] {
+        file.append(text).await.unwrap();
+    }
+    file.report_length().await.unwrap();
+    fs.rename("/box/parts", "/box/last").await.unwrap();
+
+    let messages = receiver.messages_until("box/last", PATIENCE).await;
+    let expected = "CompleteMultipartUpload box/parts, Put box/parts, Delete box/parts, Put box/last";
+    assert_eq!(lines(&messages).join(", "), expected);
+    assert_eq!([0, 1].map(|at| messages[at].object["size"].as_u64().unwrap()), [4, 10]);
+
+    // No other sender begins while the duty of an idle one lasts, so it must not outlast that sender.
+    let is_free = async || {
+        let listed = json_of(&cluster, &["webhook", "list"]);
+        ensure!(listed["buckets"][0]["has_sender"] == false, "{listed}");
+        Ok(())
+    };
+    eventually("the duty runs out", Duration::from_secs(40), is_free).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn webhook_hears_of_versions_and_markers_with_their_ids() {
+    let cluster = Cluster::start(Shape { chunkservers: 1, ..Shape::default() }).await.unwrap();
+    let receiver = Receiver::start().await;
+    let Some(s3) = subscribe(&cluster, &receiver).await else { return };
+    let (fs, key) = (cluster.connect().await.unwrap(), Key::new(&cluster, &[]));
+    fs.set_versioning("/box", Versioning::On).await.unwrap();
+    let id_of = |request: &str| between(&s3.ask(&key, request, &[]), "x-amz-version-id: ", '\r').to_owned();
+    let [first, second, marker, lone] =
+        ["PUT /box/a", "PUT /box/a", "DELETE /box/a", "DELETE /box/none"].map(id_of);
+    for id in [&first, &marker, &second] {
+        assert_answer(&s3.ask(&key, &format!("DELETE /box/a?versionId={id}"), &[]), 204, "");
+    }
+    let last = fs.write("/box/last", "").await.unwrap().version_id;
+
+    let messages = receiver.messages_until("box/last", PATIENCE).await;
+    let ids = messages.iter().map(|message| message.object["versionId"].as_str().unwrap_or("none"));
+    let told: Vec<String> =
+        lines(&messages).iter().zip(ids).map(|(line, id)| format!("{line} {id}")).collect();
+    let expected = [
+        format!("Put box/a {first}"),
+        format!("Put box/a {second}"),
+        format!("DeleteMarkerCreated box/a {marker}"),
+        format!("DeleteMarkerCreated box/none {lone}"),
+        format!("Delete box/a {first}"),
+        format!("Delete box/a {marker}"),
+        format!("Put box/a {second}"),
+        format!("Delete box/a {second}"),
+        format!("Put box/last {last}"),
+    ];
+    assert_eq!(told, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,6 +243,7 @@ async fn no_event_is_missed(dead_seconds: usize) {
     fs.write("/box/first", "").await.unwrap();
     receiver.messages_until("box/first", PATIENCE).await;
     receiver.set_dead(true);
+    let began = std::time::Instant::now();
     let changing = tokio::spawn(change_for(fs.clone(), dead_seconds));
     until_printed(&cluster, "webhook list", &["last error"]).await;
     let leader = cluster.leader().await.unwrap();
@@ -185,6 +252,7 @@ async fn no_event_is_missed(dead_seconds: usize) {
     drop(first_sender);
     cluster.restart(&leader).unwrap();
     let mut expected = changing.await.unwrap();
+    let changed_in = began.elapsed();
     fs.write("/box/last", "").await.unwrap();
 
     // The next ones die while the waiting events are sent, unless that is over at once.
@@ -202,9 +270,9 @@ async fn no_event_is_missed(dead_seconds: usize) {
 
     let (mut seen, mut last) = (BTreeSet::new(), "");
     for (line, message) in lines(&messages).into_iter().zip(&messages) {
-        let sequencer = message["Records"][0]["s3"]["object"]["sequencer"].as_str().unwrap();
+        let sequencer = message.object["sequencer"].as_str().unwrap();
         if seen.insert(line) {
-            assert!(sequencer >= last, "{message} comes after {last}");
+            assert!(sequencer >= last, "{message:?} comes after {last}");
             last = sequencer;
         }
     }
@@ -212,7 +280,8 @@ async fn no_event_is_missed(dead_seconds: usize) {
     let differences: Vec<_> =
         seen.symmetric_difference(&expected.into_iter().collect()).take(9).cloned().collect();
     assert_eq!(differences, [""; 0]);
-    eprintln!("{} events, and {} repeats", seen.len(), messages.len() - seen.len());
+    let (repeats, sent_in) = (messages.len() - seen.len(), began.elapsed().saturating_sub(changed_in));
+    eprintln!("{} events in {changed_in:.0?}, sent {sent_in:.0?} later with {repeats} repeats", seen.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
