@@ -29,6 +29,7 @@ mod step;
 mod stream;
 mod table;
 mod timing;
+mod versions;
 mod volumes;
 
 use std::io::Write;
@@ -82,7 +83,7 @@ struct Arguments {
     #[arg(long)]
     rivals: bool,
     /// Compares with another gfs program, such as an earlier release. The column "bare limit" then shows that program's
-    /// speed. The workloads small-objects, sdk and closed are skipped.
+    /// speed. The workloads sdk and closed are skipped.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["masters", "rivals"])]
     beside: Option<PathBuf>,
     /// Makes each round trip on the network this many milliseconds longer. Needs root.
@@ -103,6 +104,8 @@ enum OtherCommand {
     Replay(replay::Arguments),
     /// Compares four groups of masters with one, on clusters that it starts itself. Takes about three minutes.
     Volumes(volumes::Arguments),
+    /// Compares lists of versions in a large bucket and in a small one, on a cluster that it starts itself.
+    Versions(versions::Arguments),
 }
 
 impl Arguments {
@@ -218,6 +221,7 @@ async fn main() -> Result<()> {
     match &arguments.command {
         Some(OtherCommand::Replay(arguments)) => return replay::run(arguments).await,
         Some(OtherCommand::Volumes(arguments)) => return volumes::run(arguments).await,
+        Some(OtherCommand::Versions(arguments)) => return versions::run(arguments).await,
         None => {}
     }
     if let Some(delay_ms) = arguments.delay_ms {

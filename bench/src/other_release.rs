@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use gfs_tests::{Cluster, gfs_binary};
 
+use crate::machine::Processors;
+use crate::small_objects::{self, GatewayLoad};
 use crate::step::Step;
 use crate::table::{Round, Table};
-use crate::timing::{TURN, count_turns_for, in_turns};
-use crate::{Arguments, Bench, Workload, announce_round, many_files, small_files};
+use crate::timing::{Calls, TURN, count_turns_for, in_turns};
+use crate::{Arguments, Bench, Workload, announce_round, many_files, processes, small_files};
 
 const OTHER: &str = "the other program";
 /// Both programs get new clusters after this many rounds, so that one lucky cluster doesn't decide the result.
@@ -17,6 +19,8 @@ const ROUNDS_PER_CLUSTER: usize = 4;
 
 struct Contender {
     bench: Bench,
+    /// For the workload `small-objects`.
+    s3: Option<GatewayLoad>,
     cluster: Cluster,
 }
 
@@ -25,13 +29,17 @@ pub(crate) async fn run(arguments: &Arguments, other: &Path, table: &mut Table) 
     let programs = [gfs_binary()?, other.canonicalize()?];
     let rounds = arguments.rounds.max(1);
     let steps: Vec<_> = Step::wanted(arguments).into_iter().filter(|step| *step != Step::Sdk).collect();
-    for first in (0..rounds).step_by(ROUNDS_PER_CLUSTER).filter(|_| !steps.is_empty()) {
+    let wants_s3 = arguments.wants(Workload::SmallObjects);
+    for first in (0..rounds).step_by(ROUNDS_PER_CLUSTER).filter(|_| !steps.is_empty() || wants_s3) {
         let start = async |program: &PathBuf| Contender::start(arguments, program).await;
         let both = in_turns(&programs, first / ROUNDS_PER_CLUSTER, start).await?;
         for round in first..rounds.min(first + ROUNDS_PER_CLUSTER) {
             announce_round(round, rounds)?;
             for step in &steps {
                 compare(arguments, &both, *step, round, table).await?;
+            }
+            if let [Some(ours), Some(theirs)] = [&both[0].s3, &both[1].s3] {
+                compare_calls(arguments, &both, [&ours.calls, &theirs.calls], round, table).await?;
             }
         }
     }
@@ -60,7 +68,17 @@ async fn compare(
         let mut tables = in_turns(both, round, async |one| one.measure(arguments, step, round).await).await?;
         table.add_beside(tables.remove(0), &tables[0], OTHER);
     }
-    for (ours, theirs) in calls[0].iter().zip(&calls[1]) {
+    compare_calls(arguments, both, [&calls[0], &calls[1]], round, table).await
+}
+
+async fn compare_calls(
+    arguments: &Arguments,
+    both: &[Contender],
+    calls: [&[Calls]; 2],
+    round: usize,
+    table: &mut Table,
+) -> Result<()> {
+    for (ours, theirs) in calls[0].iter().zip(calls[1]) {
         let pair = [(&both[0].bench, ours), (&both[1].bench, theirs)];
         for turn in round..round + count_turns_for(arguments.duration()) {
             let rounds = in_turns(&pair, turn, async |(bench, calls)| {
@@ -77,9 +95,14 @@ impl Contender {
     async fn start(arguments: &Arguments, program: &Path) -> Result<Self> {
         let cluster = Cluster::start_with_program(arguments.shape(), program).await?;
         let program = Some(program.to_owned());
-        let bench = Bench { program, measures_limits: false, ..Bench::new(arguments, Some(&cluster)) };
+        let mut bench = Bench { program, measures_limits: false, ..Bench::new(arguments, Some(&cluster)) };
         bench.client().await?.mkdir_all("/bench").await?;
-        Ok(Self { bench, cluster })
+        let mut s3 = None;
+        if arguments.wants(Workload::SmallObjects) {
+            let load = s3.insert(small_objects::prepare_load(&bench).await?);
+            bench.processors = Processors::of([processes(&cluster), vec![load.gateway.0.id()]].concat());
+        }
+        Ok(Self { bench, s3, cluster })
     }
 
     async fn measure(&self, arguments: &Arguments, step: Step, round: usize) -> Result<Table> {

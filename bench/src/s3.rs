@@ -1,14 +1,16 @@
 //! A minimal S3 client, and the gateway of the measured cluster.
 
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use gfs_tests::{Hosts, Loopback, eventually, gfs_binary};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 
 use crate::{Bench, run_command};
 
@@ -18,6 +20,8 @@ const VALIDITY: Duration = Duration::from_secs(3600);
 /// How long a server may take to start.
 pub(crate) const START_PATIENCE: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 1 << 20;
+/// A gateway closes a connection that is idle for a minute.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// A process that is killed when this value is dropped.
 pub(crate) struct Process(pub(crate) Child);
@@ -35,7 +39,16 @@ pub(crate) struct Endpoint(Arc<(String, Bucket, Credentials)>);
 
 impl Endpoint {
     pub(crate) fn new(address: &str, credentials: Credentials) -> Result<Self> {
-        let bucket = Bucket::new(format!("http://{address}").parse()?, UrlStyle::Path, BUCKET, "us-east-1")?;
+        Self::of_bucket(address, BUCKET, credentials)
+    }
+
+    pub(crate) fn with_bucket(&self, name: &'static str) -> Result<Self> {
+        let (address, _, credentials) = &*self.0;
+        Self::of_bucket(address, name, credentials.clone())
+    }
+
+    fn of_bucket(address: &str, name: &'static str, credentials: Credentials) -> Result<Self> {
+        let bucket = Bucket::new(format!("http://{address}").parse()?, UrlStyle::Path, name, "us-east-1")?;
         Ok(Self(Arc::new((address.to_owned(), bucket, credentials))))
     }
 
@@ -43,6 +56,30 @@ impl Endpoint {
         let stream = TcpStream::connect(&self.0.0).await?;
         stream.set_nodelay(true)?;
         Ok(Connection { endpoint: self.clone(), stream: BufReader::with_capacity(BUFFER_BYTES, stream) })
+    }
+}
+
+/// Connections for callers that pause for long between their turns.
+pub(crate) struct ConnectionPool {
+    endpoint: Endpoint,
+    idle: Mutex<Vec<(Instant, Connection)>>,
+}
+
+impl ConnectionPool {
+    pub(crate) fn new(endpoint: &Endpoint) -> Self {
+        Self { endpoint: endpoint.clone(), idle: Mutex::default() }
+    }
+
+    pub(crate) async fn take(&self) -> Result<Connection> {
+        let last = self.idle.lock().await.pop();
+        match last {
+            Some((since, connection)) if since.elapsed() < IDLE_MAX => Ok(connection),
+            _ => self.endpoint.connect().await,
+        }
+    }
+
+    pub(crate) async fn give_back(&self, connection: Connection) {
+        self.idle.lock().await.push((Instant::now(), connection));
     }
 }
 
@@ -82,6 +119,21 @@ impl Connection {
         Ok(())
     }
 
+    /// The XML of a page of `ListObjectVersions`.
+    pub(crate) async fn list_versions(&mut self, after_key: &str, entries: u64) -> Result<String> {
+        let (_, bucket, credentials) = &*self.endpoint.0;
+        // The library lacks this operation, but signs any GET.
+        let mut request = bucket.get_object(Some(credentials), "");
+        request.query_mut().insert("versions", "");
+        request.query_mut().insert("key-marker", after_key);
+        request.query_mut().insert("max-keys", entries.to_string());
+        let head = self.head("GET", request.sign(VALIDITY).as_str(), 0)?;
+        self.stream.write_all(head.as_bytes()).await?;
+        let (length, mut text) = (self.read_head().await?, String::new());
+        (&mut self.stream).take(length).read_to_string(&mut text).await?;
+        Ok(text)
+    }
+
     fn head(&self, method: &str, url: &str, length: usize) -> Result<String> {
         let address = &self.endpoint.0.0;
         let target =
@@ -91,6 +143,12 @@ impl Connection {
 
     /// Reads an answer, which must report success. Returns the length of its body.
     async fn read_answer(&mut self) -> Result<u64> {
+        let length = self.read_head().await?;
+        Ok(tokio::io::copy_buf(&mut (&mut self.stream).take(length), &mut tokio::io::sink()).await?)
+    }
+
+    /// Returns the length of the body that follows.
+    async fn read_head(&mut self) -> Result<u64> {
         let mut line = String::new();
         self.stream.read_line(&mut line).await?;
         ensure!(line.contains(" 200 "), "the S3 server answers {line:?}");
@@ -104,16 +162,24 @@ impl Connection {
                 length = value.trim().parse()?;
             }
         }
-        Ok(tokio::io::copy_buf(&mut (&mut self.stream).take(length), &mut tokio::io::sink()).await?)
+        Ok(length)
     }
 }
 
 /// Starts a gateway for the measured cluster, and creates an S3 access key.
 pub(crate) async fn start_gateway(bench: &Bench) -> Result<(Process, Endpoint)> {
+    start_gateway_of(&bench.masters, bench.program.as_deref()).await
+}
+
+/// `program` is `None` for the program under test.
+pub(crate) async fn start_gateway_of(
+    masters: &[String],
+    program: Option<&Path>,
+) -> Result<(Process, Endpoint)> {
     let address = Loopback.address("gateway")?;
     let gfs = || {
-        let mut command = Command::new(bench.program.clone().map_or_else(gfs_binary, Ok)?);
-        command.env("GFS_MASTERS", bench.masters.join(",")).env("RUST_LOG", "warn");
+        let mut command = Command::new(program.map(Path::to_owned).map_or_else(gfs_binary, Ok)?);
+        command.env("GFS_MASTERS", masters.join(",")).env("RUST_LOG", "warn");
         anyhow::Ok(command)
     };
     let process = Process(gfs()?.args(["gateway", "--s3", &address]).stdout(Stdio::null()).spawn()?);

@@ -1,5 +1,5 @@
 //! Measures PUT and GET of small objects through S3, with the processor time of each role. With `--rivals`, SeaweedFS and
-//! MinIO take turns with gfs.
+//! MinIO take turns with gfs. With `--beside`, another program does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,15 +10,17 @@ use gfs_tests::{Cluster, Role};
 use tokio::sync::Mutex;
 
 use crate::machine::Processors;
-use crate::s3::{Endpoint, start_gateway};
+use crate::s3::{ConnectionPool, Endpoint, Process, start_gateway};
 use crate::table::{Round, Table};
-use crate::timing::{Rate, closed_loop, in_turns, median};
+use crate::timing::{Calls, Rate, closed_loop, in_turns, median};
 use crate::{Bench, baselines, rivals};
 
 const SIZES_KIB: [usize; 2] = [4, 64];
 const CLIENTS: [usize; 2] = [1, 32];
 /// Work that servers do after their answers, such as reports, still counts if it ends within this time.
 const AFTERMATH: Duration = Duration::from_millis(600);
+/// Number of objects of each size that are read in a comparison with another program.
+const STORED: u64 = 256;
 
 /// One of the compared systems.
 struct Contender {
@@ -71,6 +73,49 @@ pub(crate) async fn run(bench: &Bench, cluster: &Cluster, rounds: usize, table: 
         }
     }
     Ok(())
+}
+
+/// A gateway with its bucket, and the requests that are measured in short turns.
+pub(crate) struct GatewayLoad {
+    pub(crate) gateway: Process,
+    pub(crate) calls: Vec<Calls>,
+}
+
+pub(crate) async fn prepare_load(bench: &Bench) -> Result<GatewayLoad> {
+    let (gateway, endpoint) = start_gateway(bench).await?;
+    let mut first = endpoint.connect().await?;
+    first.create_bucket().await?;
+    let mut calls = Vec::new();
+    for kib in SIZES_KIB {
+        let content: Arc<[u8]> = baselines::noise(kib << 10).into();
+        for number in 0..STORED {
+            first.put(&format!("read-{kib}-{number}"), &content, 1).await?;
+        }
+        for clients in CLIENTS {
+            let (pool, content) = (Arc::new(ConnectionPool::new(&endpoint)), content.clone());
+            let reading = pool.clone();
+            calls.push(Calls::new(&format!("S3: PUT {kib} KiB"), clients, move |_, number| {
+                let (pool, content, name) =
+                    (pool.clone(), content.clone(), format!("{kib}-{clients}-{number}"));
+                async move {
+                    let mut connection = pool.take().await?;
+                    connection.put(&name, &content, 1).await?;
+                    pool.give_back(connection).await;
+                    Ok(())
+                }
+            }));
+            calls.push(Calls::new(&format!("S3: GET {kib} KiB"), clients, move |_, _| {
+                let (pool, name) = (reading.clone(), format!("read-{kib}-{}", rand::random_range(0..STORED)));
+                async move {
+                    let mut connection = pool.take().await?;
+                    connection.get(&name, kib as u64 * 1024).await?;
+                    pool.give_back(connection).await;
+                    Ok(())
+                }
+            }));
+        }
+    }
+    Ok(GatewayLoad { gateway, calls })
 }
 
 /// Adds a row for gfs beside each rival, or beside itself if there is none, and a note with the processor times.
