@@ -51,7 +51,8 @@ fn translate_age_flag(word: &OsStr, value: &OsStr) -> Option<(&'static str, Stri
 /// Turns `[minio] server DIR ..` into `single DIR ..`. The commands of `gfs server` have a plain word in that place.
 fn translate_minio_server(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let is_at = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
-    let is_path_or_flag = |word: &str| word.contains('/') || (word.starts_with("--") && word != "--help");
+    let is_path_or_flag =
+        |word: &str| word.contains('/') || word == "data" || (word.starts_with("--") && word != "--help");
     if is_at(1, "minio") && is_at(2, "server") {
         arguments.splice(1..3, ["single".into()]);
     } else if is_at(1, "server")

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use s3s::service::S3Service;
 use s3s::{Body, HttpRequest, HttpResponse, S3Error, S3ErrorCode, S3Result, s3_error};
@@ -186,6 +186,14 @@ pub(crate) fn classify<B>(request: &Request<B>) -> S3Result<RequestKind> {
     if *request.method() == Method::POST && begins_with(CONTENT_TYPE, "multipart/form-data") {
         return Ok(RequestKind::Form);
     }
+    // Otherwise `mc admin` would report that a bucket does not exist.
+    let is_minio_admin = |agent: &HeaderValue| agent.to_str().is_ok_and(|agent| agent.contains("madmin-go"));
+    if request.uri().path().starts_with("/minio/admin/") && request.headers().get(USER_AGENT).is_some_and(is_minio_admin) {
+        return Err(s3_error!(
+            NotImplemented,
+            "this is gfs, which has no `mc admin`: use `gfs key`, `gfs webhook` and `gfs cluster status` (docs/from-minio.md)"
+        ));
+    }
     if begins_with(AUTHORIZATION, "aws ") {
         return Err(not_covered("the header Authorization"));
     }
@@ -222,6 +230,13 @@ mod tests {
         let request = Request::builder().method(method).uri(uri);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         classify(&request.body(()).unwrap()).map_err(|error| error.code().as_str().to_owned())
+    }
+
+    #[test]
+    fn mc_admin_is_refused_by_name_and_a_bucket_minio_works() {
+        let asked_by = |agent| kind(Method::GET, "/minio/admin/v3/info", &[("user-agent", agent)]);
+        assert_eq!(asked_by("MinIO (linux; amd64) madmin-go/3.0.70 mc/1"), Err("NotImplemented".to_owned()));
+        assert_eq!(asked_by("MinIO (linux; amd64) minio-go/v7.0.90 mc/1"), Ok(RequestKind::Ordinary));
     }
 
     #[test]

@@ -34,6 +34,7 @@ fn command_lines_of_minio_are_understood() {
         );
         assert_eq!(ignored(&found), ["--console-address"]);
     }
+    assert!(settings("server data", &[]).unwrap().data.ends_with("data"));
     let found = settings("server /data --certs-dir /certs --json", &[]).unwrap().gateway;
     assert_eq!((found.tls_key, found.log), (Some("/certs/private.key".into()), Some(LogFormat::Json)));
     for line in ["server /data{1...4}", "server /a /b", "server http://minio1/data"] {
