@@ -188,7 +188,9 @@ pub(crate) fn classify<B>(request: &Request<B>) -> S3Result<RequestKind> {
     }
     // Otherwise `mc admin` would report that a bucket does not exist.
     let is_minio_admin = |agent: &HeaderValue| agent.to_str().is_ok_and(|agent| agent.contains("madmin-go"));
-    if request.uri().path().starts_with("/minio/admin/") && request.headers().get(USER_AGENT).is_some_and(is_minio_admin) {
+    if request.uri().path().starts_with("/minio/admin/")
+        && request.headers().get(USER_AGENT).is_some_and(is_minio_admin)
+    {
         return Err(s3_error!(
             NotImplemented,
             "this is gfs, which has no `mc admin`: use `gfs key`, `gfs webhook` and `gfs cluster status` (docs/from-minio.md)"

@@ -17,7 +17,8 @@ use crate::{complaint, json_lines, printed};
 async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
     let Some(mut single) = Instance::new() else { return };
     std::fs::create_dir_all(single.data().join("lost+found")).unwrap();
-    let variables = [("MINIO_DEFAULT_BUCKETS", "photos,logs:none"), ("MINIO_KMS_SECRET_KEY", "name:hidden")];
+    let variables =
+        [("MINIO_DEFAULT_BUCKETS", "photos,logs:download"), ("MINIO_KMS_SECRET_KEY", "name:hidden")];
     single.start(&[&ROOT.variables()[..], &variables].concat(), &[]).await;
 
     let buckets = single.ask(ROOT, "GET /", "");
@@ -28,6 +29,8 @@ async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
         assert_eq!(single.status_of_unsigned(&format!("/minio/health/{path}")), "200");
     }
     assert_eq!(single.status_of_unsigned("/photos/cat"), "403");
+    single.put(ROOT, "/logs/today", "public");
+    assert_eq!(["/logs/today", "/logs"].map(|path| single.status_of_unsigned(path)), ["200", "403"]);
     let stranger = instance::gfs(&["ls", "/", "--masters", &single.master]).output().unwrap();
     assert_eq!(stranger.status.code(), crate::access::DENIED, "{stranger:?}");
     let status = &json_lines(&single.run(&["cluster", "status", "--json"]))[0];
@@ -60,6 +63,10 @@ async fn changed_variables_revoke_the_former_key_and_no_other() {
     single.put(made, "/work/kept", "kept");
     let other = &json_lines(&single.run(&["key", "create", "--json"]))[0];
     let other = Login { id: other["key"].as_str().unwrap(), secret: other["secret"].as_str().unwrap() };
+
+    // The root key manages buckets. The first `Deny` moves all keys.
+    let deny = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::work/*"}}"#;
+    single.put(made, "/work?policy=", deny);
 
     let new_secret = Login { secret: "another secret", ..ROOT };
     for (variables, valid, revoked) in

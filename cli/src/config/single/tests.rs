@@ -107,6 +107,13 @@ fn refusal_of_a_key_names_the_variable_and_hides_its_value() {
 fn buckets_are_listed_as_for_bitnami() {
     let found = settings("single", &[("MINIO_DEFAULT_BUCKETS", "\"one, two:none;three\"")]).unwrap();
     assert_eq!(found.buckets.iter().map(|bucket| &*bucket.name).collect::<Vec<_>>(), ["one", "two", "three"]);
+    let found =
+        settings("single", &[("GFS_S3_BUCKETS", "one,two:download,three:public,four:upload")]).unwrap();
+    assert_eq!(
+        found.buckets.iter().map(|bucket| bucket.is_public).collect::<Vec<_>>(),
+        [false, true, true, false]
+    );
+    assert_eq!(ignored(&found), ["GFS_S3_BUCKETS three:public", "GFS_S3_BUCKETS four:upload"]);
     for wrong in ["My_Photos", "a/b", "photos:everybody"] {
         assert!(refusal("single", &[("GFS_S3_BUCKETS", wrong)]).contains(wrong));
     }

@@ -64,6 +64,8 @@ impl fmt::Debug for WantedKey {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct WantedBucket {
     pub(crate) name: String,
+    /// Whether everybody may read its objects.
+    pub(crate) is_public: bool,
 }
 
 /// A value, and the variable that gave it.
@@ -163,12 +165,19 @@ impl Variables {
                     "{variable}: {name:?} can't be a bucket: write 3 to 63 small letters, digits, `-` and `.`"
                 )));
             }
-            if !["none", "private"].contains(&policy) {
+            if !["none", "private", "download", "upload", "public"].contains(&policy) {
                 return Err(usage_error(format!(
-                    "{variable}: {item:?}: write only the name, and make the bucket public with `mc anonymous set`"
+                    "{variable}: {item:?}: write {name}, or {name}:download to let everybody read"
                 )));
             }
-            buckets.push(WantedBucket { name: name.to_owned() });
+            if ["upload", "public"].contains(&policy) {
+                let advice = "writes without a key stay refused; `mc anonymous set` allows them";
+                self.ignored.push(IgnoredSetting { name: format!("{variable} {item}"), advice });
+            }
+            buckets.push(WantedBucket {
+                name: name.to_owned(),
+                is_public: ["download", "public"].contains(&policy),
+            });
         }
         Ok(buckets)
     }

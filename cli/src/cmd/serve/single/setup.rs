@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use gfs_client::fs::{Connect, ErrorKind, Gfs, User, UserKind};
+use gfs_gateway::public_access::{self, PublicAccess};
 use gfs_gateway::{keys, root_key};
 use tokio::time::{Instant, sleep};
 
@@ -148,13 +149,31 @@ async fn ensure_buckets(fs: &Gfs, root: &str, buckets: &[WantedBucket]) -> Resul
     if root != "/" {
         fs.create_dir(root).parents().await.with_context(|| format!("can't make --root {root}"))?;
     }
-    for WantedBucket { name } in buckets {
+    for WantedBucket { name, is_public } in buckets {
         let path = format!("{}/{name}", root.trim_end_matches('/'));
         // Look first: a full disk takes no changes, and must not prevent the start.
         if !fs.attributes(&path).await.is_ok_and(|found| found.is_directory()) {
             fs.create_dir(&path).parents().await.with_context(|| format!("can't make the bucket {name}"))?;
             tracing::info!(bucket = name, "made a bucket");
         }
+        if *is_public {
+            match ensure_public(fs, &path).await {
+                // An operator has closed the bucket on purpose, or its policy is damaged: the others must still be served.
+                Err(error) if exit::code_of(&error) != exit::UNAVAILABLE => {
+                    tracing::warn!(bucket = name, error = message_of(&error), "can't make a bucket public");
+                }
+                done => done?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A policy that allows anything to everybody stays as it is.
+async fn ensure_public(fs: &Gfs, path: &str) -> Result<()> {
+    if public_access::of(fs, path).await? == PublicAccess::Off {
+        public_access::set(fs, path, true).await?;
+        tracing::info!(path, "let everybody read the objects of a bucket");
     }
     Ok(())
 }
