@@ -194,6 +194,28 @@ def rules_decide_for_their_bucket():
     wait_for("--cors all allows unsigned requests", lambda: allowed_origin(preflight(by_host, "GET")) == APP)
 
 
+def policies_decide_about_forms():
+    s3.create_bucket(Bucket="public")
+    statements = [
+        {"Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": "arn:aws:s3:::public/in/*"},
+        {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::public/*.txt"},
+    ]
+    s3.put_bucket_policy(Bucket="public", Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    signed = s3.generate_presigned_post("public", "in/${filename}")
+    assert [post(signed, b"x").outcome, post(signed, b"x", key="in/b").outcome] == ["AccessDenied", 204]
+    assert send("PUT", link("put_object", "in/a.txt", Bucket="public"), b"x").outcome == "AccessDenied"
+    unsigned, website = {"url": signed["url"], "fields": {}}, {"origin": APP}
+    assert post(unsigned, b"x", key="out").outcome == "AccessDenied"
+    stored = post(unsigned, b"public", website, key="in/c")
+    assert (stored.outcome, allowed_origin(stored)) == (204, None)
+    # No pretended signature lets a website read a public object.
+    url = f"{signed['url']}/in/c"
+    read = send("GET", url, headers=website)
+    assert (read.text, allowed_origin(read)) == ("public", None)
+    for query, headers in [("?Signature=", {}), ("?X-Amz-Signature=", {}), ("", {"authorization": ""}), ("", {"authorization": "\xe9"})]:
+        assert send("GET", url + query, headers={**website, **headers}).status in (400, 403), (query, headers)
+
+
 def buckets_may_be_subdomains():
     config = Config(s3={"addressing_style": "virtual"})
     by_host = boto3.client("s3", endpoint_url=f"http://s3.test:{SECOND_PORT}", config=config)
@@ -252,6 +274,7 @@ try:
         failed_forms_publish_nothing,
         only_signed_requests_need_no_rule,
         rules_decide_for_their_bucket,
+        policies_decide_about_forms,
         buckets_may_be_subdomains,
         encryption_is_confirmed_only_if_declared,
         large_form_fits_into_the_memory,
