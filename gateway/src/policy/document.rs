@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::actions::{Actions, NAMES};
+use super::actions::{Action, Actions, NAMES};
 use super::condition::{Condition, ConditionKey, Effect, Test};
 use super::json::Json;
 use super::pattern::{Pattern, Wildcards};
@@ -266,6 +266,13 @@ fn check_deny_can_apply(
     actions: Actions,
     subject: Subject<'_>,
 ) -> Result<()> {
+    // `ListBuckets` is about no bucket: only the key's policy decides it, with the resource `*`.
+    let has_all = subject == Subject::Key && statement.resources.iter().any(|one| one.matches("*", None));
+    if actions == Action::ListAllMyBuckets.into() && !has_all {
+        return Err(Malformed(format!(
+            "the Deny of {text:?} applies only in the policy of a key, with the resource {RESOURCE_PREFIX}*"
+        )));
+    }
     let reach = statement.resources.iter().fold(Actions::NONE, |all, one| all.and(reach_of(one, subject)));
     let mut actions = actions.within(reach);
     if actions == Actions::NONE {

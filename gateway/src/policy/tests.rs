@@ -77,6 +77,7 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
         (false, "at least one", format!("{deny},'Action':[],'Resource':'*'")),
         (false, "BUCKET/*", format!("{deny},'Action':['s3:ListBucket','s3:GetObject'],'Resource':'@b'")),
         (false, "s3:ListBucket", format!("{deny},'Action':'s3:ListBucket','Resource':'@b/secret/*'")),
+        (false, "policy of a key", format!("{deny},'Action':'s3:ListAllMyBuckets','Resource':'*'")),
         (false, "not in this bucket", format!("{deny},'Action':'s3:*','Resource':'@bb/*'")),
         (false, "empty names", format!("{deny},'Action':'s3:*','Resource':'@b//x'")),
         (
@@ -116,6 +117,16 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
         assert!(refusal.to_string().contains(name), "{name}: {refusal}");
         assert_eq!(matches!(refusal, Refusal::Unsupported(_)), is_unsupported, "{refusal}");
     }
+}
+
+#[test]
+fn deny_of_the_list_of_buckets_needs_all_resources() {
+    let is_accepted = |resource: &str| {
+        let statement =
+            serde_json::json!({"Effect": "Deny", "Action": "s3:ListAllMyBuckets", "Resource": resource});
+        document::parse(&format!("{{\"Statement\":{statement}}}"), Subject::Key).is_ok()
+    };
+    assert_eq!(["*", "arn:aws:s3:::*", "arn:aws:s3:::b"].map(is_accepted), [true, true, false]);
 }
 
 #[test]
