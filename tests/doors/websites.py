@@ -120,6 +120,12 @@ def forms_store_their_fields():
         assert (found["ContentType"], found["Metadata"], found["TagCount"]) == ("text/x", {"name": "a.txt"}, 1)
 
 
+def forms_of_version_2_may_have_fields_of_version_4():
+    fields = {"x-amz-algorithm": "AWS4-HMAC-SHA256", "x-amz-credential": "20300101/us-east-1/s3/aws4_request"}
+    form = s3.generate_presigned_post("bucket", "mixed", fields, [dict([one]) for one in fields.items()])
+    assert [post(form, b"x", signature="AAAA").outcome, post(form, b"x").outcome] == ["SignatureDoesNotMatch", 204]
+
+
 def failed_forms_publish_nothing():
     s3.put_object(Bucket="bucket", Key="kept", Body=b"old")
     conditions = [["content-length-range", 2 * MIB, 3 * MIB], ["starts-with", "$acl", ""]]
@@ -271,6 +277,7 @@ try:
     for test in [
         urls_of_version_2_do_what_was_signed,
         forms_store_their_fields,
+        forms_of_version_2_may_have_fields_of_version_4,
         failed_forms_publish_nothing,
         only_signed_requests_need_no_rule,
         rules_decide_for_their_bucket,

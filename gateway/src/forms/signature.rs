@@ -31,7 +31,9 @@ impl<'a> FormSignature<'a> {
             fields.sent(name).ok_or_else(missing)
         };
         let policy = field("policy")?;
-        if fields.sent("x-amz-signature").or(fields.sent("x-amz-credential")).is_none() {
+        let has = |name| fields.sent(name).is_some();
+        // Some programs add the other fields of version 4 to a form that boto3 then signs with version 2.
+        if !has("x-amz-signature") && (has("signature") || !has("x-amz-credential")) {
             let (key_id, signature) = (field("awsaccesskeyid")?, field("signature")?);
             return Ok(Some(Self { key_id, policy, signature, scope: None }));
         }
