@@ -4,14 +4,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::ensure;
 use gfs_client::fs::Changes;
-use gfs_tests::{Cluster, Hosts, Loopback, OldProgram, Shape, eventually};
+use gfs_tests::{Cluster, Hosts, Loopback, Shape, eventually};
 use serde_json::{Value, json};
 
-use super::{DENIED, Gateway, Key, NO_KEY};
+use super::{DENIED, Gateway, Key};
 use crate::access::{PATIENCE, closed, json_of, operate};
 use crate::{complaint, printed};
 
-fn statement(effect: &str, principal: &str, action: &str, resources: &[&str]) -> Value {
+pub(super) fn statement(effect: &str, principal: &str, action: &str, resources: &[&str]) -> Value {
     let resources: Vec<String> = resources.iter().map(|name| format!("arn:aws:s3:::{name}")).collect();
     json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": action, "Resource": resources})
 }
@@ -22,16 +22,16 @@ fn on_condition(mut statement: Value, condition: Value) -> Value {
 }
 
 #[track_caller]
-fn assert_status(answer: &str, status: u16) {
+pub(super) fn assert_status(answer: &str, status: u16) {
     assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{answer}");
 }
 
-fn upload_id(answer: &str) -> &str {
+pub(super) fn upload_id(answer: &str) -> &str {
     answer.split_once("<UploadId>").and_then(|(_, rest)| rest.split_once('<')).expect(answer).0
 }
 
 impl Gateway {
-    async fn start_by(mut command: Command) -> Self {
+    pub(super) async fn start_by(mut command: Command) -> Self {
         let address = Loopback.address("gateway").unwrap();
         let gateway = Self {
             process: command.args(["--s3", &address]).stdout(Stdio::null()).spawn().unwrap(),
@@ -67,7 +67,7 @@ impl Gateway {
     }
 
     #[track_caller]
-    fn put_policy(&self, key: &Key, bucket: &str, statements: &[Value]) {
+    pub(super) fn put_policy(&self, key: &Key, bucket: &str, statements: &[Value]) {
         assert_status(&self.send_policy(key, bucket, statements), 204);
     }
 
@@ -76,7 +76,7 @@ impl Gateway {
     }
 }
 
-async fn start(shape: Shape, files: &[&str]) -> Cluster {
+pub(super) async fn start(shape: Shape, files: &[&str]) -> Cluster {
     let cluster = Cluster::start(Shape { chunkservers: 1, ..shape }).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     for file in files {
@@ -298,48 +298,6 @@ async fn key_has_its_policy_in_place_of_grants() {
     }
     assert!(s3.delete_in_batch(&key, "unseen").contains(DENIED));
     assert!(s3.delete_in_batch(&key, "in/new").contains("<Deleted>"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn older_gateway_cannot_get_around_a_deny() {
-    let Some(program) = OldProgram::find_version_8().unwrap() else { return };
-    let cluster = start(Shape::default(), &["/work/secret"]).await;
-    let Some(s3) = Gateway::start(&cluster).await else { return };
-    let old = |arguments: &[&str]| {
-        let mut command = Command::new(program.path());
-        command.env_clear().env("GFS_MASTERS", cluster.masters().join(",")).args(arguments);
-        command.env("GFS_PARENT_PID", std::process::id().to_string());
-        command
-    };
-    let older = Gateway::start_by(old(&["gateway"])).await;
-
-    let file = cluster.directory().join("policy.json");
-    std::fs::write(&file, r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}"#)
-        .unwrap();
-    older.refuses(&Key::new(&cluster, &["--policy", file.to_str().unwrap()]), "GET /work/secret", DENIED);
-    let key = Key::new(&cluster, &[]);
-    s3.put_policy(&key, "work", &[statement("Allow", "*", "s3:ListBucket", &["work"])]);
-    older.allows(&key, "GET /work/secret");
-
-    s3.put_policy(&key, "work", &[statement("Deny", "*", "s3:GetObject", &["work/secret"])]);
-    let has_no_key = async || {
-        let answer = older.ask(&key, "GET /work/secret", &[]);
-        ensure!(answer.contains(NO_KEY), "{answer}");
-        Ok(())
-    };
-    eventually("the older gateway has lost the key", PATIENCE / 6, has_no_key).await.unwrap();
-    // It says that it has failed: it would otherwise leave a key valid that an administrator has removed.
-    for command in [&["key", "create"][..], &["key", "remove", &key.id]] {
-        assert!(!old(command).output().unwrap().status.success(), "{command:?}");
-    }
-    let later = Key::new(&cluster, &[]);
-    older.refuses(&later, "GET /work/secret", NO_KEY);
-    for key in [&key, &later] {
-        s3.allows(key, "GET /work");
-        s3.refuses(key, "GET /work/secret", DENIED);
-    }
-    operate(&cluster, &["key", "remove", &key.id]);
-    assert_eq!(operate(&cluster, &["key", "list"]).lines().count(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
