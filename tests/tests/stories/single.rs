@@ -39,6 +39,7 @@ async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
     let log = single.log();
     assert!(log.contains("MINIO_KMS_SECRET_KEY") && !log.contains("lost+found"), "{log}");
     assert!(!log.contains(ROOT.secret) && !log.contains("hidden") && !log.contains(" ERROR "), "{log}");
+    assert!(!log.contains("too full"), "{log}");
     let servers = children_of(single.id());
     assert_eq!(servers.len(), 2);
     for (server, file) in servers.iter().flat_map(|server| [(server, "cmdline"), (server, "environ")]) {

@@ -81,10 +81,9 @@ impl Setup<'_> {
         prepared.await?;
         let free_bytes = repeat_while_unavailable("the chunkserver", async || {
             let servers = fs.admin().disk_free().await?;
+            // A server that has only registered has no size yet, and would look full.
             let own = servers.iter().find(|server| {
-                server.address == self.chunkserver.advertise
-                    && server.alive
-                    && server.last_heartbeat_ms != u64::MAX
+                server.address == self.chunkserver.advertise && server.alive && server.total_bytes > 0
             });
             wait_unless(own.is_some(), "it has not reported to the leader")?;
             Ok(own.map(|own| own.free_bytes))
