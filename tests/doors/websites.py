@@ -222,6 +222,14 @@ def policies_decide_about_forms():
         assert send("GET", url + query, headers={**website, **headers}).status in (400, 403), (query, headers)
 
 
+def large_settings_are_refused():
+    rule = {"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}
+    for count, code in [(101, "MalformedXML"), (5000, "MaxMessageLengthExceeded")]:
+        assert code_of(s3.put_bucket_cors, CORSConfiguration={"CORSRules": [rule] * count}) == code
+    for length, code in [(MIB, "MalformedPolicy"), (5 * MIB, "MaxMessageLengthExceeded")]:
+        assert code_of(s3.put_bucket_policy, Policy="[" * length) == code
+
+
 def buckets_may_be_subdomains():
     config = Config(s3={"addressing_style": "virtual"})
     by_host = boto3.client("s3", endpoint_url=f"http://s3.test:{SECOND_PORT}", config=config)
@@ -282,6 +290,7 @@ try:
         only_signed_requests_need_no_rule,
         rules_decide_for_their_bucket,
         policies_decide_about_forms,
+        large_settings_are_refused,
         buckets_may_be_subdomains,
         encryption_is_confirmed_only_if_declared,
         large_form_fits_into_the_memory,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use http_body_util::LengthLimitError;
 use hyper::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE,
     CONTENT_TYPE, EXPIRES, HOST, HeaderName, HeaderValue, RANGE,
@@ -270,7 +271,15 @@ async fn verify_xml_checksums(
     trailers: Option<TrailingHeaders>,
     bytes_max: usize,
 ) -> S3Result<Bytes> {
-    let bytes = body.store_all_limited(bytes_max).await.map_err(|error| to_body_error(&*error))?;
+    let bytes = body.store_all_limited(bytes_max).await.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            return s3_error!(
+                MaxMessageLengthExceeded,
+                "the body has more than {bytes_max} bytes: shorten it"
+            );
+        }
+        to_body_error(&*error)
+    })?;
     let mut hasher = BodyHasher::for_request(headers, trailers, None)?;
     hasher.update(&bytes);
     hasher.finish_and_verify().map(|_| bytes)
