@@ -31,7 +31,8 @@ fn etag_of(answer: &str) -> &str {
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_an_older_gateway_read_as_before() {
     let Some(program) = OldProgram::find_version_8().unwrap() else { return };
-    let cluster = start(Shape::default(), &["/work/of-the-shell.txt"]).await;
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
+    cluster.connect().await.unwrap().write("/work/of-the-shell.txt", "text").parents().await.unwrap();
     let Some(s3) = Gateway::start(&cluster).await else { return };
     let older = Gateway::start_by(command_of(&program, &cluster, &["gateway"])).await;
     let key = Key::new(&cluster, &[]);
@@ -64,7 +65,7 @@ async fn objects_of_an_older_gateway_read_as_before() {
 #[tokio::test(flavor = "multi_thread")]
 async fn older_gateway_cannot_get_around_a_lock() {
     let Some(program) = OldProgram::find_version_8().unwrap() else { return };
-    let cluster = start(Shape::default(), &[]).await;
+    let cluster = Cluster::start(Shape::default()).await.unwrap();
     let Some(s3) = Gateway::start(&cluster).await else { return };
     let older = Gateway::start_by(command_of(&program, &cluster, &["gateway"])).await;
     let key = Key::new(&cluster, &[]);
