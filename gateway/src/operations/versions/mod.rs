@@ -1,4 +1,6 @@
 //! Versions and object lock. The masters decide both: these handlers translate.
+//!
+//! May use: `get_object`, `list_objects`.
 
 mod configuration;
 mod list;
