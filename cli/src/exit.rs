@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use gfs_client::fs;
 use gfs_gateway::http_post::PostError;
 use gfs_proto::text::escape_controls;
+use gfs_proto::versions::VersionRule;
 use gfs_proto::{Error, Retry};
 
 use crate::output::Verbosity;
@@ -20,7 +21,7 @@ pub(crate) const EXISTS: u8 = 4;
 /// Unavailable, or the time limit passed.
 pub(crate) const UNAVAILABLE: u8 = 5;
 pub(crate) const CORRUPTION: u8 = 6;
-/// No valid token, or its user may not do this.
+/// No valid token, its user may not do this, or an object lock forbids it.
 pub(crate) const DENIED: u8 = 7;
 
 /// Another client has the lock. `gfs lock` passes on the code of its command, so this one is far from the usual ones.
@@ -200,6 +201,10 @@ fn code_of_cluster_error(error: &Error) -> u8 {
         Error::NotFound { .. } | Error::Changed { .. } => NOT_FOUND,
         Error::AlreadyExists { .. } => EXISTS,
         Error::Denied { .. } | Error::NotLoggedIn { .. } => DENIED,
+        Error::Versions { rule: VersionRule::NoSuchVersion, .. } => NOT_FOUND,
+        Error::Versions { rule, .. } if rule.is_protection() => DENIED,
+        Error::Versions { rule: VersionRule::HasVersions | VersionRule::LockNeedsEmpty, .. } => OTHER,
+        Error::Versions { .. } => USAGE,
         Error::Locked { .. } => LOCKED,
         Error::LockLost { .. } => LOCK_LOST,
         _ if error.is_damage() => CORRUPTION,

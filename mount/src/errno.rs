@@ -1,7 +1,7 @@
 //! Converts errors of the cluster to error numbers (`errno`) for programs.
 
 use fuser::Errno;
-use gfs_client::fs::{Cause, Error};
+use gfs_client::fs::{Cause, Error, VersionRule};
 use gfs_proto::path::PathError;
 use gfs_proto::trail::{self, Failure};
 
@@ -25,7 +25,8 @@ pub(crate) fn is_denied(error: &Error) -> bool {
 pub(crate) fn is_refused_change(error: &Error) -> bool {
     let is_over_quota = matches!(cause_of_refusal(error), Some(Cause::OverQuota { .. }));
     let is_full = matches!(error.cause(), Some(Cause::DiskFull { .. } | Cause::MastersFull { .. }));
-    is_over_quota || is_full || is_denied(error) || is_too_large(error) || is_not_found(error)
+    let is_protected = error.version_rule().is_some_and(VersionRule::is_protection);
+    is_over_quota || is_full || is_protected || is_denied(error) || is_too_large(error) || is_not_found(error)
 }
 /// Whether another host has taken the name, or has changed the file.
 pub(crate) fn is_conflict(error: &Error) -> bool {
@@ -57,6 +58,8 @@ pub(crate) fn to_errno(error: &Error) -> Errno {
             tracing::warn!(%error, "the masters don't accept the mount's token");
             Errno::EACCES
         }
+        // As for `chattr +i`. Not `EXDEV` for a directory that can't be moved: `mv` would copy it without its versions.
+        Some(Cause::Versions { .. }) => Errno::EPERM,
         Some(Cause::NotUpgraded { .. }) => Errno::EOPNOTSUPP,
         Some(_) | None => {
             tracing::warn!(%error, "a program's call fails with EIO");

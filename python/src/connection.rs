@@ -19,6 +19,7 @@ use crate::file::{File, SharedFile};
 use crate::lock::{Listed, Lock};
 use crate::log::Log;
 use crate::runtime::{ProcessLocal, block_if_pending, block_on};
+use crate::versions::Versions;
 
 /// Chains the options without arguments whose flags are set. A flag has the name of its option.
 macro_rules! with_flags {
@@ -354,6 +355,10 @@ impl Connection {
         Entries::new(py, find.stream())
     }
 
+    fn versions(&self, py: Python<'_>) -> PyResult<Versions> {
+        Ok(Versions(ProcessLocal::new(py, self.0.get()?.clone())?))
+    }
+
     fn trash(&self, py: Python<'_>, path: Path) -> PyResult<Entries> {
         Entries::new(py, self.0.get()?.trash(path.0).stream())
     }
@@ -428,13 +433,13 @@ impl Connection {
     }
 }
 
-/// The entries of a directory, of a search or of the trash, fetched page by page.
+/// The entries of a directory, of a search, of the trash or of old versions, fetched page by page.
 #[pyclass(module = "gfs._native")]
 // The mutex is never locked. It makes the stream `Sync`, as Python's objects must be.
 pub(crate) struct Entries(ProcessLocal<tokio::sync::Mutex<BoxStream<'static, fs::Result<Entry>>>>);
 
 impl Entries {
-    fn new<T: Into<Entry> + 'static>(
+    pub(crate) fn new<T: Into<Entry> + 'static>(
         py: Python<'_>,
         items: BoxStream<'static, fs::Result<T>>,
     ) -> PyResult<Self> {

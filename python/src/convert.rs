@@ -13,6 +13,8 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyDict, PyInt, PyMemoryView, PyString, PyTuple};
 
+use crate::versions::{FileVersion, ObjectLock, Retention};
+
 const KINDS: [(Kind, &str); 7] = [
     (Kind::File, "file"),
     (Kind::Directory, "directory"),
@@ -30,6 +32,7 @@ pub(crate) fn raise(error: fs::Error) -> PyErr {
     let class = match error.kind() {
         ErrorKind::NotFound => "NotFoundError",
         ErrorKind::AlreadyExists => "AlreadyExistsError",
+        ErrorKind::WrongType if error.version_rule().is_some() => "InvalidInputError",
         ErrorKind::WrongType if detail == io::ErrorKind::IsADirectory => "IsDirectoryError",
         ErrorKind::WrongType => "NotDirectoryError",
         ErrorKind::NotEmpty => "NotEmptyError",
@@ -46,6 +49,7 @@ pub(crate) fn raise(error: fs::Error) -> PyErr {
         ErrorKind::LockLost => "LockLostError",
         ErrorKind::CrossesVolumes => "CrossesVolumesError",
         ErrorKind::HoldsVolume => "HoldsVolumeError",
+        ErrorKind::Protected => "ProtectedError",
         _ => "InternalError",
     };
     new_exception(class, |class| {
@@ -94,7 +98,7 @@ pub(crate) fn time_from_ns(ns: i64) -> SystemTime {
     if ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance }
 }
 
-fn time_to_ns(time: SystemTime) -> i128 {
+pub(crate) fn time_to_ns(time: SystemTime) -> i128 {
     match time.duration_since(UNIX_EPOCH) {
         Ok(after) => after.as_nanos().cast_signed(),
         Err(before) => -before.duration().as_nanos().cast_signed(),
@@ -188,6 +192,8 @@ impl FromPyObject<'_, '_> for Changes {
                 }
                 "entries_max" => changes.entries_max(value.extract::<Option<u64>>()?),
                 "bytes_max" => changes.bytes_max(value.extract::<Option<u64>>()?),
+                "retention" => changes.retention(value.extract::<Retention>()?.into()),
+                "legal_hold" => changes.legal_hold(value.extract()?),
                 "xattrs" => {
                     let values = value.extract::<BTreeMap<String, Content>>()?;
                     values.into_iter().fold(changes, |changes, (name, value)| changes.extended(name, value.0))
@@ -232,6 +238,12 @@ pub(crate) struct Attributes {
     xattrs: BTreeMap<String, Content>,
     volume: u32,
     is_stub: bool,
+    versioning: String,
+    object_lock: Option<ObjectLock>,
+    version_id: String,
+    is_immutable: bool,
+    retention: Option<Retention>,
+    legal_hold: bool,
 }
 
 impl From<fs::Attributes> for Attributes {
@@ -243,6 +255,12 @@ impl From<fs::Attributes> for Attributes {
             target: entry.is_symlink().then(|| entry.target.clone()),
             volume: entry.volume(),
             is_stub: entry.is_stub,
+            versioning: entry.versioning.to_string(),
+            object_lock: entry.object_lock.map(Into::into),
+            version_id: entry.version_id.to_string(),
+            is_immutable: entry.is_immutable,
+            retention: entry.retention.map(Into::into),
+            legal_hold: entry.legal_hold == Some(true),
             name: entry.name,
             parent: entry.parent.map(EntryId::raw),
             size: entry.length,
@@ -274,6 +292,8 @@ pub(crate) struct Usage {
     bytes_left: Option<u64>,
     replication: Option<u32>,
     complete: bool,
+    versions: u64,
+    version_bytes: u64,
 }
 
 impl From<fs::Usage> for Usage {
@@ -287,9 +307,22 @@ impl From<fs::Usage> for Usage {
             bytes_left,
             replication,
             complete,
+            versions,
+            version_bytes,
             ..
         } = usage;
-        Self { files, directories, bytes, entries_max, bytes_max, bytes_left, replication, complete }
+        Self {
+            files,
+            directories,
+            bytes,
+            entries_max,
+            bytes_max,
+            bytes_left,
+            replication,
+            complete,
+            versions,
+            version_bytes,
+        }
     }
 }
 
@@ -308,10 +341,11 @@ impl From<fs::Volume> for Volume {
     }
 }
 
-/// An item of a directory, of a search or of the trash, as a `dict`.
+/// An item of a directory, of a search, of the trash or of old versions, as a `dict`.
 #[derive(IntoPyObject)]
 pub(crate) enum Entry {
     Listed(Attributes),
+    Version(FileVersion),
     Found { path: String, attributes: Attributes },
     Trashed { id: u64, path: String, is_directory: bool, deleted_ms: u64, until_ms: u64 },
 }
@@ -319,6 +353,11 @@ pub(crate) enum Entry {
 impl From<fs::Attributes> for Entry {
     fn from(listed: fs::Attributes) -> Self {
         Self::Listed(listed.into())
+    }
+}
+impl From<fs::FileVersion> for Entry {
+    fn from(version: fs::FileVersion) -> Self {
+        Self::Version(version.into())
     }
 }
 impl From<fs::Found> for Entry {

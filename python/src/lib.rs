@@ -9,6 +9,7 @@ mod file;
 mod lock;
 mod log;
 mod runtime;
+mod versions;
 
 #[pyo3::pymodule(name = "_native", gil_used = true)]
 mod native {
@@ -24,6 +25,8 @@ mod native {
     use crate::log::{Log, Records};
     #[pymodule_export]
     use crate::runtime::{pause_for_fork, resume_after_fork};
+    #[pymodule_export]
+    use crate::versions::Versions;
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -154,6 +154,10 @@ Settings:
   trash=TIME         how long deleted files stay in the trash, such as 7d; 0s: not at all
   max-bytes=SIZE     most bytes in the files of a directory, such as 10TiB; none for no limit
   max-entries=N      most files and directories below a directory; none for no limit
+  versions=on        a directory keeps replaced and removed files as old versions; suspended or off ends that
+  lock=on            files in a directory can't be changed; for administrators, on an empty directory, and for good
+  retention=MODE:TIME     how long a locked directory keeps new files: governance:30d, compliance:7y or none
+  longest-retention=TIME  the longest compliance retention in a locked directory; at first ten years
   expire=DAYS        the objects of a bucket expire so long after their last change, such as 30d; off for never
   public=read        everybody may read the objects of a bucket through S3, without a key; off for nobody
 
@@ -164,7 +168,8 @@ Examples:
   gfs set /logs                              show the settings, and what counts for the limits
   gfs set /logs replication=2 trash=1d       for files that are stored from now on
   gfs set -R /logs replication=2             also for those that are there
-  gfs set /home/alice max-bytes=100GiB";
+  gfs set /home/alice max-bytes=100GiB
+  gfs set /vault lock=on retention=compliance:30d";
 
 #[derive(Args, Debug)]
 #[command(after_help = SET_HELP)]

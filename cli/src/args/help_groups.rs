@@ -14,7 +14,8 @@ pub(super) const GROUPS: [Group; 6] = [
         heading: "Files",
         commands: &[
             "ls", "put", "get", "cat", "append", "mkdir", "mv", "ln", "snapshot", "rm", "undelete", "trash",
-            "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "lock", "locks", "watch", "mount",
+            "stat", "find", "du", "chmod", "chown", "touch", "truncate", "set", "retain", "lock", "locks", "watch",
+            "mount",
         ],
     },
     Group {

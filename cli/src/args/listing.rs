@@ -12,6 +12,7 @@ Dates are UTC. Owners and groups are shown by name if this machine knows them, a
 Examples:
   gfs ls -lR /photos
   gfs ls -lt /logs | head                    the newest files
+  gfs ls --versions /docs/report.pdf         also if the file is deleted
   gfs ls '/logs/2026-*'                      quote patterns, or the shell looks for local files";
 
 #[derive(Args, Debug, Default)]
@@ -47,6 +48,9 @@ pub(crate) struct Ls {
     /// Show directories themselves, not their content
     #[arg(short, long)]
     pub(crate) directory: bool,
+    /// List old versions and delete markers, too: id, state, time, size and name
+    #[arg(long, conflicts_with_all = ["by_time", "by_size", "reverse", "directory"])]
+    pub(crate) versions: bool,
     /// Print help
     #[arg(long, action = ArgAction::Help, display_order = 1000)]
     pub(crate) help: Option<bool>,
@@ -180,6 +184,9 @@ pub(crate) struct Du {
     /// Show directories at most this many levels below PATH
     #[arg(short = 'd', long, value_name = "N")]
     pub(crate) max_depth: Option<u32>,
+    /// Add old versions to the sizes. They count at the directory that has versions, and above it
+    #[arg(long)]
+    pub(crate) versions: bool,
     /// Show sizes with units, such as 1.5G
     #[arg(short = 'h', long)]
     pub(crate) human_readable: bool,

@@ -21,6 +21,7 @@ mod serve;
 mod trails;
 mod transfer;
 mod trash;
+mod versions;
 mod volume;
 mod watch;
 
@@ -62,6 +63,7 @@ pub(crate) use serve::single::{Health, Single};
 pub(crate) use trails::{Slow, Stats};
 pub(crate) use transfer::{Append, Cat, Durability, Get, Put, Split, Transfer};
 pub(crate) use trash::{Trash, TrashEmpty, TrashList, Undelete};
+pub(crate) use versions::Retain;
 pub(crate) use volume::{Volume, VolumeAttach, VolumeFill, VolumeList, VolumeRemove};
 pub(crate) use watch::{Notify, Top};
 
@@ -103,7 +105,7 @@ Exit codes:
   4  exists already
   5  unavailable: no leader, no live replica, too few chunkservers, or the time limit passed
   6  corruption: no replica matches its checksum; fsck: also a chunk that is lost or needs a decision
-  7  not allowed: no valid token, or its user may not do this
+  7  not allowed: no valid token, its user may not do this, or an object lock forbids it
   75  lock: another client has the lock
   76  lock: the lock was lost while the command ran
   130  put, get or backup was interrupted: incomplete files were removed
@@ -195,14 +197,16 @@ pub(crate) enum Command {
     Touch(Touch),
     /// Make files shorter or longer
     Truncate(Truncate),
-    /// Show or change replication, time in the trash, and the limits of a directory
+    /// Show or change replication, time in the trash, versions, and the limits of a directory
     Set(Set),
     /// Copy a file or directory at once; both share their data until one of them is changed
     Snapshot(Snapshot),
     /// Remove files or directories (to the trash)
     Rm(Rm),
-    /// Restore a removed file or directory
+    /// Restore a removed file or directory, or an old version
     Undelete(Undelete),
+    /// Show or change the retention and the legal hold of files in a locked directory
+    Retain(Retain),
     /// List or empty the trash
     #[command(subcommand)]
     Trash(Trash),

@@ -1,8 +1,10 @@
 //! The arguments of `gfs mkdir`, `mv`, `ln`, `rm` and `snapshot`.
 
-use clap::Args;
+use clap::{ArgGroup, Args};
+use gfs_client::fs::VersionId;
 
 use super::ClientSettings;
+use super::versions::parse_version_id;
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  gfs mv /photos /archive/photos-2024\n  gfs mv /a /b /archive/")]
@@ -43,7 +45,16 @@ pub(crate) struct Mkdir {
     pub(crate) settings: ClientSettings,
 }
 
+const RM_HELP: &str = "\
+In a directory with versions, a removed file stays as an old version. --id and --all-versions move versions to the trash; they \
+take no patterns.
+
+Examples:
+  gfs rm /docs/report.pdf --id e12           if that is the latest version, the next one takes its place
+  gfs rm -r --all-versions /docs/drafts";
+
 #[derive(Args, Debug)]
+#[command(after_help = RM_HELP, group = ArgGroup::new("versions"))]
 pub(crate) struct Rm {
     /// Files or directories to remove
     #[arg(required = true)]
@@ -54,6 +65,15 @@ pub(crate) struct Rm {
     /// A missing path is no error
     #[arg(short, long)]
     pub(crate) force: bool,
+    /// Remove only this version or delete marker, as `gfs ls --versions` shows it
+    #[arg(long, value_name = "ID", value_parser = parse_version_id, group = "versions", conflicts_with = "recursive")]
+    pub(crate) id: Option<VersionId>,
+    /// Remove all versions and delete markers, too
+    #[arg(long, group = "versions")]
+    pub(crate) all_versions: bool,
+    /// For administrators: remove versions in spite of a governance retention
+    #[arg(long, requires = "versions")]
+    pub(crate) bypass_governance: bool,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

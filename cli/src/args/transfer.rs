@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use super::{ClientSettings, trash};
+use super::{ClientSettings, versions};
 use crate::values::units::parse_number;
 
 /// When a write is acknowledged.
@@ -119,6 +119,7 @@ offsets are right.
 Examples:
   gfs cat --records --json /log              payload, position and id of each record
   gfs cat --trash /notes/today               a deleted file, without restoring it
+  gfs cat --id e12 /notes/today              an old version
   gfs cat --replica s2 /log                  the bytes that server s2 holds (`gfs chunks` names the servers)";
 
 #[derive(Args, Debug)]
@@ -140,9 +141,9 @@ pub(crate) struct Cat {
     /// Print deleted files: the last one at each path, whether it was deleted by itself or with its directory
     #[arg(long)]
     pub(crate) trash: bool,
-    /// With --trash: print the deleted file with this id, as `gfs trash list` shows it
-    #[arg(long, value_name = "ID", value_parser = trash::parse_id, requires = "trash")]
-    pub(crate) id: Option<u64>,
+    /// Print this version, as `gfs ls --versions` shows it; with --trash, the deleted file with this id
+    #[arg(long, value_name = "ID", value_parser = versions::parse_version_id)]
+    pub(crate) id: Option<gfs_client::fs::VersionId>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

@@ -1,14 +1,18 @@
 //! The arguments of `gfs undelete` and `gfs trash`.
 
 use clap::{Args, Subcommand};
+use gfs_client::fs::VersionId;
 
 use super::ClientSettings;
+use super::versions::parse_version_id;
 
 const UNDELETE_HELP: &str = "\
 If several files or directories were deleted from PATH, the last one is restored. --id selects another one; \
 `gfs trash list PATH` shows the ids.
 A directory is restored with its contents. If files were deleted one by one below PATH, as S3 clients do, all of them \
 are restored.
+In a directory with versions, --id also takes what `gfs ls --versions PATH` shows: that file becomes the current one, and a \
+delete marker is removed.
 
 Examples:
   gfs undelete /docs/report.pdf
@@ -23,9 +27,9 @@ pub(crate) struct Undelete {
     /// Restore to this path instead; it must not exist
     #[arg(long, value_name = "PATH")]
     pub(crate) to: Option<String>,
-    /// Restore the deleted file or directory with this id, as `gfs trash list` shows it
-    #[arg(long, value_name = "ID", value_parser = parse_id)]
-    pub(crate) id: Option<u64>,
+    /// Restore what has this id, as `gfs trash list` or `gfs ls --versions` shows it
+    #[arg(long, value_name = "ID", value_parser = parse_version_id)]
+    pub(crate) id: Option<VersionId>,
     #[command(flatten)]
     pub(crate) settings: ClientSettings,
 }

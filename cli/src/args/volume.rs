@@ -53,6 +53,9 @@ pub(crate) struct VolumeFill {
     /// Files to copy at the same time
     #[arg(short, long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) jobs: u16,
+    /// Copy the current files of a source with versions or an object lock, without old versions and retentions
+    #[arg(long)]
+    pub(crate) without_versions: bool,
     /// No progress bar
     #[arg(short, long)]
     pub(crate) quiet: bool,

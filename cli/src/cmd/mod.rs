@@ -17,6 +17,7 @@ mod page;
 pub(crate) mod serve;
 mod trails;
 mod transfer;
+mod versions;
 mod volume;
 mod watch;
 
@@ -82,6 +83,7 @@ pub(crate) async fn run(cli: Cli) -> Result<()> {
         Command::Mv(args) => run_connected(&top, &args.settings, mv::run, &args).await,
         Command::Rm(args) => run_connected(&top, &args.settings, rm::run, &args).await,
         Command::Undelete(args) => run_connected(&top, &args.settings, trash::undelete, &args).await,
+        Command::Retain(args) => run_connected(&top, &args.settings, versions::retain::run, &args).await,
         Command::Trash(args::Trash::List(args)) => {
             run_allowing_stale_reads(&top, &args.settings, trash::list, &args).await
         }

@@ -1,11 +1,13 @@
 //! What commands print about a file or directory with `--json`.
 
 use anyhow::Result;
-use gfs_client::fs::{Attributes, Error, Gfs, Kind};
+use gfs_client::fs::{Attributes, Error, Gfs, Kind, VersionId, Versioning};
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::connection::session::Session;
 use crate::values::date::to_unix_ms;
+use crate::values::retention::{lock_as_json, retention_as_json};
 
 #[derive(Serialize, Debug)]
 pub(crate) struct EntryJson<'a> {
@@ -43,6 +45,19 @@ pub(crate) struct EntryJson<'a> {
     /// Whether this stands in for the top directory of a volume that did not answer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     stub: bool,
+    /// Of a directory that has the setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    versions: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lock: Option<Value>,
+    /// Of a file that got its name while versions were on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retention: Option<Value>,
+    /// Only shown for files in a locked directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    legal_hold: Option<bool>,
 }
 
 impl<'a> EntryJson<'a> {
@@ -71,6 +86,11 @@ impl<'a> EntryJson<'a> {
             device: entry.device,
             volume: Some(entry.volume()).filter(|number| *number != 0),
             stub: entry.is_stub,
+            versions: (entry.versioning != Versioning::Off).then(|| entry.versioning.to_string()),
+            lock: entry.object_lock.map(lock_as_json),
+            version: (entry.version_id != VersionId::Null).then(|| entry.version_id.to_string()),
+            retention: entry.retention.map(retention_as_json),
+            legal_hold: entry.is_immutable.then_some(entry.legal_hold == Some(true)),
         }
     }
 }

@@ -53,6 +53,10 @@ impl PathTally {
         self.report_failure(path, &Cause::Denied { what }.into());
     }
 
+    pub(crate) fn has_failures(&self) -> bool {
+        self.failed > 0
+    }
+
     pub(crate) fn is_given_up(&self) -> bool {
         self.given_up
     }

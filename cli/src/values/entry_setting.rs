@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use gfs_client::fs::{DefaultRetention, Versioning};
+
+use crate::values::retention::{parse_default_retention, parse_period};
 use crate::values::units::{parse_bytes, parse_number, parse_unambiguous_duration};
 
 /// One setting with its new value; `None` removes the setting.
@@ -15,6 +18,12 @@ pub(crate) enum Setting {
     Expire(Option<u32>),
     /// Whether everybody may read the objects of a bucket.
     Public(bool),
+    Versions(Versioning),
+    /// An object lock. It can't be taken away.
+    Lock,
+    /// What new files in a locked directory get.
+    Retention(Option<DefaultRetention>),
+    LongestRetention(Duration),
 }
 
 impl Setting {
@@ -24,6 +33,10 @@ impl Setting {
 
     pub(crate) fn is_of_bucket(self) -> bool {
         matches!(self, Self::Expire(_) | Self::Public(_))
+    }
+
+    pub(crate) fn is_of_versions(self) -> bool {
+        matches!(self, Self::Versions(_) | Self::Lock | Self::Retention(_) | Self::LongestRetention(_))
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -42,9 +55,17 @@ impl Setting {
                 .map(Self::MaxEntries),
             "expire" => parse_value(value, "off", parse_days).map(Self::Expire),
             "public" => parse_value(value, "off", parse_read).map(|read| Self::Public(read.is_some())),
+            "versions" => parse_versioning(value).map(Self::Versions),
+            "lock" if value.trim().eq_ignore_ascii_case("on") => Ok(Self::Lock),
+            "lock" => Err(format!(
+                "{value:?} is not valid: write lock=on, and retention=compliance:30d or retention=none for new files. \
+                 A lock can't be turned off"
+            )),
+            "retention" => parse_value(value, "none", parse_default_retention).map(Self::Retention),
+            "longest-retention" => parse_period(value).map(Self::LongestRetention),
             _ => Err(format!(
                 "there is no setting {name:?}: write replication=N, trash=TIME, max-bytes=SIZE, max-entries=N, \
-                 expire=DAYS or public=read"
+                 versions=on, lock=on, retention=MODE:TIME, longest-retention=TIME, expire=DAYS or public=read"
             )),
         }
     }
@@ -82,6 +103,12 @@ fn parse_days(value: &str) -> Result<u32, String> {
         .ok_or_else(|| format!("{value:?} is not valid: write whole days, such as 30d"))
 }
 
+fn parse_versioning(value: &str) -> Result<Versioning, String> {
+    let all = [Versioning::On, Versioning::Suspended, Versioning::Off];
+    let found = all.into_iter().find(|it| value.trim().eq_ignore_ascii_case(&it.to_string()));
+    found.ok_or_else(|| format!("{value:?} is not valid: write on, suspended or off"))
+}
+
 fn parse_read(value: &str) -> Result<(), String> {
     let is_read = value.trim().eq_ignore_ascii_case("read");
     is_read.then_some(()).ok_or_else(|| format!("{value:?} is not valid: write read"))
@@ -114,6 +141,8 @@ mod tests {
             ("expire=off", Setting::Expire(None)),
             ("public=read", Setting::Public(true)),
             ("public=off", Setting::Public(false)),
+            ("versions=suspended", Setting::Versions(Versioning::Suspended)),
+            ("retention=none", Setting::Retention(None)),
             ("Trash= Default", Setting::Trash(None)),
         ] {
             assert_eq!(Setting::parse(text), Ok(setting));
@@ -130,6 +159,8 @@ mod tests {
             "expire=0d",
             "expire=36h",
             "public=write",
+            "versions=yes",
+            "lock=off",
             "color=red",
         ] {
             assert!(Setting::parse(bad).is_err(), "{bad}");

@@ -10,4 +10,5 @@ pub(crate) mod entry_setting;
 pub(crate) mod local_path;
 pub(crate) mod mode;
 pub(crate) mod owners;
+pub(crate) mod retention;
 pub(crate) mod units;

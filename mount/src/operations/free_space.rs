@@ -66,7 +66,9 @@ async fn fetch_block_counts(fs: &Gfs, directory: EntryId) -> Result<BlockCounts>
     // Masters of an older release don't know the usage.
     let usage = usage.ok();
     let replicas = usage.and_then(|usage| usage.replication).unwrap_or(REPLICAS);
-    let quota = usage.and_then(|usage| Some(Quota { used: usage.bytes, left: usage.bytes_left? }));
+    let quota = usage.and_then(|usage| {
+        Some(Quota { used: usage.bytes.saturating_add(usage.version_bytes), left: usage.bytes_left? })
+    });
     Ok(count_blocks(&servers?, replicas, quota))
 }
 

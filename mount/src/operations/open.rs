@@ -67,6 +67,10 @@ impl Tree {
         {
             return Err(Errno::ENOENT);
         }
+        // Guard locked_write_buffered: writes are buffered, so the masters would refuse them only at `close`.
+        if entry.is_immutable && wanted.contains(Wanted::WRITE_OK) {
+            return Err(Errno::EPERM);
+        }
         let is_held = present.as_ref().is_some_and(|present| present.is_held());
         // Check the rights against unsaved attributes, if any: a program may just have changed the mode.
         let unsaved = present.filter(|present| !self.rights.is_full() && present.is_unsaved());

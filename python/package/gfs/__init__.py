@@ -30,6 +30,7 @@ from ._errors import (
     NotFoundError,
     OverQuotaError,
     PermissionDeniedError,
+    ProtectedError,
     TooFewServersError,
     UnavailableError,
     UnsupportedError,
@@ -39,7 +40,22 @@ from ._file import File
 from ._lock import ListedLock, Lock, LockList
 from ._log import Log, Record, Records
 from ._native import VERSION
-from ._values import Attributes, Changes, Content, Found, Kind, Location, Trashed, Usage, Volume
+from ._values import (
+    Attributes,
+    Changes,
+    Content,
+    Found,
+    Kind,
+    Location,
+    ObjectLock,
+    Retention,
+    RetentionMode,
+    Trashed,
+    Usage,
+    Versioning,
+    Volume,
+)
+from ._versions import FileVersion
 
 __version__ = VERSION
 
@@ -57,6 +73,7 @@ __all__ = [
     "EventKind",
     "Events",
     "File",
+    "FileVersion",
     "Found",
     "FullError",
     "Gfs",
@@ -75,14 +92,19 @@ __all__ = [
     "NotDirectoryError",
     "NotEmptyError",
     "NotFoundError",
+    "ObjectLock",
     "OverQuotaError",
     "PermissionDeniedError",
+    "ProtectedError",
     "Record",
     "Records",
+    "Retention",
+    "RetentionMode",
     "TooFewServersError",
     "Trashed",
     "UnavailableError",
     "UnsupportedError",
     "Usage",
+    "Versioning",
     "Volume",
 ]

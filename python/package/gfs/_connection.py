@@ -44,6 +44,7 @@ from ._values import (
     to_ns,
     version_of,
 )
+from ._versions import VersionCalls
 
 TextMode: TypeAlias = Literal["r", "w", "x", "a", "r+", "w+", "x+", "a+", "rt", "wt", "xt", "at"]
 BinaryMode: TypeAlias = Literal[
@@ -54,7 +55,7 @@ AnyLocation = TypeVar("AnyLocation", bound=Location)
 AnyFile = TypeVar("AnyFile", bound=File)
 
 
-class Gfs:
+class Gfs(VersionCalls):
     """A connection to a cluster.
 
     Threads can share it. A forked process, and one that gets it by pickle, connects anew by itself.

@@ -25,6 +25,7 @@ class ErrorKind(enum.StrEnum):
     LOCK_LOST = "lock_lost"
     CROSSES_VOLUMES = "crosses_volumes"
     HOLDS_VOLUME = "holds_volume"
+    PROTECTED = "protected"
 
 
 class Error(OSError):
@@ -182,6 +183,13 @@ class HoldsVolumeError(Error):
 
     kind = ErrorKind.HOLDS_VOLUME
     _errno = errno.EBUSY
+
+
+class ProtectedError(Error, PermissionError):
+    """An object lock forbids the call. The message says until when."""
+
+    kind = ErrorKind.PROTECTED
+    _errno = errno.EPERM
 
 
 class InternalError(Error):

@@ -6,7 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from . import _native
-from ._errors import NotFoundError, OverQuotaError, PermissionDeniedError
+from ._errors import NotFoundError, OverQuotaError, PermissionDeniedError, ProtectedError
 from ._memory import MemoryFile
 from ._rights import READ, WRITE, User, allows_all
 from ._values import Attributes, Location
@@ -35,6 +35,8 @@ def begin_file(gfs: Gfs, path: Location, options: dict[str, Any]) -> _native.Fil
 def check_rights(gfs: Gfs, path: str, file: Attributes, letters: str) -> None:
     wanted = {"read": READ} if "r" in letters or "+" in letters else {}
     if letters != "rb":
+        if file.is_immutable:
+            raise ProtectedError(f"{path}: a file in a locked directory can't be changed: use mode 'w'", path)
         wanted["write"] = WRITE
     elif gfs._options["max_staleness"]:
         return  # Only the leader says who the user is, and this read must work without one.

@@ -40,6 +40,42 @@ class Kind(enum.StrEnum):
     BLOCK_DEVICE = "block_device"
 
 
+class Versioning(enum.StrEnum):
+    """Whether a directory keeps the files that are replaced or removed below it."""
+
+    OFF = "off"
+    ON = "on"
+    SUSPENDED = "suspended"
+    """The old versions stay, but new files have the id `null` and replace each other."""
+
+
+class RetentionMode(enum.StrEnum):
+    """Who can end a retention early."""
+
+    GOVERNANCE = "governance"
+    """Administrators, if they ask for it."""
+    COMPLIANCE = "compliance"
+    """Nobody."""
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """Keeps a version from being removed until a date. The masters store milliseconds."""
+
+    mode: RetentionMode
+    until: datetime
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ObjectLock:
+    """The settings of a locked directory."""
+
+    default: tuple[RetentionMode, timedelta] | None = None
+    """The retention that a new file gets unless it comes with one."""
+    longest: timedelta | None = None
+    """The longest compliance retention. `None` keeps the present limit, which is ten years at first."""
+
+
 class Changes(TypedDict, total=False):
     """The keywords that set attributes. `Gfs.change` takes them, and so do the calls that make an entry."""
 
@@ -62,6 +98,10 @@ class Changes(TypedDict, total=False):
     """The most bytes that may be below a directory. `None` means no limit."""
     xattrs: Mapping[str, Content]
     """Extended attributes to set. The others stay."""
+    retention: Retention
+    """Only for a new file in a locked directory. `Gfs.retain` changes it later."""
+    legal_hold: bool
+    """Only for a new file in a locked directory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,6 +142,17 @@ class Attributes:
     """The number of the `Volume` that has the entry; 0 outside of volumes."""
     is_stub: bool = field(default=False, repr=False)
     """Whether this lists a volume that did not answer. Only `name`, `kind`, `id` and `parent` are certain."""
+    versioning: Versioning = field(default=Versioning.OFF, repr=False)
+    """Of the directory that has the setting."""
+    object_lock: ObjectLock | None = field(default=None, repr=False)
+    """Of the directory that has the setting."""
+    version_id: str = field(default="null", repr=False)
+    """Names a file among the versions of its path; `null` unless it got its name while they were on."""
+    is_immutable: bool = field(default=False, repr=False)
+    """Whether the file is in a locked directory, so that it can't be changed."""
+    retention: Retention | None = field(default=None, repr=False)
+    """It may be over."""
+    legal_hold: bool = field(default=False, repr=False)
 
     @property
     def created(self) -> datetime:
@@ -164,6 +215,10 @@ class Usage:
     """How many replicas a new file gets there."""
     complete: bool
     """Whether everything is counted."""
+    versions: int = 0
+    """Old versions and delete markers. They count at the directory that has versions, and above it."""
+    version_bytes: int = 0
+    """The bytes of old versions. They count for quotas, but not in `bytes`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -188,7 +243,31 @@ def to_ns(time: datetime) -> int:
 
 def parse_attributes(fields: dict[str, Any]) -> Attributes:
     fields["kind"] = Kind(fields["kind"])
+    fields["versioning"] = Versioning(fields["versioning"])
+    if retention := fields["retention"]:
+        until = from_ns(retention["until_ms"] * 1_000_000)
+        fields["retention"] = Retention(_mode_of(retention["is_compliance"]), until)
+    if lock := fields["object_lock"]:
+        default, longest = lock["default"], lock["longest_seconds"]
+        fields["object_lock"] = ObjectLock(
+            default=default and (_mode_of(default[0]), timedelta(seconds=default[1])),
+            longest=longest and timedelta(seconds=longest),
+        )
     return Attributes(**fields)
+
+
+def _mode_of(is_compliance: bool) -> RetentionMode:
+    return RetentionMode.COMPLIANCE if is_compliance else RetentionMode.GOVERNANCE
+
+
+def is_compliance(mode: RetentionMode) -> bool:
+    """Refuses a misspelled mode, which would give the weaker one."""
+    return RetentionMode(mode) is RetentionMode.COMPLIANCE
+
+
+def encode_retention(retention: Retention) -> dict[str, Any]:
+    until_ms = max(to_ns(retention.until) // 1_000_000, 0)
+    return {"is_compliance": is_compliance(retention.mode), "until_ms": until_ms}
 
 
 def parse_trashed(fields: dict[str, Any]) -> Trashed:
@@ -208,6 +287,8 @@ def encode_changes(changes: Changes) -> dict[str, Any]:
             encoded[f"{name}_ns"] = to_ns(encoded.pop(name))
     if "xattrs" in encoded:
         encoded["xattrs"] = dict(encoded["xattrs"])
+    if "retention" in encoded:
+        encoded["retention"] = encode_retention(encoded["retention"])
     return encoded
 
 

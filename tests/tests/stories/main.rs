@@ -65,6 +65,7 @@ mod trash;
 mod two_mounts;
 mod upgrades;
 mod users_shell;
+mod versions;
 mod volumes;
 
 use std::process::Output;

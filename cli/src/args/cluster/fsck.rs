@@ -55,6 +55,9 @@ pub(crate) struct Fsck {
     /// Delete all chunks that --orphans lists
     #[arg(long, conflicts_with_all = ["path", "accept", "orphans"])]
     pub(crate) release_orphans: bool,
+    /// Delete them although a directory has an object lock: they may be all that is left of locked files
+    #[arg(long, requires = "release_orphans")]
+    pub(crate) even_locked: bool,
     /// No progress line
     #[arg(short, long)]
     pub(crate) quiet: bool,

@@ -1,6 +1,6 @@
 //! The commands that change the attributes and settings of files and directories.
 //!
-//! May use: nothing beside it.
+//! May use: `versions`.
 
 pub(crate) mod bucket;
 pub(crate) mod chmod;

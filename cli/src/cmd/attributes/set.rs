@@ -1,4 +1,4 @@
-//! `gfs set`: replication, time in the trash, and the limits of a directory.
+//! `gfs set`: replication, time in the trash, versions, and the limits of a directory.
 
 use anyhow::{Result, bail};
 use gfs_client::fs::{At, Attributes, Changes, EntryId, Gfs, Usage};
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::args::Set;
 use crate::cmd::attributes::bucket;
 use crate::cmd::attributes::recursive_change::change;
+use crate::cmd::versions::settings as versions;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
 use crate::exit::{print_to_stderr, usage_error};
@@ -27,6 +28,11 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
     if args.recursive && args.changes.iter().any(|setting| setting.is_of_bucket()) {
         return Err(usage_error("expire and public already cover the whole bucket: leave out -R"));
     }
+    if args.recursive && args.changes.iter().any(|setting| setting.is_of_versions()) {
+        return Err(usage_error(
+            "versions and a lock already cover everything below the directory: leave out -R",
+        ));
+    }
     let purpose = if args.changes.is_empty() { PathUse::Look } else { PathUse::Change };
     let paths = expand_patterns(fs, std::slice::from_ref(&args.path), purpose).await?;
     for_each_path(paths, leader_probe(fs), async |path| {
@@ -41,6 +47,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         if !top.is_directory() && args.changes.iter().any(|setting| setting.is_limit()) {
             return Err(usage_error(format!("{path} is not a directory: only directories have limits")));
         }
+        versions::change(fs, path, &top, &args.changes).await?;
         bucket::change(fs, path, &top, &args.changes).await?;
         if let Some(note) = bucket::note_after(fs, path, &top, &args.changes).await {
             print_to_stderr(&format!("gfs: {note}"));
@@ -78,6 +85,7 @@ pub(crate) async fn change_one(fs: &Gfs, args: &Set, id: EntryId) -> Result<()> 
     if entry.id != id {
         bail!("{} was replaced meanwhile", args.path);
     }
+    versions::change(fs, &args.path, &entry, &args.changes).await?;
     bucket::change(fs, &args.path, &entry, &args.changes).await?;
     if let Some(changes) = changes_of(args, &entry, true) {
         fs.change(&entry, changes).await.map_err(|error| error.named(&args.path))?;
@@ -106,12 +114,17 @@ fn add_setting(changes: Changes, setting: Setting, entry: &Attributes, is_top: b
         }
         Setting::MaxBytes(bytes) => changes.bytes_max(bytes),
         Setting::MaxEntries(entries) => changes.entries_max(entries),
-        Setting::Expire(_) | Setting::Public(_) => changes,
+        Setting::Expire(_)
+        | Setting::Public(_)
+        | Setting::Versions(_)
+        | Setting::Lock
+        | Setting::Retention(_)
+        | Setting::LongestRetention(_) => changes,
     }
 }
 
 fn as_json(path: &str, entry: &Attributes, usage: &Usage) -> Value {
-    json!({
+    let all = json!({
         "path": path,
         "replication": entry.replication,
         "trash_ms": entry.trash.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
@@ -121,7 +134,8 @@ fn as_json(path: &str, entry: &Attributes, usage: &Usage) -> Value {
         "entries": usage.files + usage.directories,
         "trash_bytes": usage.trash_bytes,
         "trash_entries": usage.trash_entries,
-    })
+    });
+    versions::add_to_json(all, usage)
 }
 
 fn as_text(path: &str, entry: &Attributes, usage: &Usage) -> String {
@@ -143,5 +157,6 @@ fn as_text(path: &str, entry: &Attributes, usage: &Usage) -> String {
             "  deleted      {bytes} in {entries} entries; they count for users until `gfs trash empty`"
         ));
     }
+    lines.extend(versions::lines_of(entry, usage));
     lines.join("\n")
 }

@@ -3,13 +3,13 @@
 use anyhow::Result;
 use futures::TryStreamExt;
 use gfs_client::fs::{Kind, Usage};
-use gfs_proto::text::escape_controls;
+use gfs_proto::text::{escape_controls, show_bytes};
 use serde_json::json;
 
 use crate::args::Du;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
-use crate::exit::failed_with;
+use crate::exit::{failed_with, print_to_stderr};
 use crate::files::for_each_path::{PathTally, REQUESTS_AT_A_TIME, for_each_path};
 use crate::files::patterns::{PathUse, expand_patterns};
 use crate::files::remote_path::full_path;
@@ -25,6 +25,12 @@ pub(crate) async fn run(session: &Session, args: &Du) -> Result<()> {
             print_subdirectories(session, args, path, &mut outcome).await?;
         }
         print_usage(session, args, path, &whole)?;
+        if whole.version_bytes > 0 && !args.versions && !session.json {
+            let bytes = show_bytes(whole.version_bytes);
+            print_to_stderr(&format!(
+                "gfs: {path} also keeps {bytes} in old versions: --versions counts them"
+            ));
+        }
         outcome.count_success();
         outcome.into_result()
     })
@@ -72,10 +78,15 @@ async fn print_subdirectories(
 }
 
 fn print_usage(session: &Session, args: &Du, path: &str, usage: &Usage) -> Result<()> {
-    let value =
+    let mut value =
         json!({"path": path, "bytes": usage.bytes, "files": usage.files, "directories": usage.directories});
+    if usage.versions > 0 {
+        value["old_versions"] = json!(usage.versions);
+        value["old_version_bytes"] = json!(usage.version_bytes);
+    }
     session.print(&value, || {
-        let size = if args.human_readable { show_bytes_short(usage.bytes) } else { usage.bytes.to_string() };
+        let bytes = usage.bytes.saturating_add(if args.versions { usage.version_bytes } else { 0 });
+        let size = if args.human_readable { show_bytes_short(bytes) } else { bytes.to_string() };
         format!("{size}\t{}", escape_controls(path))
     })
 }

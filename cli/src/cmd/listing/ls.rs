@@ -12,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::args::Ls;
 use crate::cmd::listing::entry_table::EntryTable;
+use crate::cmd::versions;
 use crate::connection::reachability::{are_servers_reachable, is_leader_reachable};
 use crate::connection::session::Session;
 use crate::exit::{self, failed_with, usage_error};
@@ -29,6 +30,9 @@ const ROWS: usize = 1000;
 const SORTED_MAX: usize = 1_000_000;
 
 pub(crate) async fn run(session: &Session, args: &Ls) -> Result<()> {
+    if args.versions {
+        return versions::list::run(session, args).await;
+    }
     let paths = expand_patterns(&session.fs, &args.paths, PathUse::Look).await?;
     let no_lengths = Cell::new(false);
     let mut listing = Listing {

@@ -1,6 +1,6 @@
 //! The commands that show files and directories, and change nothing.
 //!
-//! May use: nothing beside it.
+//! May use: `versions`.
 
 pub(crate) mod du;
 pub(crate) mod entry_table;

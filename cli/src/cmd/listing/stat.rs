@@ -1,7 +1,7 @@
 //! `gfs stat`
 
 use anyhow::Result;
-use gfs_client::fs::{At, Attributes, Volume};
+use gfs_client::fs::{At, Attributes, VersionId, Versioning, Volume};
 use gfs_proto::text::{escape_controls, show_bytes};
 
 use crate::args::Stat;
@@ -13,6 +13,7 @@ use crate::files::patterns::{PathUse, expand_patterns};
 use crate::values::date::show_date;
 use crate::values::mode::show_mode;
 use crate::values::owners::NameCache;
+use crate::values::retention::{protection_in_words, show_default_retention};
 
 fn as_text(path: &str, entry: &Attributes, volume: Option<&Volume>, names: &mut NameCache) -> String {
     let mut lines = vec![format!("{}: {}", escape_controls(path), kind_name(entry.kind).replace('-', " "))];
@@ -36,6 +37,18 @@ fn as_text(path: &str, entry: &Attributes, volume: Option<&Volume>, names: &mut 
         line("length", length.as_deref().unwrap_or("? bytes"));
         let replicas = entry.replication.map(|count| format!(", {count} replicas each")).unwrap_or_default();
         line("chunks", &format!("{}{replicas}", entry.chunk_count));
+    }
+    if entry.versioning != Versioning::Off {
+        line("versions", &entry.versioning.to_string());
+    }
+    if let Some(lock) = entry.object_lock {
+        line("lock", &format!("on, retention {}", show_default_retention(lock.default)));
+    }
+    if entry.version_id != VersionId::Null {
+        line("version", &entry.version_id.to_string());
+    }
+    if entry.is_immutable {
+        line("locked", protection_in_words(entry).as_deref().unwrap_or("no retention, no legal hold"));
     }
     line("created", &format!("{} UTC", show_date(entry.created)));
     line("modified", &format!("{} UTC", show_date(entry.modified)));

@@ -1,6 +1,6 @@
 //! The commands that make, rename, remove and restore names.
 //!
-//! May use: nothing beside it.
+//! May use: `versions`.
 
 pub(crate) mod ln;
 pub(crate) mod mkdir;

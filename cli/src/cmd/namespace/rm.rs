@@ -5,6 +5,7 @@ use gfs_client::fs::{Gfs, Remove};
 use serde_json::json;
 
 use crate::args::Rm;
+use crate::cmd::versions;
 use crate::connection::reachability::leader_probe;
 use crate::connection::session::Session;
 use crate::exit::{self, failed_with};
@@ -12,6 +13,9 @@ use crate::files::for_each_path::{REQUESTS_AT_A_TIME, for_each_path_concurrently
 use crate::files::patterns::{PathUse, expand_patterns};
 
 pub(crate) async fn run(session: &Session, args: &Rm) -> Result<()> {
+    if args.id.is_some() || args.all_versions {
+        return versions::remove::run(session, args).await;
+    }
     let fs = &session.fs;
     let mut paths = expand_patterns(fs, &args.paths, PathUse::Change).await?;
     if args.force {

@@ -1,13 +1,13 @@
 //! `gfs snapshot`
 
 use anyhow::Result;
-use gfs_client::fs::Error;
+use gfs_client::fs::{Error, Gfs, Versioning};
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::Snapshot;
 use crate::connection::session::Session;
-use crate::exit::{self, failed_with};
+use crate::exit::{self, failed_with, print_to_stderr};
 use crate::files::patterns::{PathUse, expand_to_one_path};
 use crate::files::remote_path::normalize_path;
 
@@ -25,7 +25,23 @@ pub(crate) async fn run(session: &Session, args: &Snapshot) -> Result<()> {
     let id = session.fs.copy(source, target).progress(progress).returning_id().await;
     bar.finish_and_clear();
     let id = id.map_err(explain_refusal)?;
+    // The copy is made, so an error here must not fail the command.
+    if has_versions_or_lock(&session.fs, source).await.unwrap_or(false) {
+        print_to_stderr(&format!(
+            "gfs: {target} has only the current files: old versions, object locks and their settings stay with {source}"
+        ));
+    }
     session.print(&json!({"source": source, "target": target, "id": id.raw()}), String::new)
+}
+
+async fn has_versions_or_lock(fs: &Gfs, path: &str) -> Result<bool, Error> {
+    let entry = fs.attributes(path).await?;
+    // Masters without change counters have no versions, and no totals either.
+    if !entry.is_directory() || entry.change == 0 {
+        return Ok(entry.is_immutable);
+    }
+    let usage = fs.own_usage(path).await?;
+    Ok(usage.versioning != Versioning::Off || usage.versioned_directories > 0)
 }
 
 /// Replaces the usual advice, because `gfs snapshot` has no `--force`, and keeps the original.

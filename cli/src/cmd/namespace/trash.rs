@@ -2,11 +2,12 @@
 
 use anyhow::Result;
 use futures::TryStreamExt;
-use gfs_client::fs::{At, Cause, EntryId, Error, File, Gfs, Kind, Trashed};
+use gfs_client::fs::{At, Cause, EntryId, Error, File, Gfs, Kind, Trashed, VersionId};
 use gfs_proto::text::{escape_controls, shell_quote};
 use serde_json::{Value, json};
 
 use crate::args::{TrashEmpty, TrashList, Undelete};
+use crate::cmd::versions::{directory_with_versions, restore as versions};
 use crate::connection::session::Session;
 use crate::exit::{self, IfFound, error_with_advice, failed_with};
 use crate::files::entry_json::kind_name;
@@ -24,12 +25,35 @@ const REMOVALS_AT_A_TIME: usize = 128;
 pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
     let path = &*normalize_path(&args.path);
     let target = &*args.to.as_deref().map_or(path.to_owned(), normalize_path);
-    let trashed = match find_in_trash(session, path, args.id).await? {
+    let top = directory_with_versions(&session.fs, path).await?;
+    let keeping = match &top {
+        Some(top) if top.object_lock.is_some() => Keeping::OnlyVersions,
+        Some(_) => Keeping::VersionsAndTrash,
+        None => Keeping::OnlyTrash,
+    };
+    if keeping != Keeping::OnlyTrash && undelete_version(session, path, target, args.id).await? {
+        return Ok(());
+    }
+    let in_trash = find_in_trash(session, path, trash_id(path, args.id)?).await?;
+    let is_restorable =
+        |it: &Trashed| keeping != Keeping::OnlyVersions || args.id.is_some() || !it.entry.is_directory();
+    let trashed = match in_trash.filter(is_restorable) {
         Some(trashed) => trashed,
-        None if args.id.is_none() && undelete_below(session, path, target).await? => return Ok(()),
-        None => return Err(not_in_trash_error(session, path, args.id).await?),
+        None if args.id.is_none() && undelete_below(session, path, target, keeping).await? => return Ok(()),
+        None if keeping != Keeping::OnlyTrash => {
+            let what = format!("{path}: nothing to restore, neither a version nor in the trash");
+            let step = "`gfs ls --versions` and `gfs trash list` show what can be restored";
+            return Err(error_with_advice(exit::NOT_FOUND, what, step));
+        }
+        None => return Err(not_in_trash_error(session, path, trash_id(path, args.id)?).await?),
     };
     let id = trashed.entry.id;
+    if keeping == Keeping::VersionsAndTrash && args.id.is_none() && trashed.entry.is_directory() {
+        // Its files may be old versions.
+        if !session.fs.old_versions(path).page_size(1).page().await?.versions.is_empty() {
+            versions::check_stays_at_path(path, target)?;
+        }
+    }
     restore(&session.fs, path, target, id).await?;
     session.print(&json!({"path": path, "target": target, "id": id.raw()}), String::new)?;
     // If the restored directory is empty, its files may have been deleted one by one before it: restore them too.
@@ -37,21 +61,86 @@ pub(crate) async fn undelete(session: &Session, args: &Undelete) -> Result<()> {
         && trashed.entry.is_directory()
         && session.fs.list(target).stream().try_next().await?.is_none()
     {
-        undelete_below(session, path, target).await?;
+        undelete_below(session, path, target, keeping).await?;
     }
     Ok(())
 }
 
+/// Where the files are that were deleted at a path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Keeping {
+    OnlyTrash,
+    VersionsAndTrash,
+    /// A locked directory takes nothing back from the trash.
+    OnlyVersions,
+}
+
+/// Restores the version with this id, or the file that was deleted last. Returns false if the trash has to be searched.
+async fn undelete_version(
+    session: &Session,
+    path: &str,
+    target: &str,
+    id: Option<VersionId>,
+) -> Result<bool> {
+    let fs = &session.fs;
+    let restored = if id.is_some() {
+        let Some(version) = versions::find(fs, path, id).await? else { return Ok(false) };
+        versions::restore(fs, path, target, &version).await?;
+        version.file.map(|file| file.id.raw())
+    } else {
+        let is_directory =
+            fs.attributes(At::from(path).itself()).await.is_ok_and(|entry| entry.is_directory());
+        let is_meant = !is_directory
+            && versions::newest_old_file(fs, path).await?.is_some()
+            && (versions::is_deleted_with_version(fs, path).await?
+                || fs.trash(path).newest().await?.is_none());
+        if !is_meant {
+            return Ok(false);
+        }
+        Some(versions::restore_last(fs, path, target).await?)
+    };
+    session.print(&json!({"path": path, "target": target, "id": restored}), String::new)?;
+    Ok(true)
+}
+
+/// The id of an entry in the trash. Markers and `null` are only ids of versions.
+fn trash_id(path: &str, id: Option<VersionId>) -> Result<Option<u64>> {
+    match id {
+        None => Ok(None),
+        Some(VersionId::File(id)) => Ok(Some(id.raw())),
+        Some(other @ (VersionId::Null | VersionId::Marker(_))) => Err(error_with_advice(
+            exit::NOT_FOUND,
+            format!("{path}: nothing deleted has the id {other}"),
+            "`gfs ls --versions` and `gfs trash list` show the ids",
+        )),
+    }
+}
+
+/// Restores the version or the entry in the trash that has this id.
+pub(crate) async fn restore_by_id(fs: &Gfs, path: &str, target: &str, id: VersionId) -> Result<()> {
+    if directory_with_versions(fs, path).await?.is_some()
+        && let Some(version) = versions::find(fs, path, Some(id)).await?
+    {
+        return versions::restore(fs, path, target, &version).await;
+    }
+    restore(fs, path, target, EntryId::from_raw(trash_id(path, Some(id))?.unwrap_or_default())).await
+}
+
 /// Restores the entry that was deleted at `path`. It never replaces anything.
-pub(crate) async fn restore(fs: &Gfs, path: &str, target: &str, id: EntryId) -> Result<()> {
+async fn restore(fs: &Gfs, path: &str, target: &str, id: EntryId) -> Result<()> {
     fs.restore(target).id(id).await.map_err(|error| explain_restore_error(path, target, error))
 }
 
 /// Restores entries that were deleted one by one below a directory, as S3 clients do. Creates missing directories and
 /// skips existing paths. Returns whether anything was restored.
-async fn undelete_below(session: &Session, directory: &str, target: &str) -> Result<bool> {
+async fn undelete_below(session: &Session, directory: &str, target: &str, keeping: Keeping) -> Result<bool> {
     let fs = &session.fs;
-    let deleted = fs.trash(directory).newest_below(RESTORED_MAX).await?;
+    let deleted = match keeping {
+        Keeping::OnlyTrash | Keeping::VersionsAndTrash => {
+            fs.trash(directory).newest_below(RESTORED_MAX).await?
+        }
+        Keeping::OnlyVersions => Vec::new(),
+    };
     let mut restored = 0_u64;
     let mut existing = 0_u64;
     let mut parent = String::new();
@@ -59,6 +148,10 @@ async fn undelete_below(session: &Session, directory: &str, target: &str) -> Res
     let modes = NewModes::new(fs);
     for trashed in deleted {
         let path = &*trashed.path;
+        // What the trash has of such a path is a version that somebody has removed.
+        if keeping == Keeping::VersionsAndTrash && versions::is_deleted_with_version(fs, path).await? {
+            continue;
+        }
         let below = path.strip_prefix(directory.trim_end_matches('/')).unwrap_or(path);
         let target = format!("{}{below}", target.trim_end_matches('/'));
         let above = target.rsplit_once('/').map_or("", |(above, _)| above);
@@ -91,6 +184,9 @@ async fn undelete_below(session: &Session, directory: &str, target: &str) -> Res
             }
         }
     }
+    if keeping != Keeping::OnlyTrash && !outcome.is_given_up() {
+        restored += versions::restore_below(session, directory, target, &mut outcome).await?;
+    }
     let outcome = outcome.into_result();
     if restored == 0 && existing > 0 && outcome.is_ok() {
         let exists = Cause::AlreadyExists { path: target.to_owned() };
@@ -120,7 +216,8 @@ async fn find_in_trash(session: &Session, path: &str, id: Option<u64>) -> Result
 
 /// Opens a deleted file for reading. Finds the file that was deleted last at this path, either by itself or
 /// together with a directory above it.
-pub(crate) async fn open_deleted_file(session: &Session, path: &str, id: Option<u64>) -> Result<File> {
+pub(crate) async fn open_deleted_file(session: &Session, path: &str, id: Option<VersionId>) -> Result<File> {
+    let id = trash_id(path, id)?;
     let mut above = path;
     let mut below = Vec::new();
     loop {

@@ -61,8 +61,7 @@ impl Commands {
             }
             (Command::Set(args), None) if let Some(id) = id => set::change_one(fs, args, id).await?,
             (Command::Undelete(args), None) if let Some(id) = args.id => {
-                trash::restore(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), EntryId::from_raw(id))
-                    .await?;
+                trash::restore_by_id(fs, &args.path, args.to.as_ref().unwrap_or(&args.path), id).await?;
             }
             (Command::Trash(args::Trash::Empty(args)), None) if let Some(id) = args.id => {
                 fs.remove_from_trash(EntryId::from_raw(id)).await.if_found()?;

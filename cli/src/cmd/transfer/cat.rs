@@ -5,9 +5,10 @@ use std::io::{Read, Write};
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use gfs_client::fs::{Admin, Cause, File};
+use gfs_client::fs::{Admin, Cause, File, Gfs, VersionId, VersionRule};
 use gfs_client::record::Record;
 use gfs_client::{Chunk, Server};
+use gfs_proto::time::UnixMs;
 use serde_json::{Value, json};
 
 use crate::args::Cat;
@@ -27,7 +28,7 @@ const LOOKUPS: usize = 4;
 
 pub(crate) async fn run(session: &Session, args: &Cat) -> Result<()> {
     let fs = &session.fs;
-    let paths = match args.trash {
+    let paths = match args.trash || args.id.is_some() {
         // Patterns match only existing files, so the paths of deleted files are taken as typed.
         true => literal_paths(&args.paths),
         false => expand_patterns(fs, &args.paths, PathUse::Look).await?,
@@ -35,6 +36,7 @@ pub(crate) async fn run(session: &Session, args: &Cat) -> Result<()> {
     for_each_path(paths, servers_probe(fs), async |path| {
         let (file, length) = match args.trash {
             true => (trash::open_deleted_file(session, path, args.id).await?, None),
+            false if args.id.is_some() => (open_version(fs, path, args.id).await?, None),
             false if args.records || args.replica.is_some() => (fs.open(path).await?, None),
             false => fs.open_to_read(path).await.map(|(file, seen)| (file, seen.length))?,
         };
@@ -47,6 +49,13 @@ pub(crate) async fn run(session: &Session, args: &Cat) -> Result<()> {
         }
     })
     .await
+}
+
+async fn open_version(fs: &Gfs, path: &str, id: Option<VersionId>) -> Result<File> {
+    let rule = VersionRule::IsMarker;
+    let is_marker = || Cause::Versions { what: path.to_owned(), rule, until: UnixMs::default() };
+    let file = fs.file_version(path, id).await?.file.ok_or_else(is_marker)?;
+    Ok(fs.open(file.id).await?)
 }
 
 /// Prints a file without the space that appended records leave unused at the end of a chunk.

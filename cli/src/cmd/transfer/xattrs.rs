@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use gfs_client::fs::{Attributes, Error, Gfs};
+use gfs_client::fs::{Attributes, Changes, Error, Gfs};
 use rustix::buffer::spare_capacity;
 use rustix::fs::{XattrFlags, getxattr, listxattr, removexattr, setxattr};
 use rustix::io::Errno;
@@ -30,6 +30,17 @@ type ExtendedAttributes = BTreeMap<String, Bytes>;
 pub(crate) enum EntryOrigin {
     New,
     Existing,
+}
+
+/// The extended attributes of a local file that goes into a locked directory. It can't get them later.
+pub(crate) async fn changes_if_locked(fs: &Gfs, local: &Path, remote: &str) -> Result<Option<Changes>> {
+    // The caller reports a failure when it has stored the file.
+    let wanted = read_local_xattrs(local).unwrap_or_default();
+    let directory = remote.rsplit_once('/').map_or("", |(directory, _)| directory);
+    if wanted.is_empty() || directory.is_empty() || fs.own_usage(directory).await?.object_lock.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(wanted.into_iter().fold(Changes::new(), |changes, (name, value)| changes.extended(name, value))))
 }
 
 /// Gives an entry of the cluster the extended attributes of a local file or directory.

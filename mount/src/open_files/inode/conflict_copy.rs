@@ -37,7 +37,10 @@ impl Inode {
         };
         if let Err(error) = stored.await {
             // Remove the incomplete file: the next attempt creates a new one.
-            let removed = shared.fs.remove(made.id).forever().await;
+            let removed = match shared.fs.remove(made.id).forever().await {
+                Err(error) if error.version_rule().is_some() => shared.fs.remove(made.id).await,
+                removed => removed,
+            };
             if let Err(error) = removed {
                 tracing::debug!(%other, %error, "can't remove an incomplete file");
             }

@@ -45,7 +45,7 @@ pub(crate) async fn run(session: &Session, args: &Fsck) -> Result<()> {
         return accept_replica(session, args, handle, version, ServerId::from_raw(server)).await;
     }
     if args.release_orphans {
-        return orphans::release(session).await;
+        return orphans::release(session, args).await;
     }
     if args.orphans {
         return orphans::list(session).await;

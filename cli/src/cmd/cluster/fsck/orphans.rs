@@ -4,6 +4,7 @@ use anyhow::Result;
 use gfs_proto::id::{ChunkHandle, ServerId};
 use serde_json::json;
 
+use crate::args::Fsck;
 use crate::connection::session::Session;
 use crate::output::print_line;
 
@@ -27,8 +28,13 @@ pub(super) async fn list(session: &Session) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn release(session: &Session) -> Result<()> {
-    session.fs.admin().release_orphans().await?;
+pub(super) async fn release(session: &Session, args: &Fsck) -> Result<()> {
+    let admin = session.fs.admin();
+    if args.even_locked {
+        admin.release_orphans_even_locked().await?
+    } else {
+        admin.release_orphans().await?
+    }
     session.print(&json!({"released": true}), || {
         "the chunkservers are deleting the chunks that the masters don't know".to_owned()
     })

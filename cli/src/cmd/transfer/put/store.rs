@@ -66,10 +66,13 @@ async fn store_file(context: &StoreContext, job: &StoreJob) -> Result<FileOutcom
             owner_and_mode_of_copy(&context.modes, existing.filter(|_| replace), metadata.mode()).await?
         }
     };
+    let at_once = if archive { xattrs::changes_if_locked(fs, &job.local, &job.remote).await? } else { None };
+    let sets_xattrs_later = archive && at_once.is_none();
+    let changes = at_once.into_iter().fold(changes, Changes::and);
     let source = StoppableReader::new(HoleSkippingReader::new(file, holes.clone()), stop);
     let upload = fs.upload(&job.remote, source).changes(changes).holes(holes);
     let stored = run_upload(context, upload, &job.remote, replace).await?;
-    if archive {
+    if sets_xattrs_later {
         xattrs::mirror_xattrs_to_cluster(fs, &job.local, &stored, EntryOrigin::New).await?;
     }
     Ok(FileOutcome::Transferred(stored.length.unwrap_or(0)))

@@ -14,7 +14,7 @@ mod top;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use gfs_client::fs::{Attributes, Cause, Gfs};
+use gfs_client::fs::{Attributes, Cause, Gfs, Versioning};
 use gfs_proto::text::{escape_controls, shell_quote, show_bytes};
 use gfs_proto::volume::Group;
 use serde::Serialize;
@@ -62,6 +62,7 @@ pub(super) async fn run(session: &Session, args: &VolumeFill) -> Result<()> {
     };
     let (volume, source) = (find(&args.path).await?, find(&args.from).await?);
     check_volume_and_source(fs, &volume, &source).await?;
+    check_versions(fs, args, &volume, &source).await?;
     let (to, from) = (escape_controls(&volume.path), escape_controls(&source.path));
     let Closing::Closed(top) = ClosedTop::close(fs, &volume, &source).await? else {
         return session.print(&FillTotals::default(), || format!("{to} was filled from {from} already"));
@@ -100,6 +101,24 @@ async fn check_volume_and_source(fs: &Gfs, volume: &Named, source: &Named) -> Re
                 return Err(holds_volume_error(path));
             }
         }
+    }
+    Ok(())
+}
+
+/// Only current files are copied, and the rounds change the copies in place.
+async fn check_versions(fs: &Gfs, args: &VolumeFill, volume: &Named, source: &Named) -> Result<()> {
+    if volume.entry.versioning != Versioning::Off {
+        let step = match volume.entry.object_lock {
+            Some(_) => "a locked volume takes files from `gfs put` or through S3",
+            None => "set versions=off with `gfs set`, and turn them on when the volume is filled",
+        };
+        return Err(error_with_advice(exit::USAGE, format!("{} has versions", volume.path), step));
+    }
+    let usage = fs.own_usage(source.entry.id).await?;
+    // Guard fill_drops_versions: the operator removes the source afterwards.
+    if !args.without_versions && (usage.versioning != Versioning::Off || usage.versioned_directories > 0) {
+        let what = format!("{} has versions, and neither they nor an object lock can be copied", source.path);
+        return Err(error_with_advice(exit::USAGE, what, "--without-versions copies only the current files"));
     }
     Ok(())
 }
