@@ -11,6 +11,8 @@ unsigned_status() { curl --silent --output /dev/null --write-out '%{http_code}' 
 mc alias set gfs "$AWS_ENDPOINT_URL" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY" >/dev/null
 
 mkdir -p "tree/deep er"; head -c 40000000 /dev/urandom >tree/large; echo text >"tree/deep er/a + b"; echo 1 >tree/gone
+# Objects have whole seconds, as in S3: a file of the same second would seem newer than its copy.
+find tree -type f -exec touch -d "1 minute ago" {} +
 mc mb gfs/site >/dev/null
 mc mirror tree gfs/site >/dev/null
 rm tree/gone; mc mirror --remove tree gfs/site >/dev/null
