@@ -151,6 +151,19 @@ def one_writer_creates_over_a_marker():
     assert [len(kind) for kind in bucket.listed()] == [3, 3, 0]
 
 
+def versions_are_made_and_removed_at_the_same_time():
+    bucket = Bucket.new("crowd", "Enabled")
+    # Under a Deny the gateway checks each version before it removes it, and the version may become current meanwhile.
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::crowd/other"}
+    bucket.put_bucket_policy(Policy=json.dumps({"Statement": [deny]}))
+    with ThreadPoolExecutor(6) as pool:
+        for key in ("top", "deep/er/key") * 8:
+            versions = list(pool.map(bucket.put, [key] * 6))
+            assert sorted(versions) == sorted(version for _, version, _ in bucket.listed()[0])
+            list(pool.map(lambda version: bucket.delete_object(key, VersionId=version), [one[1] for one in bucket.listed()[0]]))
+            assert bucket.listed() == ([], [], [])
+
+
 def lists_agree_with_a_model():
     seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
     print("SEED", seed)
@@ -258,7 +271,7 @@ def policies_decide_on_versions():
 
 def strangers_see_no_private_versions():
     bucket = Bucket.new("public", "Enabled")
-    versions = {key: bucket.put(key, b"x") for key in ("page", "secret", "private/plan")}
+    versions = {key: bucket.put(key, b"x") for key in ("page", "open/page", "secret", "private/plan")}
     gfs("chmod", "600", "/public/secret")
     gfs("chmod", "700", "/public/private")
     for key in versions:
@@ -268,8 +281,9 @@ def strangers_see_no_private_versions():
     stranger = Bucket("public", unsigned)
     for delimiter in ("", "/"):
         found, markers, prefixes = stranger.listed(1, Delimiter=delimiter)
-        assert {key for key, _, _ in found + markers} == {"page"} and not prefixes, (found, markers, prefixes)
-    assert stranger.get("page", versions["page"]) == b"x"
+        names = {key for key, _, _ in found + markers} | set(prefixes)
+        assert names == {"page", "open/" if delimiter else "open/page"}, names
+    assert [stranger.get(key, versions[key]) for key in ("page", "open/page")] == [b"x", b"x"]
     for key in ("secret", "private/plan"):
         with contextlib.suppress(ClientError):
             raise AssertionError(stranger.get(key, versions[key]))
@@ -282,7 +296,7 @@ def links_lead_to_no_versions_of_other_buckets():
     gfs("ln", "-s", "/elsewhere", "/planted/link")
     allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObjectVersion", "Resource": "arn:aws:s3:::planted/*"}
     bucket.put_bucket_policy(Policy=json.dumps({"Statement": [allow]}))
-    refused("NoSuchVersion", Bucket("planted", unsigned).get, "link/gone/plan", old)
+    refused("AccessDenied", Bucket("planted", unsigned).get, "link/gone/plan", old)
 
 
 def locks_hold():
@@ -335,7 +349,7 @@ def locks_hold():
     refused("AccessDenied", writer.put_object_retention, "ruled", Retention={}, BypassGovernanceRetention=True)
     vault.delete_object("ruled", **ruled, BypassGovernanceRetention=True)
 
-    soon = datetime.now(timezone.utc) + timedelta(seconds=3)
+    soon = in_days(0) + timedelta(seconds=4)
     brief = vault.put("brief", **lock("COMPLIANCE", soon))
     for _ in range(300):
         if "Errors" not in vault.delete_objects(Delete={"Objects": [{"Key": "brief", "VersionId": brief}]}):
@@ -361,6 +375,7 @@ def only_an_empty_bucket_gets_a_lock():
 for test in (
     replaced_and_deleted_objects_stay,
     one_writer_creates_over_a_marker,
+    versions_are_made_and_removed_at_the_same_time,
     lists_agree_with_a_model,
     only_managing_keys_remove_versions,
     policies_decide_on_versions,

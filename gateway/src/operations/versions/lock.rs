@@ -32,7 +32,15 @@ impl Gateway {
         if lock.as_ref().is_ok_and(NewLock::is_none) {
             return lock;
         }
-        let allowed = Box::pin(self.lock_of_bucket(address)).await?;
+        let Some(allowed) = Box::pin(self.versions_of_bucket(&address.bucket)).await?.lock else {
+            let name = context.headers.keys().find(|name| name.as_str().starts_with("x-amz-object-lock-"));
+            return Err(s3_error!(
+                InvalidRequest,
+                "Bucket is missing Object Lock Configuration: leave out {}, or create a bucket with \
+                 x-amz-bucket-object-lock-enabled",
+                name.map_or("the lock", |name| name.as_str())
+            ));
+        };
         let lock = lock?;
         if address.is_directory() {
             return Err(directory_has_no_lock());

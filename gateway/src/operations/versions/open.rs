@@ -13,6 +13,9 @@ use crate::mapping::versions::parse_version_id;
 use crate::operations::get_object::Object;
 use crate::operations::versions::old_versions::visible_old_versions;
 
+/// How many times a version is looked up if other clients keep making it current or old.
+const LOOKUPS_MAX: u32 = 16;
+
 impl Gateway {
     /// Opens the version that a request names, or else the current object.
     pub(crate) async fn open_version(&self, address: &ObjectAddress, id: Option<&str>) -> S3Result<Object> {
@@ -59,16 +62,28 @@ impl Gateway {
         if address.is_directory() || !address.can_exist() {
             return Ok(None);
         }
-        let look = self.store.fs.file_version(address.path(), id);
-        let found = async {
-            let version = look.extended(CONTENT).extended(HEADERS).extended(TAGS).await?;
-            let is_reached = !self.store.has_limits() || self.is_in_reach(address, &version).await?;
-            Ok(is_reached.then_some(version))
-        };
-        match found.await {
-            Err(error) if is_missing(&error) || failed_with!(error, NotUpgraded) => Ok(None),
-            found => found.map_err(to_s3_error),
+        let mut unreached = None;
+        for _ in 0..LOOKUPS_MAX {
+            let look = self.store.fs.file_version(address.path(), id);
+            let version = match look.extended(CONTENT).extended(HEADERS).extended(TAGS).await {
+                Err(error) if is_missing(&error) || failed_with!(error, NotUpgraded) => return Ok(None),
+                found => found.map_err(to_s3_error)?,
+            };
+            if !self.store.has_limits() {
+                return Ok(Some(version));
+            }
+            // Guard promoted_version: it is out of reach only if it has not become current or old during the check.
+            let place = Some((version.id, version.order, version.old_since));
+            if unreached == place {
+                return Ok(None);
+            }
+            match self.is_in_reach(address, &version).await {
+                Ok(true) => return Ok(Some(version)),
+                Err(error) if !is_missing(&error) => return Err(to_s3_error(error)),
+                Ok(false) | Err(_) => unreached = place,
+            }
         }
+        Err(s3_error!(ServiceUnavailable, "the versions of this key change again and again: try again"))
     }
 
     /// Whether a policy lets the request reach a version. The lookup by path follows links, and the directories of an old
@@ -78,10 +93,7 @@ impl Gateway {
         // Guard version_behind_link
         if let Some(file) = version.file.as_ref().filter(|file| !file.is_old_version) {
             let found = store.fs.attributes(store.at(&address.path()).await?).await?;
-            // If it was replaced meanwhile, it is an old version now.
-            if found.id == file.id {
-                return Ok(!store.is_behind_deny(&address.bucket, &found).await?);
-            }
+            return Ok(found.id == file.id && !store.is_behind_deny(&address.bucket, &found).await?);
         }
         let list = visible_old_versions(store, &address.bucket).key(&address.key).page_size(1);
         let page = list.after_order(&address.key, version.order.saturating_add(1)).page().await?;
