@@ -38,6 +38,12 @@ pub struct ClusterDetails {
     /// Bytes of the files in the trash, not multiplied by their replicas. `None` if the leader has not added them
     /// up yet, or is too old to report them.
     pub trash_bytes: Option<u64>,
+    /// Number of old versions and delete markers, without those of deleted directories.
+    pub old_versions: u64,
+    /// Their bytes, not multiplied by their replicas.
+    pub old_version_bytes: u64,
+    /// Number of directories with an object lock.
+    pub locked_directories: u64,
     /// How far the cluster's own time, by which trash and sessions expire, is ahead of the masters' clocks. That
     /// time never goes back: if most clocks ran fast and were corrected, it stands still until they reach it.
     pub date_ahead: Duration,
@@ -250,6 +256,9 @@ impl ClusterDetails {
             trash_entries: reply.trash_entries,
             trash_more: reply.trash_more,
             trash_bytes: reply.trash_bytes,
+            old_versions: reply.old_versions,
+            old_version_bytes: reply.old_version_bytes,
+            locked_directories: reply.locked_directories,
             date_ahead: Duration::from_millis(reply.date_ahead_ms),
             chunks_without_place: reply.chunks_without_place,
             servers_full: reply.servers_full,

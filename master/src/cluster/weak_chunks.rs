@@ -9,10 +9,8 @@ use gfs_proto::time::{Moment, UnixMs};
 use super::handle_map::{Packable, PackedMap, PackedSet};
 use super::{Cluster, SILENCE, Server};
 use crate::plan::repair::RepairRank;
-use crate::state::Entry;
-use crate::state::lookup::editions;
-use crate::state::lookup::read;
-use crate::state::{Chunk, View};
+use crate::state::lookup::{editions, read};
+use crate::state::{Chunk, Entry, View};
 
 /// Chunks that become weak within this time share one `since`. Each further value costs some hundred bytes.
 const SINCE_STEP: Duration = Duration::from_secs(1);

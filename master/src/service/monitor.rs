@@ -187,6 +187,9 @@ fn update_own_volume_metrics(path: &str, measured: &Measured) {
 
 /// What the leader of each group reports about that group alone.
 fn update_group_metrics(Measured { overview, details, checks, webhooks, event_bytes, .. }: &Measured) {
+    gauge!("gfs_old_versions").set(gauge_value(details.old_versions));
+    gauge!("gfs_old_version_bytes").set(gauge_value(details.old_version_bytes));
+    gauge!("gfs_locked_directories").set(gauge_value(details.locked_directories));
     gauge!("gfs_event_bytes").set(gauge_value(*event_bytes));
     let (waiting, lost) = (webhooks.values().map(|one| one.waiting), webhooks.values().map(|one| one.lost));
     gauge!("gfs_webhook_waiting_events").set(gauge_value(waiting.sum()));

@@ -27,7 +27,6 @@ mod tests;
 
 pub use admin::checks::{alarm, round};
 pub(crate) use apply::{Outcome, apply};
-pub(crate) use metadata::directory_sums::{replication_and_quota_left, trash_ms_in};
 pub use schema::address::Address;
 pub use schema::attributes::{Attributes, Changes, Condition, Sums};
 pub use schema::codec::{DecodeError, Framed};

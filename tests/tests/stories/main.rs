@@ -41,6 +41,7 @@ mod mount_kills;
 mod mount_life;
 mod mount_locks;
 mod mount_names;
+mod object_locks;
 mod page;
 mod passes;
 mod permissions;

@@ -93,6 +93,9 @@ pub(crate) fn as_json(details: &ClusterDetails) -> Value {
         "trash_entries": details.trash_entries,
         // Null until the leader has added up the sizes of the entries in the trash.
         "trash_bytes": details.trash_bytes,
+        "old_versions": details.old_versions,
+        "old_version_bytes": details.old_version_bytes,
+        "locked_directories": details.locked_directories,
         "date_ahead_ms": to_millis(details.date_ahead),
         "chunks": status.chunks,
         // Null until the leader has counted the chunks: a zero would mean "all is well".
@@ -205,6 +208,16 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
             "in the trash: {more}{} deleted entries{bytes} (`gfs trash list`, `gfs trash empty`)",
             details.trash_entries
         ));
+    }
+    if details.old_versions > 0 {
+        lines.push(format!(
+            "old versions and delete markers: {} with {}, not counting replicas (`gfs ls --versions`)",
+            details.old_versions,
+            show_bytes(details.old_version_bytes)
+        ));
+    }
+    if details.locked_directories > 0 {
+        lines.push(format!("directories with an object lock: {}", details.locked_directories));
     }
     if details.date_ahead > DATE_AHEAD_MAX {
         lines.push(format!(

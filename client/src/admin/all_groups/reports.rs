@@ -123,6 +123,9 @@ fn add_details(all: &mut ClusterDetails, volume: &Volume, mut its: ClusterDetail
     all.trash_entries += its.trash_entries;
     all.trash_more |= its.trash_more;
     all.trash_bytes = sum_if_known(all.trash_bytes, its.trash_bytes);
+    all.old_versions += its.old_versions;
+    all.old_version_bytes += its.old_version_bytes;
+    all.locked_directories += its.locked_directories;
     all.date_ahead = all.date_ahead.max(its.date_ahead);
     all.uneven = all.uneven.or(its.uneven);
     for (server, drain) in &mut all.drains {

@@ -19,6 +19,7 @@ pub(crate) fn versioned_trees() -> Vec<Command> {
     let default =
         DefaultRetention { mode: RetentionMode::Compliance, period_ms: 86_400_000, is_in_years: false };
     let lock = ObjectLock { default: Some(default), longest_ms: 0 };
+    let day = Retention { mode: default.mode, until: UnixMs::from_raw(default.period_ms) };
     let mut commands = vec![
         Command::OpenSession { nonce: [0; 16] },
         Command::OpenDrafts { count: 16, given_up: Vec::new() },
@@ -34,6 +35,8 @@ pub(crate) fn versioned_trees() -> Vec<Command> {
             lock,
         });
         for (key, handle) in ["a", "a", "c/a", "c/b", ".gfs-uploads/a"].into_iter().zip(&mut handles) {
+            // An opening has no date, from which the default could count.
+            let retention = lock.filter(|_| !key.starts_with('.')).map(|_| day);
             commands.push(Command::Publish {
                 at: Address::from(&path(&format!("{top}/{key}"))),
                 replace: true,
@@ -41,7 +44,7 @@ pub(crate) fn versioned_trees() -> Vec<Command> {
                 length: 5,
                 handle,
                 members: vec![ServerId::from_raw(1)],
-                changes: Changes::default(),
+                changes: Changes { retention, ..Changes::default() },
             });
         }
         commands.push(Command::Delete { path: path(&format!("{top}/c/b")), recursive: false });

@@ -20,7 +20,7 @@ use crate::leader::shared::context::Context;
 use crate::state::chunks::write_tracking;
 use crate::state::lookup::read;
 use crate::state::schema::command::ATTRIBUTES_LEVEL;
-use crate::state::{Applied, Chunk, Command, Rejected, View};
+use crate::state::{Applied, Chunk, Command, View};
 
 /// A lease with less time left than this is renewed before a client gets it.
 const LEASE_LEFT_MIN: Duration = Duration::from_secs(2);

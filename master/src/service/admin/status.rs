@@ -75,6 +75,7 @@ impl Service {
             let view = self.node.view();
             (read::cluster_level(&view)?, read::min_replicas(&view)?, read::repair_rate(&view)?)
         };
+        let sums = read::directory_sums(&self.node.view(), EntryId::ROOT)?;
         let progress = self.leader.duties().rebalance_progress();
         let date_ahead = read::clock(&self.node.view())?.since(now);
         let chunk_bytes = read::settings(&self.node.view())?.chunk_bytes.raw();
@@ -128,6 +129,9 @@ impl Service {
             chunks_without_place: unplaceable,
             servers_full,
             former_masters,
+            old_versions: sums.versions,
+            old_version_bytes: sums.version_bytes,
+            locked_directories: sums.locked,
         })
     }
 

@@ -20,9 +20,10 @@ use crate::state::lookup::find::Search;
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::read::NameFilter;
 use crate::state::lookup::{path_permissions, path_walk, read, volumes};
+use crate::state::metadata::directory_sums::{inherited_replication, nearest_trash_ms};
 use crate::state::metadata::{extended_attributes, quota};
 use crate::state::schema::command::{ATTRIBUTES_LEVEL, MOVE_IF_LEVEL};
-use crate::state::{Address, Applied, Command, Condition, Entry, replication_and_quota_left, trash_ms_in};
+use crate::state::{Address, Applied, Command, Condition, Entry};
 
 #[tonic::async_trait]
 impl pb::files_server::Files for Service {
@@ -251,24 +252,17 @@ impl pb::files_server::Files for Service {
                 if entry.is_directory() { read::directory_sums(view, entry.id)? } else { entry.own_sums() };
             let is_complete =
                 read::cluster_level(view)? >= ATTRIBUTES_LEVEL && read::uncounted_entries(view)?.is_none();
+            let ancestors = path_walk::directories_down_to(view, entry.id)?;
             let allowance = match entry.is_directory() {
-                true => replication_and_quota_left(view, entry.id)?,
+                true => (inherited_replication(view, &ancestors)?, quota::bytes_left(view, &ancestors)?),
                 false => (entry.replication, None),
             };
             let trash = quota::trash_sums(view, entry.id)?;
-            let trash_ms = entry.is_directory().then(|| trash_ms_in(view, entry.id)).transpose()?;
+            let trash_ms =
+                entry.is_directory().then(|| nearest_trash_ms(view, ancestors.iter())).transpose()?;
             let below = volumes::volumes_below(view, &entry)?;
-            let top = path_walk::directories_down_to(view, entry.id)?.into_iter().find(Entry::has_versions);
-            Ok((
-                entry,
-                sums,
-                trash,
-                trash_ms,
-                is_complete,
-                allowance,
-                below,
-                top.map(|top| top.more).unwrap_or_default(),
-            ))
+            let top = ancestors.into_iter().find(Entry::has_versions).map(|top| top.more).unwrap_or_default();
+            Ok((entry, sums, trash, trash_ms, is_complete, allowance, below, top))
         };
         let ((entry, sums, trash, trash_ms, complete, allowance, below, top), rev) =
             self.read_state(request.freshness, usage).await?;

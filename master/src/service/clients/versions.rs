@@ -183,6 +183,7 @@ fn parse_selection(request: &pb::ListVersionsRequest) -> Result<Selection<'_>> {
         after_order: request.after_order,
         skip_to: request.skip_to.map(Into::into),
         limit: request.limit,
+        only_public: request.only_public,
     })
 }
 

@@ -12,7 +12,8 @@ use crate::state::change::Change;
 use crate::state::chunks::copy_on_write;
 use crate::state::chunks::write_tracking;
 use crate::state::id_skip;
-use crate::state::lookup::read;
+use crate::state::lookup::{editions, read};
+use crate::state::schema::command::VERSIONS_LEVEL;
 use crate::state::schema::format::{AcceptedReplica, Chunk, Lease, PendingGrant, Point};
 use crate::state::schema::reply::{Applied, GrantRule, Limit, Rejected};
 use crate::state::schema::table::View;
@@ -56,6 +57,13 @@ pub(crate) fn prepare_grant(change: &mut Change<'_>, grant: &GrantRequest<'_>) -
     // A chunk that belongs to several files is copied before it is written (GFS §3.4).
     if grant.writer && chunk.references > 1 {
         return Err(Rejected::Shared { handle: grant.handle });
+    }
+    // Guard leased_after_lock: the leader may have begun this grant before the file became immutable.
+    if grant.writer
+        && change.level() >= VERSIONS_LEVEL
+        && let Some(file) = editions::immutable_file_of(change.view(), &chunk)?
+    {
+        file.check_is_mutable()?;
     }
     if !copy_on_write::drop_origin_if_superseded(change, grant.handle)? && grant.writer {
         return Err(Rejected::StillWritable { handle: grant.handle });

@@ -15,6 +15,7 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 
 use crate::state::change::Change;
 use crate::state::events::note;
+use crate::state::lookup::editions;
 use crate::state::lookup::read::{self, Page};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
@@ -136,6 +137,10 @@ pub(crate) fn expect_writes(
     let mut chunk = read::chunk(change.view(), handle).map_err(|_| Rejected::Damaged {})?;
     // `chunk.file` may still name a file that shared this chunk through a snapshot and no longer has it.
     if chunk.file != file {
+        // The guards of an immutable file find it by its chunk.
+        if editions::immutable_file_of(change.view(), &chunk)?.is_some() {
+            return Err(Rejected::Shared { handle });
+        }
         chunk.file = file;
         change.put_chunk_without_notifying(&chunk);
     }

@@ -2,15 +2,16 @@
 //! above a name needs no further row to know that nobody asks for events.
 
 use gfs_proto::id::EntryId;
-use gfs_proto::versions::is_hidden_name;
+use gfs_proto::versions::{VersionId, is_hidden_name};
 
 use crate::state::change::Change;
 use crate::state::events::queues;
+use crate::state::lookup::editions::VersionedName;
 use crate::state::lookup::{events, path_permissions, path_walk, read};
 use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::command::EVENTS_LEVEL;
 use crate::state::schema::events::{Event, EventDetails, EventKind, EventName};
-use crate::state::schema::format::{self, Entry};
+use crate::state::schema::format::{self, Entry, EntryKind};
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::Table;
 
@@ -22,7 +23,7 @@ const CARRIED_RECORDS: [&str; 3] = ["trusted.gfs.s3", "trusted.gfs.s3.directory"
 /// Longer attributes are left out. Those that gateways write are shorter, unless an object has very long headers.
 const RECORD_BYTES_MAX: usize = 4096;
 
-/// A name in the last one of `ancestors`, which begin at the root.
+/// A name in the last one of `ancestors`, which begin at the root. For a version, it may be a path whose directories are gone.
 #[derive(Clone, Copy)]
 pub(crate) struct Name<'a> {
     pub(crate) ancestors: &'a [Entry],
@@ -65,17 +66,61 @@ impl Name<'_> {
 #[derive(Clone, Copy)]
 struct Happening<'a> {
     kind: EventKind,
-    entry: &'a Entry,
+    /// `None` for a delete marker alone.
+    entry: Option<&'a Entry>,
     changed_record: Option<&'a str>,
+    /// The marker that was made, or the version that was removed.
+    version: Option<VersionId>,
+    /// The directories that an old version comes from.
+    former: &'a [FormerDirectory],
+}
+
+impl<'a> Happening<'a> {
+    fn new(kind: EventKind, entry: impl Into<Option<&'a Entry>>) -> Self {
+        Self { kind, entry: entry.into(), changed_record: None, version: None, former: &[] }
+    }
+
+    fn version_at(&self, at: Name<'_>) -> Option<VersionId> {
+        let is_version = |entry: &&Entry| {
+            self.kind != (EventKind::Removed {})
+                && entry.is_file()
+                && VersionedName::of(at.ancestors, at.name).is_some()
+        };
+        let id_of =
+            |file: &Entry| if file.more.has_version_id { VersionId::File(file.id) } else { VersionId::Null };
+        self.version.or_else(|| self.entry.filter(is_version).map(id_of))
+    }
 }
 
 /// Call this when the entry and its extended attributes are complete.
 pub(crate) fn created(change: &mut Change<'_>, at: Name<'_>, entry: &Entry) -> Result<(), Rejected> {
-    note_at(change, at, Happening { kind: EventKind::Created {}, entry, changed_record: None })
+    note_at(change, at, Happening::new(EventKind::Created {}, entry))
 }
 
 pub(crate) fn removed(change: &mut Change<'_>, at: Name<'_>, entry: &Entry) -> Result<(), Rejected> {
-    note_at(change, at, Happening { kind: EventKind::Removed {}, entry, changed_record: None })
+    note_at(change, at, Happening::new(EventKind::Removed {}, entry))
+}
+
+/// `file` has lost its name to the delete marker. Without one, only webhooks hear of the marker.
+pub(crate) fn marked(
+    change: &mut Change<'_>,
+    at: Name<'_>,
+    file: Option<&Entry>,
+    marker: VersionId,
+) -> Result<(), Rejected> {
+    note_at(change, at, Happening { version: Some(marker), ..Happening::new(EventKind::Marked {}, file) })
+}
+
+/// `file` is `None` for a delete marker. `former` are the directories of an old version.
+pub(crate) fn version_removed(
+    change: &mut Change<'_>,
+    at: Name<'_>,
+    file: Option<&Entry>,
+    version: VersionId,
+    former: &[FormerDirectory],
+) -> Result<(), Rejected> {
+    let removal = Happening::new(EventKind::VersionRemoved {}, file);
+    note_at(change, at, Happening { version: Some(version), former, ..removal })
 }
 
 /// A queue that hears of only one of the names gets a creation or a removal.
@@ -89,12 +134,12 @@ pub(crate) fn moved(
         return Ok(());
     }
     let (mut left, entered) = (from.listeners(), to.listeners());
-    let happening = |kind| Happening { kind, entry, changed_record: None };
+    let happening = |kind| Happening::new(kind, entry);
     for (depth, directory) in entered {
         let both = left.iter().position(|(_, other)| other.id == directory.id).map(|at| left.remove(at));
         let kind = if both.is_some() { EventKind::Moved {} } else { EventKind::Created {} };
         for webhook in &directory.more.event_queues {
-            let mut event = describe(change, happening(kind), to.seen_from(depth, webhook), webhook)?;
+            let mut event = describe(change, happening(kind), (to, depth), webhook)?;
             event.more.moved_from = both.map(|(depth, _)| from.seen_from(depth, webhook));
             queues::append(change, directory.id, webhook, &event)?;
         }
@@ -110,13 +155,17 @@ pub(crate) fn attributes_changed<'a>(
 ) -> Result<(), Rejected> {
     let changed_record =
         ANNOUNCED_RECORDS.into_iter().find(|record| extended.clone().any(|name| name == *record));
-    note_at_each_name(change, Happening { kind: EventKind::Changed {}, entry, changed_record })
+    note_at_each_name(
+        change,
+        entry,
+        Happening { changed_record, ..Happening::new(EventKind::Changed {}, entry) },
+    )
 }
 
 /// Call this when a change of the content is complete. The caller stores the file.
 pub(crate) fn written(change: &mut Change<'_>, file: &mut Entry) -> Result<(), Rejected> {
     file.more.owes_event = false;
-    note_at_each_name(change, Happening { kind: EventKind::Written {}, entry: file, changed_record: None })
+    note_at_each_name(change, file, Happening::new(EventKind::Written {}, &*file))
 }
 
 /// Call this while clients write a file. Its event waits until they have finished. The caller stores the file.
@@ -144,8 +193,12 @@ fn names_if_any_queue(change: &Change<'_>, entry: &Entry) -> Result<Vec<(Vec<Ent
     Ok(names)
 }
 
-fn note_at_each_name(change: &mut Change<'_>, happening: Happening<'_>) -> Result<(), Rejected> {
-    for (ancestors, name) in &names_if_any_queue(change, happening.entry)? {
+fn note_at_each_name(
+    change: &mut Change<'_>,
+    entry: &Entry,
+    happening: Happening<'_>,
+) -> Result<(), Rejected> {
+    for (ancestors, name) in &names_if_any_queue(change, entry)? {
         note_at(change, Name { ancestors, name }, happening)?;
     }
     Ok(())
@@ -166,9 +219,11 @@ fn tell(
 ) -> Result<(), Rejected> {
     // S3 knows no modes, owners or times.
     let is_for_webhooks = happening.kind != (EventKind::Changed {}) || happening.changed_record.is_some();
-    for webhook in directory.more.event_queues.iter().filter(|webhook| is_for_webhooks || webhook.is_empty())
-    {
-        let event = describe(change, happening, at.seen_from(depth, webhook), webhook)?;
+    // Watchers take a marker for the end of a name.
+    let is_for_watchers = happening.kind != (EventKind::Marked {}) || happening.entry.is_some();
+    let hears = |webhook: &&String| if webhook.is_empty() { is_for_watchers } else { is_for_webhooks };
+    for webhook in directory.more.event_queues.iter().filter(hears) {
+        let event = describe(change, happening, (at, depth), webhook)?;
         queues::append(change, directory.id, webhook, &event)?;
     }
     Ok(())
@@ -177,14 +232,22 @@ fn tell(
 fn describe(
     change: &Change<'_>,
     happening: Happening<'_>,
-    name: EventName,
+    (at, depth): (Name<'_>, usize),
     webhook: &str,
 ) -> Result<Event, Rejected> {
-    let Happening { kind, entry, changed_record } = happening;
-    let has_entries =
-        entry.is_directory() && kind != (EventKind::Changed {}) && !read::is_empty(change.view(), entry.id);
-    let mut more = EventDetails { has_entries, ..EventDetails::default() };
-    if !webhook.is_empty() {
+    let Happening { kind, entry, changed_record, former, .. } = happening;
+    let mut name = at.seen_from(depth, webhook);
+    if webhook.is_empty() {
+        // Guard version_escapes: the name of an old version stays as private as its directories were.
+        let is_gone = |former: &&FormerDirectory| at.ancestors.iter().all(|present| present.id != former.id);
+        name.directories.extend(former.iter().filter(is_gone).cloned());
+    }
+    let has_entries = entry.is_some_and(|entry| {
+        entry.is_directory() && kind != (EventKind::Changed {}) && !read::is_empty(change.view(), entry.id)
+    });
+    let version = happening.version_at(at).map(|id| id.to_string());
+    let mut more = EventDetails { has_entries, version, ..EventDetails::default() };
+    if let Some(entry) = entry.filter(|_| !webhook.is_empty()) {
         more.changed_record = changed_record.map(str::to_owned);
         let further = changed_record.filter(|record| !CARRIED_RECORDS.contains(record));
         for record in CARRIED_RECORDS.into_iter().chain(further).filter(|_| entry.more.extended > 0) {
@@ -199,10 +262,10 @@ fn describe(
         change: change.change_counter(),
         date: change.date(),
         name,
-        entry: entry.id,
-        entry_kind: entry.kind.clone(),
-        length: entry.length(),
-        modified_ns: entry.modified_ns(),
+        entry: entry.map(|entry| entry.id).unwrap_or_default(),
+        entry_kind: entry.map_or(EntryKind::File {}, |entry| entry.kind.clone()),
+        length: entry.and_then(Entry::length),
+        modified_ns: entry.map_or(0, Entry::modified_ns),
         more,
     })
 }

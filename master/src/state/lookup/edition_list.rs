@@ -26,6 +26,7 @@ pub(crate) struct Selection<'a> {
     pub(crate) after_order: u64,
     pub(crate) skip_to: Option<VersionId>,
     pub(crate) limit: u32,
+    pub(crate) only_public: bool,
 }
 
 #[derive(Default, Debug)]
@@ -82,6 +83,7 @@ pub(crate) fn list(
     let listed_from = (!selection.is_one_key).then(|| prefix.matches('/').count());
     let limit = Some(selection.limit).filter(|limit| *limit > 0).unwrap_or(u32::MAX).min(VERSIONS_PAGE_MAX);
     let mut from = selection.start(view, top.id, &base)?;
+    let vouched = (&ancestors[..], base.matches('/').count());
     let mut page = EditionPage { base, ..EditionPage::default() };
     let (mut batch, mut looked) = (1, 0);
     // Neighbours mostly come from the same directory.
@@ -98,10 +100,15 @@ pub(crate) fn list(
             let (place, edition) = editions::decode_edition(&row)?;
             from = [row.0, vec![0]].concat();
             if last_verdict.as_ref().is_none_or(|(directories, _)| *directories != edition.directories) {
-                let may_see = editions::may_see(view, top, &edition, listed_from)?;
+                let may_see = editions::may_see(view, top, &edition, listed_from)?
+                    && (!selection.only_public
+                        || editions::is_in_public_directories(view, (top, &edition), vouched, listed_from)?);
                 last_verdict = Some((edition.directories.clone(), may_see));
             }
-            page.skip_to = matches!(last_verdict, Some((_, false))).then(|| edition.unique_id(&place));
+            // Guard public_versions: the caller lists for strangers, with its own rights.
+            let is_hidden = matches!(last_verdict, Some((_, false)))
+                || (selection.only_public && editions::is_private(view, &edition)?);
+            page.skip_to = is_hidden.then(|| edition.unique_id(&place));
             if page.skip_to.is_some() {
                 continue;
             }

@@ -1,6 +1,6 @@
 //! Finds the versions of a path, and decides who may see an old one (`schema/editions.rs` explains the words).
 
-use gfs_proto::id::EntryId;
+use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::{VersionId, VersionRule, is_hidden_name};
 
@@ -10,7 +10,7 @@ use crate::state::schema::address::Address;
 use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::codec::decode;
 use crate::state::schema::editions::{self, Edition, EditionKey, refusal};
-use crate::state::schema::format::{self, Entry};
+use crate::state::schema::format::{self, Chunk, Entry};
 use crate::state::schema::reply::Rejected;
 use crate::state::schema::table::{Row, Table, View};
 
@@ -47,6 +47,7 @@ pub(crate) struct VersionPath {
 }
 
 /// One version of a path.
+#[expect(clippy::large_enum_variant, reason = "it is returned and taken apart at once")]
 pub(crate) enum Version {
     Current(Entry),
     Old(EditionKey, Edition),
@@ -227,6 +228,51 @@ pub(crate) fn may_see(
         }
         Some(_) | None => Ok(true),
     }
+}
+
+/// Whether the directories of an edition show it to everybody. Only those from the depth `from` on count, and none of
+/// `above`: the caller vouches for the others. `listed_from` is as for [`may_see`].
+pub(crate) fn is_in_public_directories(
+    view: &dyn View,
+    (top, edition): (&Entry, &Edition),
+    (above, from): (&[Entry], usize),
+    listed_from: Option<usize>,
+) -> Result<bool, Rejected> {
+    for (depth, former) in
+        [&FormerDirectory::of(top)].into_iter().chain(&edition.directories).enumerate().skip(from)
+    {
+        let wanted = if listed_from.is_some_and(|first| depth >= first) { READ | SEARCH } else { SEARCH };
+        if present_or_former(view, former)?.mode & wanted != wanted {
+            return Ok(false);
+        }
+    }
+    // The directory may have been moved into a private one.
+    match edition.directories.last() {
+        Some(parent) if read::has_path(view, parent.id)? => {
+            let is_open =
+                |one: &Entry| one.mode() & SEARCH != 0 || above.iter().any(|other| other.id == one.id);
+            Ok(path_walk::directories_down_to(view, parent.id)?.iter().all(is_open))
+        }
+        Some(_) | None => Ok(true),
+    }
+}
+
+/// Whether others may not read the file of an edition, or could not read the one that its marker has deleted.
+pub(crate) fn is_private(view: &dyn View, edition: &Edition) -> Result<bool, Rejected> {
+    edition.file.map_or(Ok(edition.is_private), |id| Ok(!read::entry(view, id)?.is_readable_by_others()))
+}
+
+/// The immutable file that has this chunk, if the chunk names it.
+pub(crate) fn immutable_file_of(view: &dyn View, chunk: &Chunk) -> Result<Option<Entry>, Rejected> {
+    let file: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(chunk.file))?;
+    let Some(file) = file.filter(|file| file.more.is_immutable) else { return Ok(None) };
+    // The file may have left the chunk to a snapshot before it became immutable.
+    for index in (0..file.chunk_count).map(ChunkIndex::from_raw) {
+        if read::file_chunk(view, file.id, index)? == chunk.handle {
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
 }
 
 /// Whether a directory has neither names nor editions.

@@ -143,21 +143,6 @@ pub(crate) fn inherited_replication(view: &dyn View, ancestors: &[Entry]) -> Res
     nearest.map_or_else(|| Ok(read::settings(view)?.replication), Ok)
 }
 
-/// The wanted replicas of a new file in a directory, and the free bytes under the tightest quota of this
-/// directory or one above it (`None` without a quota).
-pub(crate) fn replication_and_quota_left(
-    view: &dyn View,
-    directory: EntryId,
-) -> Result<(u32, Option<u64>), Rejected> {
-    let ancestors = directories_down_to(view, directory)?;
-    Ok((inherited_replication(view, &ancestors)?, quota::bytes_left(view, &ancestors)?))
-}
-
-/// How long an entry of this directory stays in the trash, unless it has a time of its own.
-pub(crate) fn trash_ms_in(view: &dyn View, directory: EntryId) -> Result<u64, Rejected> {
-    nearest_trash_ms(view, directories_down_to(view, directory)?.iter())
-}
-
 /// How long the last of these entries, each inside the one before it, stays in the trash: its own setting, that of
 /// the nearest directory that has one, or the cluster's default.
 pub(crate) fn nearest_trash_ms<'a>(

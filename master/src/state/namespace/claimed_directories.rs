@@ -11,7 +11,7 @@ use crate::state::lookup::permissions;
 use crate::state::lookup::read::{self, claiming_session};
 use crate::state::lookup::volumes;
 use crate::state::schema::address::Address;
-use crate::state::schema::command::{CLAIMS_LEVEL, VERSIONS_LEVEL};
+use crate::state::schema::command::CLAIMS_LEVEL;
 use crate::state::schema::editions::refusal;
 use crate::state::schema::reply::{Applied, Limit, Rejected};
 
@@ -79,15 +79,12 @@ pub(crate) fn claim_directory(
     let session = read::session(change.view(), client)?;
     let entry = path_permissions::entry_by_id(change.view(), directory)?;
     volumes::check_is_here(change.view(), &entry, &Address::of_id(directory))?;
-    if !entry.is_directory() || !read::has_path(change.view(), directory)? {
+    if !entry.is_directory() {
         return Err(Rejected::NoSuchEntry { entry: directory });
     }
+    let ancestors = path_walk::directories_from_root(change.view(), directory)?;
     permissions::check_add(change.view(), &entry, directory)?;
-    if change.level() >= VERSIONS_LEVEL
-        && path_walk::directories_from_root(change.view(), directory)?
-            .iter()
-            .any(|above| above.more.lock.is_some())
-    {
+    if ancestors.iter().any(|above| above.more.lock.is_some()) {
         return Err(refusal(VersionRule::OnlyUploads, directory));
     }
     check_not_claimed_by_other(change, directory, client)?;

@@ -388,13 +388,15 @@ pub(crate) fn remove(
         permissions::check_whole_tree(change.view(), &entry, at)?;
     }
     frozen::check_not_frozen(change.view(), slot.parent)?;
-    note::removed(change, slot.as_name(), &entry)?;
     let id = entry.id;
-    let versioned = slot.versioned().filter(|_| entry.is_file() && entry.more.further_names == 0);
-    let collect_at = unlink_and_trash_if_last(change, &slot, entry, options.forever)?;
-    if let Some(name) = versioned {
-        return Ok(Applied::Marked { file: Some(id), marker: versions::add_marker(change, &name)? });
+    if let Some(name) = slot.versioned().filter(|_| entry.is_file() && entry.more.further_names == 0) {
+        unlink_and_trash_if_last(change, &slot, entry.clone(), false)?;
+        let marker = versions::add_marker(change, &name, Some(&entry))?;
+        note::marked(change, slot.as_name(), Some(&entry), marker)?;
+        return Ok(Applied::Marked { file: Some(id), marker });
     }
+    note::removed(change, slot.as_name(), &entry)?;
+    let collect_at = unlink_and_trash_if_last(change, &slot, entry, options.forever)?;
     Ok(Applied::Removed { entry: id, collect_at })
 }
 

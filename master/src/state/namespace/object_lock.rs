@@ -10,7 +10,8 @@ use gfs_proto::id::{ChunkHandle, ChunkIndex};
 use gfs_proto::versions::{RetentionMode, VersionId, VersionRule, is_hidden_name};
 
 use crate::state::change::Change;
-use crate::state::lookup::editions::{Version, VersionPath, VersionedName};
+use crate::state::events::note;
+use crate::state::lookup::editions::{self, Version, VersionPath, VersionedName};
 use crate::state::lookup::{frozen, permissions, read};
 use crate::state::metadata::directory_sums;
 use crate::state::namespace::entries::NameSlot;
@@ -76,6 +77,10 @@ pub(crate) fn protect_if_locked(
         return if changes.protects() { Err(refusal(rule, name)) } else { Ok(false) };
     };
     changes.retention.map_or(Ok(()), |retention| check_new_retention(change, lock, retention, name))?;
+    // Guard retention_by_old_clock: the state's clock stands still while the date is unknown.
+    if changes.retention.is_none() && lock.default.is_some() && change.known_date().is_none() {
+        return Err(Rejected::DateUnknown {});
+    }
     entry.more.is_immutable = true;
     entry.more.retention = changes.retention.or_else(|| default_retention(change, lock));
     entry.more.legal_hold = changes.legal_hold;
@@ -112,11 +117,8 @@ pub(crate) fn check_may_lose_data(change: &Change<'_>, handle: ChunkHandle) -> R
     if change.level() < VERSIONS_LEVEL {
         return Ok(());
     }
-    match read::chunk(change.view(), handle).and_then(|chunk| read::entry(change.view(), chunk.file)) {
-        Ok(file) => check_is_unprotected(change, &file, false, file.id),
-        Err(damaged @ Rejected::Damaged {}) => Err(damaged),
-        Err(_) => Ok(()),
-    }
+    let file = editions::immutable_file_of(change.view(), &read::chunk(change.view(), handle)?)?;
+    file.map_or(Ok(()), |file| check_is_unprotected(change, &file, false, file.id))
 }
 
 /// Refuses to move an entry out of its place in a locked directory, or a tree with one. Tells how it would arrive.
@@ -238,5 +240,6 @@ pub(crate) fn retain(
     // Lifecycles count a file's age from the time of its last change, so only the counter rises.
     file.more.change = change.change_counter();
     change.put_entry(&file);
+    note::attributes_changed(change, &file, std::iter::empty())?;
     Ok(Applied::Entry { entry: file })
 }

@@ -77,6 +77,9 @@ pub(crate) fn configure(
 }
 
 impl VersionPath {
+    fn as_name(&self) -> note::Name<'_> {
+        note::Name { ancestors: &self.ancestors, name: &self.rest }
+    }
     /// The last directory that exists, with the rest of the path as the name.
     fn slot(&self) -> Result<NameSlot, Rejected> {
         let parent = self.ancestors.last().ok_or(Rejected::Damaged {})?.id;
@@ -93,7 +96,8 @@ impl VersionPath {
 pub(crate) fn mark_deleted(change: &mut Change<'_>, at: &Address) -> Result<Applied, Rejected> {
     let path = VersionPath::find(change.view(), at)?;
     let name = path.require_name(at)?;
-    if path.entry.as_ref().is_some_and(|entry| !entry.is_directory()) {
+    let deleted = path.entry.as_ref().filter(|entry| !entry.is_directory());
+    if deleted.is_some() {
         let (only, condition) = (&KindFilter::File {}, Condition::default());
         let options = RemoveOptions { recursive: false, only, forever: false, condition };
         if let marked @ Applied::Marked { .. } = entries::remove(change, at, &options)? {
@@ -103,7 +107,9 @@ pub(crate) fn mark_deleted(change: &mut Change<'_>, at: &Address) -> Result<Appl
         permissions::check_add(change.view(), path.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
         quota::check_addition(change.view(), name.down_to_top, Sums::of_edition(None))?;
     }
-    Ok(Applied::Marked { file: None, marker: versions::add_marker(change, &name)? })
+    let marker = versions::add_marker(change, &name, deleted)?;
+    note::marked(change, path.as_name(), None, marker)?;
+    Ok(Applied::Marked { file: None, marker })
 }
 
 pub(crate) fn remove_version(
@@ -134,12 +140,17 @@ pub(crate) fn remove_version(
     match version {
         Version::Current(file) => {
             let slot = path.slot()?;
-            note::removed(change, slot.as_name(), &file)?;
+            let version = path.id_of_current(change.view(), &file);
+            note::version_removed(change, path.as_name(), Some(&file), version, &[])?;
             if let Some(file) = unlink_current(change, &slot, file, at)? {
                 trash::move_to_trash(change, file, &slot, false)?;
             }
         }
-        Version::Old(place, edition) => versions::discard_edition(change, &name, &place, &edition)?,
+        Version::Old(place, edition) => {
+            let version = edition.id(&place);
+            note::version_removed(change, path.as_name(), file.as_ref(), version, &edition.directories)?;
+            versions::discard_edition(change, &name, &place, &edition)?;
+        }
     }
     if is_latest {
         promote_newest(change, &path, at, options)?;

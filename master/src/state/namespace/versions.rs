@@ -105,35 +105,54 @@ pub(crate) fn keep(
     // A key has one `null` version at most, but a moved directory can bring a second one.
     file.more.has_version_id |=
         editions::by_id(change.view(), name.top.id, &name.key, VersionId::Null)?.is_some();
-    let (at, _) = add_edition(change, name, Some(&file))?;
-    file.place = Place::Edition { at };
+    let edition = Edition {
+        file: Some(file.id),
+        is_null: !file.more.has_version_id,
+        made_at: change.date(),
+        old_since: Some(change.date()),
+        directories: name.below_top.iter().map(FormerDirectory::of).collect(),
+        is_private: false,
+    };
+    file.place = Place::Edition { at: add_edition(change, name, &edition, Some(&file))? };
     change.put_entry(&file);
     Ok(())
 }
 
-/// Adds a delete marker to a key that has no file.
-pub(crate) fn add_marker(change: &mut Change<'_>, name: &VersionedName<'_>) -> Result<VersionId, Rejected> {
+/// Adds a delete marker to a key that has no file any more. `deleted` is the entry that has just lost the name.
+pub(crate) fn add_marker(
+    change: &mut Change<'_>,
+    name: &VersionedName<'_>,
+    deleted: Option<&Entry>,
+) -> Result<VersionId, Rejected> {
+    let mut marker = Edition {
+        file: None,
+        is_null: name.top.more.versioning != Versioning::On,
+        made_at: change.date(),
+        old_since: None,
+        directories: name.below_top.iter().map(FormerDirectory::of).collect(),
+        is_private: deleted.is_some_and(|entry| !entry.is_readable_by_others()),
+    };
+    // A repeated deletion must not show a name that the first one kept private.
+    if deleted.is_none()
+        && let Some((_, last)) = editions::newest(change.view(), name, 1)?.pop()
+    {
+        marker.is_private = editions::is_private(change.view(), &last)?;
+        marker.directories.extend(last.directories.into_iter().skip(name.below_top.len()));
+    }
     discard_null_if_suspended(change, name)?;
-    let (at, marker) = add_edition(change, name, None)?;
-    Ok(marker.id(&at))
+    Ok(marker.id(&add_edition(change, name, &marker, None)?))
 }
 
 fn add_edition(
     change: &mut Change<'_>,
     name: &VersionedName<'_>,
+    edition: &Edition,
     file: Option<&Entry>,
-) -> Result<(EditionKey, Edition), Rejected> {
+) -> Result<EditionKey, Rejected> {
     outdate_marker(change, name)?;
     let order = order_of_marker(change.change_counter()) - u64::from(file.is_some());
     let at = EditionKey { top: name.top.id, key: name.key.clone(), order };
-    let edition = Edition {
-        file: file.map(|file| file.id),
-        is_null: file.map_or(name.top.more.versioning != Versioning::On, |file| !file.more.has_version_id),
-        made_at: change.date(),
-        old_since: file.map(|_| change.date()),
-        directories: name.below_top.iter().map(FormerDirectory::of).collect(),
-    };
-    change.put_entry_row(at.row_key(), &edition);
+    change.put_entry_row(at.row_key(), edition);
     if edition.is_null {
         change.put_entry_row(null_key(at.top, &at.key), &order);
     }
@@ -141,7 +160,7 @@ fn add_edition(
         change.put_entry_row(marker_key(at.top, order), &at.key);
     }
     directory_sums::update_sums(change, name.down_to_top, SumsChange::adding(Sums::of_edition(file)))?;
-    Ok((at, edition))
+    Ok(at)
 }
 
 /// Notes that a version has come after the newest edition, if that is a marker.

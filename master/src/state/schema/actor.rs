@@ -61,6 +61,9 @@ impl Entry {
     pub(crate) fn group_or_root(&self) -> u32 {
         self.more.group.unwrap_or(0)
     }
+    pub(crate) fn is_readable_by_others(&self) -> bool {
+        self.mode() & READ != 0
+    }
 }
 
 /// A mode without the bits that give a program the rights of its owner or group.

@@ -45,8 +45,10 @@ record! {
         made_at: UnixMs,
         /// When a newer version came. `None` only for a marker that nothing has followed.
         old_since: Option<UnixMs>,
-        /// The directories between the top and the name, as they were. A marker lacks those that did not exist.
+        /// The directories between the top and the name, as they were. A marker lacks those that its key never had.
         directories: Vec<FormerDirectory>,
+        /// Of a marker: whether it has deleted a file that others could not read, or follows such a marker.
+        is_private: bool,
     }
 }
 

@@ -144,7 +144,7 @@ record! {
         change: u64,
         date: UnixMs,
         name: EventName,
-        /// The entry after the change; before it, if it was removed.
+        /// The entry after the change; before it, if it was removed. 0 for a delete marker alone.
         entry: EntryId,
         entry_kind: EntryKind,
         length: Option<u64>,

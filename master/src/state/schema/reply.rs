@@ -41,6 +41,7 @@ impl Rejected {
                 | Self::Draining { .. }
                 | Self::Claimed { .. }
                 | Self::Unfinished { .. }
+                | Self::DateUnknown {}
                 | Self::TooLarge { what: Limit::Snapshot {} | Limit::Truncation {}, .. }
         )
     }
@@ -384,7 +385,7 @@ tagged! {
         46 Volume {
             why: VolumeRefusal,
         }
-        /// This and the next one are from cluster version 13 on.
+        /// This and the next two are from cluster version 13 on.
         47 Versions {
             what: String,
             rule: VersionRule,
@@ -396,6 +397,8 @@ tagged! {
             file: EntryId,
             handle: ChunkHandle,
         }
+        /// A default retention can't begin while the masters have no common time. Temporary.
+        49 DateUnknown {}
     }
 }
 
@@ -633,6 +636,9 @@ impl fmt::Display for Rejected {
             Self::BadLength { asked, limit } => {
                 write!(f, "the length can't be {asked}: only writes make the file longer than {limit} bytes")
             }
+            Self::DateUnknown {} => {
+                f.write_str("the masters' clocks differ, so no retention can begin: set them")
+            }
             Self::Draining { server } => write!(f, "{server} is being drained"),
             Self::Claimed { directory, client } => write!(f, "{directory} is claimed by {client}"),
             Self::Changed { .. }
@@ -735,6 +741,7 @@ impl From<Rejected> for Error {
                 Self::Busy { what: format!("{directory}, to which another client is adding files,") }
             }
             Rejected::SnapshotCancelled { handle } if handle.raw() == 0 => Self::unavailable(rejected),
+            Rejected::DateUnknown {} => Self::unavailable(rejected),
             Rejected::SnapshotCancelled { handle } => Self::NoReplica { handle },
             Rejected::TooEarly {} => Self::NotUpgraded { what: rejected.to_string() },
             Rejected::DeletionsStopped {} => Self::DeletionsStopped {},

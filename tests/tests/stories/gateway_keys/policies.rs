@@ -31,7 +31,7 @@ pub(super) fn upload_id(answer: &str) -> &str {
 }
 
 impl Gateway {
-    pub(super) async fn start_by(mut command: Command) -> Self {
+    pub(crate) async fn start_by(mut command: Command) -> Self {
         let address = Loopback.address("gateway").unwrap();
         let gateway = Self {
             process: command.args(["--s3", &address]).stdout(Stdio::null()).spawn().unwrap(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gfs_fuzz::Dice;
 
 use super::*;
-use crate::fuzz::generator::{Generator, Scope, small_tree};
+use crate::fuzz::generator::{Generator, Scope, small_tree, versioned_trees};
 use crate::state::lookup::read::{self, NameFilter};
 use crate::state::schema::command::LEVEL;
 use crate::state::schema::events::EventKind;
@@ -61,9 +61,7 @@ fn follow(known: &mut Tree, event: &Event, actual: &Tree) {
             return;
         }
     };
-    if event.kind != (EventKind::Marked {}) {
-        assert_eq!((named[""].id, named.len() > 1), (event.entry, event.more.has_entries), "{event:?}");
-    }
+    assert_eq!((named[""].id, named.len() > 1), (event.entry, event.more.has_entries), "{event:?}");
     if let Some(top) = arrived.get_mut("") {
         *top = actual[path].clone();
     }
@@ -86,10 +84,11 @@ fn check_knows(known: &Tree, actual: &Tree, proposal: &Proposal) {
 #[test]
 fn events_of_random_commands_tell_exactly_what_changed() {
     let mut kinds = BTreeSet::new();
-    for seed in 0..60 {
+    for seed in 0..80 {
         let mut world = world_at_level(LEVEL.into());
         let bytes = bytes_of_seed(seed);
-        let opening = [vec![open(EntryId::ROOT, "", u64::MAX)], small_tree()].concat();
+        let tree = if seed < 60 { small_tree() } else { versioned_trees() };
+        let opening = [vec![open(EntryId::ROOT, "", u64::MAX)], tree].concat();
         let (mut dice, mut generator) = (Dice::new(&bytes), Generator::new(Scope::AllCommands, opening));
         let (mut known, mut position) = (Tree::new(), None);
         while let Some(proposal) = generator.next_proposal(&mut dice, &world.memory) {
@@ -109,5 +108,5 @@ fn events_of_random_commands_tell_exactly_what_changed() {
             check_knows(&known, &actual, &proposal);
         }
     }
-    assert!(kinds.is_superset(&(1..=5).collect()), "{kinds:?}");
+    assert!(kinds.is_superset(&(1..=7).collect()), "{kinds:?}");
 }

@@ -12,10 +12,7 @@ use crate::state::schema::format;
 use crate::state::schema::reply::{Denial, Quota};
 use crate::state::tests::script::{TRASH_MS, path};
 use crate::state::tests::user_sessions::{Users, at, change, denial, make, remove, rename, user};
-use crate::state::{
-    Applied, Attributes, Changes, Command, Condition, EntryKind, KindFilter, Rejected,
-    replication_and_quota_left,
-};
+use crate::state::{Applied, Attributes, Changes, Command, Condition, EntryKind, KindFilter, Rejected};
 
 const ALICE: u32 = 2001;
 
@@ -48,7 +45,9 @@ impl Home {
     }
     fn bytes_left(&self) -> u64 {
         let home = self.users.entry("/q").id;
-        replication_and_quota_left(&self.users.view(&self.alice), home).unwrap().1.unwrap()
+        let view = self.users.view(&self.alice);
+        let ancestors = crate::state::lookup::path_walk::directories_down_to(&view, home).unwrap();
+        quota::bytes_left(&view, &ancestors).unwrap().unwrap()
     }
     fn collect_at(&mut self, now: u64) {
         self.users.world.line(&format!("now {now}"));

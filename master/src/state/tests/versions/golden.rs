@@ -40,6 +40,7 @@ pub(in crate::state::tests) fn rejected() -> Vec<Rejected> {
     vec![
         Rejected::Versions { what: "/v".to_owned(), rule: VersionRule::Compliance, until: TIME },
         Rejected::Unfinished { file: ID, handle: ChunkHandle::from_raw(1) },
+        Rejected::DateUnknown {},
     ]
 }
 
@@ -47,8 +48,14 @@ pub(in crate::state::tests) fn rejected() -> Vec<Rejected> {
 fn rows_of_versions_keep_their_golden_bytes() {
     let at = EditionKey { top: ID, key: "d/f".to_owned(), order: 301 };
     let directories = vec![FormerDirectory { id: ID, owner: 1, group: 2, mode: 0o700, had_quota: false }];
-    let edition =
-        Edition { file: Some(ID), is_null: true, made_at: TIME, old_since: Some(TIME), directories };
+    let edition = Edition {
+        file: Some(ID),
+        is_null: true,
+        made_at: TIME,
+        old_since: Some(TIME),
+        directories,
+        is_private: true,
+    };
     let attributes = Attributes {
         versioning: Versioning::Suspended,
         lock: LOCK,

@@ -2,16 +2,17 @@
 
 use std::cell::Cell;
 
-use gfs_proto::id::LogIndex;
+use gfs_proto::id::{LogIndex, ServerId};
 
 use super::*;
 use crate::state::lookup::path_permissions;
-use crate::state::schema::actor::ActorKind;
+use crate::state::schema::format;
 use crate::state::tests::Counting;
+use crate::state::tests::script::path;
 use crate::state::{Table, View, apply};
 
 fn user(uid: u32) -> Actor {
-    Actor { token: uid.into(), kind: ActorKind::User {}, uid, gid: uid, groups: Vec::new() }
+    crate::state::tests::user_sessions::user(uid, &[])
 }
 
 #[test]
@@ -128,6 +129,67 @@ fn versions_of_a_private_directory_stay_private() {
     assert_eq!(world.entry_at("/v/p/f").unwrap().mode(), 0o600);
     world.lines(&["make directory /v/z mode=700", "mv /v/q /v/z/q"]);
     assert_eq!(seen(&world, &bob).1, [true, false]);
+}
+
+#[test]
+fn public_list_hides_removed_private_files() {
+    let mut world = World::with_versions();
+    world.lines(&[
+        "make directory /v/closed mode=750",
+        "make directory /v/unlisted mode=711",
+        "mkdir /v/open",
+    ]);
+    for key in ["closed/f", "unlisted/f", "open/private", "private", "public"] {
+        let (path, mode) = (format!("/v/{key}"), Some(if key.ends_with("private") { 0o640 } else { 0o644 }));
+        world.propose_own(publish(&path, Changes { mode, ..Changes::default() })).unwrap();
+        world.lines(&[&format!("rm {path}")]);
+    }
+    world.lines(&["rm /v/closed", "now 5000", "collect 100"]);
+    // Only markers are left of one key, and clients repeat deletions.
+    world.propose_own(remove_version("/v/private", VersionId::File(EntryId::from_raw(9)))).unwrap();
+    for path in ["/v/closed/f", "/v/private"] {
+        world.propose_own(Command::MarkDeleted { at: at(path) }).unwrap();
+    }
+    let keys = |selection: Selection<'_>| {
+        let lines = world.editions(None, "/v", &selection);
+        lines.iter().map(|line| line.split(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let public = Selection { only_public: true, ..Selection::default() };
+    assert_eq!(keys(Selection::default()).len(), 11);
+    assert_eq!(keys(public), ["public", "public"]);
+    assert_eq!(keys(Selection { delimiter: "/", ..public }), ["public", "public"]);
+    assert_eq!(keys(Selection { prefix: "unlisted/f", is_one_key: true, ..public }).len(), 2);
+}
+
+#[test]
+fn commands_beside_versions_read_and_write_as_without_them() {
+    let costs = |has_versions: bool| {
+        let mut world = world_at_level(if has_versions { VERSIONS_LEVEL.into() } else { 12 });
+        world.lines(&["now 1", "mkdir -p /a/b", "mkdir /v", "create /a/b/f", "create /a/b/g"]);
+        assert_eq!(world.propose_own(set_versions("/v", Versioning::On)).is_ok(), has_versions);
+        let (file, server) = (world.entry_at("/a/b/f").unwrap().id, ServerId::from_raw(1));
+        let commands = [
+            Command::Create { path: path("/a/b/h"), replication: 0 },
+            publish("/a/b/f", Changes::default()),
+            Command::AddChunk { file, expected_count: 0, members: vec![server], primary: server },
+            Command::Rename { source: path("/a/b/f"), target: path("/a/b/g"), replace: true },
+            Command::Delete { path: path("/a/b/f"), recursive: false },
+        ];
+        commands.map(|command| {
+            let view = Counting { base: &world.memory, rows: Cell::new(0) };
+            let outcome =
+                apply(&view, LogIndex::from_raw(99), &Proposal::internal(UnixMs::from_raw(2), command));
+            outcome.reply.unwrap();
+            let rows = view.rows.get();
+            let mut state = world.memory.clone();
+            state.write(outcome.writes);
+            // The totals of the root count `/v`.
+            let stored =
+                state.scan(Table::Entry, &format::entry_key(EntryId::from_raw(2)), &[0xff; 9], usize::MAX);
+            (rows, stored.into_iter().filter(|(key, _)| key[7] != 4).collect::<Vec<_>>())
+        })
+    };
+    assert_eq!(costs(true), costs(false));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of versions and object locks.
 
 mod against_model;
+mod events;
 pub(super) mod golden;
 mod keeping;
 mod object_lock;

@@ -1,6 +1,6 @@
 //! What an object lock refuses, also to administrators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_fuzz::Dice;
 use gfs_proto::id::ChunkIndex;
@@ -11,10 +11,10 @@ use crate::fuzz::generator::{Generator, Scope, versioned_trees};
 use crate::state::lookup::editions;
 use crate::state::metadata::extended_attributes;
 use crate::state::schema::codec::decode;
-use crate::state::schema::editions::{ObjectLock, ProtectionChange, Retention};
+use crate::state::schema::editions::{DefaultRetention, ObjectLock, ProtectionChange, Retention};
 use crate::state::tests::generated::invariants::bytes_of_seed;
 use crate::state::tests::user_sessions::user;
-use crate::state::{Table, View};
+use crate::state::{Chunk, Table, View};
 
 fn lock(path: &str) -> Command {
     Command::SetVersions {
@@ -104,7 +104,34 @@ fn upload_is_locked_only_when_nobody_can_write_it() {
     assert!(is_early(&mut world, "move /v/.gfs-uploads/u /v/g"));
     world.lines(&["move /v/.gfs-uploads/u /v/g length=7", "finish c1 v2/5 3"]);
     world.assert_refuses("expect e5 0 c1", VersionRule::Immutable);
+    world.assert_refuses("grant c1 v2 1 1 1", VersionRule::Immutable);
     assert_eq!(world.entry_at("/v/g").unwrap().length(), Some(7));
+}
+
+#[test]
+fn writer_of_a_snapshot_does_not_take_over_a_locked_chunk() {
+    let (mut world, _) = locked_world(Changes::default());
+    world.lines(&["make -p file /v/.gfs-uploads/u", "add e5 0 1 1", "confirm c1 v1 9"]);
+    world.lines(&[
+        "revoke c1 v1 1 1 1",
+        "confirm c1 v2 9",
+        "move /v/.gfs-uploads/u /v/g length=7",
+        "snapshot /v/g /x",
+    ]);
+    assert!(world.line("expect e6 0 c1").contains("belongs to several files"));
+}
+
+#[test]
+fn default_retention_waits_for_a_known_date() {
+    let mut world = World::with_versions();
+    let default = Some(DefaultRetention { mode: Compliance, period_ms: 500, is_in_years: false });
+    let lock = Some(ObjectLock { default, longest_ms: 0 });
+    world.propose_own(Command::SetVersions { at: at("/v"), versioning: None, lock }).unwrap();
+    world.now = 0;
+    assert_eq!(world.propose_own(publish("/v/f", Changes::default())), Err(Rejected::DateUnknown {}));
+    world.now = 9000;
+    world.put("/v/f");
+    assert_eq!(world.entry_at("/v/f").unwrap().more.retention, until(Compliance, 9500));
 }
 
 #[test]
@@ -170,7 +197,9 @@ fn retained_versions(view: &dyn View) -> BTreeMap<EntryId, Retained> {
         let until = file.more.retention.filter(|retention| retention.mode == Compliance)?.until;
         let path = read::path_of(view, file.id).unwrap().or(editions::former_path(view, &file).unwrap());
         let chunks = read::file_chunks(view, file.id, ChunkIndex::default(), 100).unwrap();
-        let content: Vec<_> = chunks.iter().map(|(_, chunk)| chunk.handle).collect();
+        let is_writable =
+            |chunk: &Chunk| chunk.lease.is_some() || chunk.pending.as_ref().is_some_and(|grant| grant.writer);
+        let content: Vec<_> = chunks.iter().map(|(_, chunk)| (chunk.handle, is_writable(chunk))).collect();
         let replicas = chunks.iter().map(|(_, chunk)| chunk.goal).fold(file.replication, u32::min);
         let attributes = (file.length(), file.modified_ns(), file.mode(), file.more.owner, file.more.group);
         let fixed =
@@ -182,7 +211,7 @@ fn retained_versions(view: &dyn View) -> BTreeMap<EntryId, Retained> {
 
 #[test]
 fn random_commands_never_change_a_version_under_compliance() {
-    let mut refusals = Vec::new();
+    let (mut refusals, mut commands) = (Vec::new(), BTreeSet::new());
     for seed in 0..150 {
         let mut world = world_at_level(VERSIONS_LEVEL.into());
         let bytes = bytes_of_seed(seed);
@@ -191,6 +220,7 @@ fn random_commands_never_change_a_version_under_compliance() {
         let mut before = BTreeMap::<EntryId, Retained>::new();
         while let Some(proposal) = generator.next_proposal(&mut dice, &world.memory) {
             refusals.extend(rule(world.apply(&proposal).reply).filter(|rule| !refusals.contains(rule)));
+            commands.extend((before.len() >= 4).then(|| proposal.command.tag()));
             let after = retained_versions(&world.memory);
             for (id, old) in before.iter().filter(|(_, old)| old.until >= proposal.now) {
                 let is_intact = |new: &Retained| {
@@ -206,6 +236,8 @@ fn random_commands_never_change_a_version_under_compliance() {
         }
         assert!(before.len() >= 4, "seed {seed} has locked nothing");
     }
+    let untried: Vec<_> = Command::TAGS.iter().filter(|(tag, _)| !commands.contains(tag)).collect();
+    assert!(untried.is_empty(), "{untried:?}");
     for tried in
         [VersionRule::Compliance, VersionRule::Immutable, VersionRule::OnlyUploads, VersionRule::HoldsLock]
     {
