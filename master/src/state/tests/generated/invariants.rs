@@ -2,6 +2,7 @@
 //! changes nothing ([`World::apply`] checks this).
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use gfs_fuzz::Dice;
 use proptest::prelude::*;
@@ -11,6 +12,8 @@ use crate::state::schema::command::LEVEL;
 use crate::state::tests::compatibility::first_release::Numbers;
 use crate::state::tests::script::{self, World};
 use crate::state::{Applied, Command, Proposal, Rejected, Table, View};
+
+const VOLUME_TAGS: RangeInclusive<u8> = 96..=100;
 
 /// Makes a small tree, then applies the commands that the generator makes from these bytes, if `is_wanted` accepts
 /// them. Returns the tag and the answer of each.
@@ -73,6 +76,17 @@ fn generator_makes_every_command_succeed() {
                 results.insert(applied.tag());
             }
         }
+    }
+    // Other commands soon fill a volume, or take the path of a new one. So these get runs of their own.
+    for seed in 0..3000 {
+        if commands.range(VOLUME_TAGS).count() == VOLUME_TAGS.count() {
+            break;
+        }
+        let opening = if seed % 2 == 0 { empty_volume() } else { Vec::new() };
+        let is_wanted = |proposal: &Proposal| VOLUME_TAGS.contains(&proposal.command.tag());
+        let answers =
+            apply_after_opening(opening, &mut world_at_level(LEVEL.into()), &bytes_of_seed(seed), is_wanted);
+        commands.extend(answers.into_iter().filter(|(_, answer)| answer.is_ok()).map(|(tag, _)| tag));
     }
     let missing = |all: &[(u8, &'static str)], seen: &BTreeSet<u8>| -> Vec<&str> {
         all.iter().filter(|(tag, _)| !seen.contains(tag)).map(|(_, name)| *name).collect()

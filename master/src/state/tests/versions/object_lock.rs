@@ -236,7 +236,10 @@ fn random_commands_never_change_a_version_under_compliance() {
         }
         assert!(before.len() >= 4, "seed {seed} has locked nothing");
     }
-    let untried: Vec<_> = Command::TAGS.iter().filter(|(tag, _)| !commands.contains(tag)).collect();
+    // These two need a group without files, or a volume, which no locked directory can have.
+    let is_needed = |name: &str| !["BecomeVolume", "ChangeVolume"].contains(&name);
+    let untried: Vec<_> =
+        Command::TAGS.iter().filter(|(tag, name)| is_needed(name) && !commands.contains(tag)).collect();
     assert!(untried.is_empty(), "{untried:?}");
     for tried in
         [VersionRule::Compliance, VersionRule::Immutable, VersionRule::OnlyUploads, VersionRule::HoldsLock]
