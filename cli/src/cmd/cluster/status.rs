@@ -209,16 +209,7 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
             details.trash_entries
         ));
     }
-    if details.old_versions > 0 {
-        lines.push(format!(
-            "old versions and delete markers: {} with {}, not counting replicas (`gfs ls --versions`)",
-            details.old_versions,
-            show_bytes(details.old_version_bytes)
-        ));
-    }
-    if details.locked_directories > 0 {
-        lines.push(format!("directories with an object lock: {}", details.locked_directories));
-    }
+    lines.extend(describe_old_versions(details));
     if details.date_ahead > DATE_AHEAD_MAX {
         lines.push(format!(
             "the date that ends trash and sessions is {:.1} hours ahead of the masters' clocks, and stands still until then: \
@@ -284,6 +275,21 @@ pub(crate) fn as_text(details: &ClusterDetails) -> String {
         lines.push("  `gfs server forget SERVER` removes a server that won't come back".to_owned());
     }
     lines.join("\n")
+}
+
+fn describe_old_versions(details: &ClusterDetails) -> Vec<String> {
+    let mut lines = Vec::new();
+    if details.old_versions > 0 {
+        lines.push(format!(
+            "old versions and delete markers: {} with {}, not counting replicas (`gfs ls --versions`)",
+            details.old_versions,
+            show_bytes(details.old_version_bytes)
+        ));
+    }
+    if details.locked_directories > 0 {
+        lines.push(format!("directories with an object lock: {}", details.locked_directories));
+    }
+    lines
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use tonic::{Request, Response};
 use crate::raft::ReadView;
 use crate::service::messages::attributes;
 use crate::service::{Answer, CommittedCommand, Service};
+use crate::state::admin::version_upgrade::FILL_ROWS_MAX;
 use crate::state::lookup::edition_list::{self, Selection};
 use crate::state::lookup::editions::{self, Version, VersionPath};
 use crate::state::lookup::read;
@@ -16,7 +17,7 @@ use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
 use crate::state::schema::attributes::to_nanoseconds;
 use crate::state::schema::command::VERSIONS_LEVEL;
 use crate::state::schema::editions::{Edition, EditionKey, ProtectionChange, VersionRemoval, refusal};
-use crate::state::{Applied, Command, Rejected};
+use crate::state::{Applied, Command, Proposal, Rejected};
 
 #[tonic::async_trait]
 impl pb::versions_server::Versions for Service {
@@ -26,6 +27,17 @@ impl pb::versions_server::Versions for Service {
         let versioning = request.versioning.map(pb::Versioning::try_from).transpose();
         let versioning = versioning.map_err(Error::bad_argument)?.map(Into::into);
         let lock = request.lock.map(attributes::parse_object_lock).transpose()?;
+        self.require_leader_at_level(VERSIONS_LEVEL).await?;
+        // The command needs complete totals. A cluster that was just created lacks one step, which the leader takes only later.
+        let is_counting = read::uncounted_entries(&self.node.view()).map_err(Error::from)?.is_some();
+        if is_counting {
+            let step = Command::Fill { limit: FILL_ROWS_MAX };
+            self.node
+                .propose(Proposal::internal(self.node.date().await, step))
+                .await?
+                .1
+                .map_err(Error::from)?;
+        }
         let command = Command::SetVersions { at, versioning, lock };
         self.file_reply(self.propose_file_change(request.request, command).await?)
     }

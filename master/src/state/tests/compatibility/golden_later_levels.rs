@@ -343,6 +343,11 @@ fn newer_commands_keep_their_golden_bytes() {
         BecomeVolume         016201042f612f76010101010101010101010101010101010103723a318080802003ac0204010501c003
         FollowRoot           016302ac020300
         RetireVolume         0164
+        SetVersions          016500022f760001010101000501ac02
+        MarkDeleted          016600042f762f6600
+        RemoveVersion        016700042f762f660002ac02010102010301040101610107
+        RestoreVersion       016800042f762f6600010104
+        Retain               016900042f762f66000100010101ac0202000301
         OpenQueue            016e040161ac0205
         CloseQueue           016f040161
         NoteDelivery         017004016107ac020501016202
@@ -392,6 +397,8 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Locked               01160201ac0201ac028080808080808080800100ac020203
         LockInUse            0117
         Unlocked             0118ac02
+        Marked               0119010402ac02
+        VersionRemoved       011a00
         TooEarly             011d
         Changed              011e04
         TooManyLinks         011f022f61
@@ -409,6 +416,9 @@ fn replies_of_level_2_keep_their_golden_bytes() {
         Elsewhere            012c00022f6c0001022f76
         HoldsVolume          012d022f61042f612f76
         Volume               012e09
+        Versions             012f022f760fac02
+        Unfinished           01300401
+        DateUnknown          0131
         Names                0109
         Target               010a
         ExtendedName         010b
@@ -574,5 +584,8 @@ fn rejections_new_in_level_2_become_client_errors() {
         /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`; Never: /v belongs to a volume, or lies outside of this one: use a program of release 0.6 or later, and in Rust `Gfs`
         /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`; Never: /a can't be moved, removed or copied as a whole while /a/v is a volume: see `gfs volume --help`
         the list of volumes, which has just changed, is busy: try again later; Later: the list of volumes, which has just changed, is busy: try again later
+        /v: nobody can remove this version or shorten its compliance retention until 1970-01-01T00:00:01Z; Never: /v: nobody can remove this version or shorten its compliance retention until 1970-01-01T00:00:01Z
+        c1 may still be written; Later: c1: a new lease is being granted
+        the masters' clocks differ, so no retention can begin: set them; Later: unavailable: the masters' clocks differ, so no retention can begin: set them
     "#]].assert_eq(&encoded);
 }

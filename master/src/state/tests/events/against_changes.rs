@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gfs_fuzz::Dice;
+use gfs_proto::versions::UPLOADS_DIRECTORY;
 
 use super::*;
 use crate::fuzz::generator::{Generator, Scope, small_tree, versioned_trees};
@@ -87,7 +88,9 @@ fn events_of_random_commands_tell_exactly_what_changed() {
     for seed in 0..80 {
         let mut world = world_at_level(LEVEL.into());
         let bytes = bytes_of_seed(seed);
-        let tree = if seed < 60 { small_tree() } else { versioned_trees() };
+        let mut tree = if seed < 60 { small_tree() } else { versioned_trees() };
+        // Hidden names give no events.
+        tree.retain(|command| !command.to_string().contains(UPLOADS_DIRECTORY));
         let opening = [vec![open(EntryId::ROOT, "", u64::MAX)], tree].concat();
         let (mut dice, mut generator) = (Dice::new(&bytes), Generator::new(Scope::AllCommands, opening));
         let (mut known, mut position) = (Tree::new(), None);

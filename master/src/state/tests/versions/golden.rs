@@ -74,5 +74,15 @@ fn rows_of_versions_keep_their_golden_bytes() {
         golden("sums", &Sums { versions: 1, version_bytes: 300, versioned: 2, locked: 3, ..Sums::default() }),
         keys.map(|key| hex(&key) + "\n").concat(),
     ];
-    expect![[r#""#]].assert_eq(&encoded.concat());
+    expect![[r#"
+        edition              01010401ac0201ac0201040102c0030001
+        place                01040403642f66ad02
+        attributes           0117021801000501ac0219011a011b01ac021c00
+        changes              010d01ac020e01
+        sums                 01040105ac0206020703
+        000000000000000407642f6600fffffffffffffed2
+        000000000000000408642f66
+        000000000000000409000000000000012d
+    "#]]
+    .assert_eq(&encoded.concat());
 }
