@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use gfs_tests::{Hosts, Loopback, eventually, gfs_binary};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
@@ -129,9 +129,9 @@ impl Connection {
         request.query_mut().insert("max-keys", entries.to_string());
         let head = self.head("GET", request.sign(VALIDITY).as_str(), 0)?;
         self.stream.write_all(head.as_bytes()).await?;
-        let (length, mut text) = (self.read_head().await?, String::new());
-        (&mut self.stream).take(length).read_to_string(&mut text).await?;
-        Ok(text)
+        let mut body = Vec::new();
+        self.read_answer_into(&mut body).await?;
+        Ok(String::from_utf8(body)?)
     }
 
     fn head(&self, method: &str, url: &str, length: usize) -> Result<String> {
@@ -143,23 +143,43 @@ impl Connection {
 
     /// Reads an answer, which must report success. Returns the length of its body.
     async fn read_answer(&mut self) -> Result<u64> {
-        let length = self.read_head().await?;
-        Ok(tokio::io::copy_buf(&mut (&mut self.stream).take(length), &mut tokio::io::sink()).await?)
+        self.read_answer_into(&mut tokio::io::sink()).await
     }
 
-    /// Returns the length of the body that follows.
-    async fn read_head(&mut self) -> Result<u64> {
+    async fn read_answer_into(&mut self, body: &mut (impl AsyncWrite + Unpin)) -> Result<u64> {
+        if let Some(length) = self.read_head().await? {
+            return Ok(tokio::io::copy_buf(&mut (&mut self.stream).take(length), body).await?);
+        }
+        let mut length = 0;
+        loop {
+            let mut line = String::new();
+            self.stream.read_line(&mut line).await?;
+            let bytes =
+                u64::from_str_radix(line.trim(), 16).context("a chunk of the answer has no length")?;
+            length += tokio::io::copy_buf(&mut (&mut self.stream).take(bytes), body).await?;
+            self.stream.read_line(&mut line).await?;
+            if bytes == 0 {
+                return Ok(length);
+            }
+        }
+    }
+
+    /// Returns the length of the body that follows; `None` if it comes in chunks.
+    async fn read_head(&mut self) -> Result<Option<u64>> {
         let mut line = String::new();
         self.stream.read_line(&mut line).await?;
         ensure!(line.contains(" 200 "), "the S3 server answers {line:?}");
-        let mut length = 0;
+        let mut length = Some(0);
         while line != "\r\n" {
             line.clear();
             ensure!(self.stream.read_line(&mut line).await? > 0, "the S3 server's answer is incomplete");
             if let Some((_, value)) =
                 line.split_once(':').filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
             {
-                length = value.trim().parse()?;
+                length = Some(value.trim().parse()?);
+            }
+            if line.trim().eq_ignore_ascii_case("transfer-encoding: chunked") {
+                length = None;
             }
         }
         Ok(length)
