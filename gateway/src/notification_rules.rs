@@ -75,7 +75,15 @@ impl Notifications {
                 "a bucket can have at most {RULES_MAX} notification rules"
             ));
         }
-        Ok(Self { rules: queues.into_iter().map(NotificationRule::parse).collect::<S3Result<_>>()? })
+        let mut rules = Vec::new();
+        for queue in queues {
+            let rule = NotificationRule::parse(queue)?;
+            // Scripts run `mc event add` at each start, which would fill the bucket with copies of one rule.
+            if !rules.contains(&rule) {
+                rules.push(rule);
+            }
+        }
+        Ok(Self { rules })
     }
 
     pub(crate) fn to_s3(&self) -> Vec<QueueConfiguration> {
@@ -221,6 +229,12 @@ mod tests {
             serde_json::to_string(&rules).unwrap(),
             r#"{"rules":[{"id":"r","webhook":"a","region":"eu","events":["s3:ObjectCreated:Put"],"prefix":"in/","suffix":".jpg"}]}"#
         );
+    }
+
+    #[test]
+    fn rule_that_is_added_again_is_stored_once() {
+        let [put, delete] = [PUT, DELETE].map(|event| queue(&arn_of("a"), &[event], &[("prefix", "in/")]));
+        assert_eq!(parse(vec![put.clone(), delete.clone(), put.clone()]).unwrap().to_s3(), [put, delete]);
     }
 
     #[test]
