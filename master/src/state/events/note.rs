@@ -8,7 +8,7 @@ use crate::state::change::Change;
 use crate::state::events::queues;
 use crate::state::lookup::editions::VersionedName;
 use crate::state::lookup::{events, path_permissions, path_walk, read};
-use crate::state::schema::attributes::FormerDirectory;
+use crate::state::schema::attributes::{FormerDirectory, SEARCH_FOR_ALL};
 use crate::state::schema::command::EVENTS_LEVEL;
 use crate::state::schema::events::{Event, EventDetails, EventKind, EventName};
 use crate::state::schema::format::{self, Entry, EntryKind};
@@ -52,13 +52,21 @@ impl Name<'_> {
     }
 
     fn seen_from(&self, depth: usize, webhook: &str) -> EventName {
-        let directories = self.ancestors.get(depth..).unwrap_or_default();
+        let (above, directories) = self.ancestors.split_at_checked(depth).unwrap_or_default();
         let names: Vec<&str> = directories.iter().skip(1).map(Entry::name).chain([self.name]).collect();
-        let directories = if webhook.is_empty() { directories } else { &[] };
-        EventName {
-            path: names.join("/"),
-            directories: directories.iter().map(FormerDirectory::of).collect(),
+        let path = names.join("/");
+        if !webhook.is_empty() {
+            return EventName { path, directories: Vec::new() };
         }
+        // Guard opened_from_above: a name stays private if the way to the watched directory was closed at the time.
+        let closed = above.iter().filter(|directory| directory.mode() & SEARCH_FOR_ALL != SEARCH_FOR_ALL);
+        let closed = closed.map(|directory| FormerDirectory {
+            id: EntryId::default(),
+            // Those who could search it count as able to list it.
+            mode: (directory.mode() & SEARCH_FOR_ALL) * 0o5,
+            ..FormerDirectory::of(directory)
+        });
+        EventName { path, directories: closed.chain(directories.iter().map(FormerDirectory::of)).collect() }
     }
 }
 

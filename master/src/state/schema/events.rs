@@ -132,7 +132,8 @@ record! {
     pub struct EventName {
         /// Without a slash at the start.
         path: String,
-        /// For watchers: the directories from that of the queue down to the name, as they were at the change.
+        /// For watchers: the directories from that of the queue down to the name, as they were at the change. Before
+        /// them come those above it that not everybody could search, with the id 0.
         directories: Vec<FormerDirectory>,
     }
 }

@@ -115,6 +115,17 @@ fn user_sees_only_names_that_it_could_and_can_list() {
 }
 
 #[test]
+fn names_stay_private_when_a_directory_above_is_opened() {
+    let mut users = Users::new();
+    users.add("/home/", 1, 0o100);
+    let w = users.add("/home/w/", 1, 0o755);
+    users.admin(open(w, "", ROOM)).unwrap();
+    run_lines(&mut users.world, "make file /home/w/before; change /home mode=711; make file /home/w/after");
+    let seen_by = |uid| told(&users.view(&user(uid, &[])), w, "");
+    assert_eq!([1, 2].map(seen_by), ["created before, created after", "created after"]);
+}
+
+#[test]
 fn new_names_elsewhere_read_no_further_row() {
     let rows_read = |users: &Users| {
         let view = Counting { base: &users.world.memory, rows: Cell::new(0) };
