@@ -1,14 +1,14 @@
 //! The settings of buckets and the versions of files on the page.
 
 use gfs_client::fs::{Changes, ObjectLock};
-use gfs_tests::{Cluster, Shape, gfs_binary};
+use gfs_tests::{Cluster, gfs_binary};
 
 use super::visitor::Visitor;
 use crate::access::{Person, closed, json_of};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn page_sets_a_bucket_and_restores_a_version() {
-    let cluster = Cluster::start(Shape { chunkservers: 1, ..closed() }).await.unwrap();
+    let cluster = Cluster::start(closed()).await.unwrap();
     let fs = cluster.connect().await.unwrap();
     let page = Visitor::enter(cluster.gfs(&["page"]).unwrap());
     fs.create_dir("/site").changes(Changes::new().owner(1501)).await.unwrap();
