@@ -1,6 +1,6 @@
 //! Versions and object lock through S3, on clusters that `tests/doors/versions.py` can't have.
 
-use gfs_tests::{Cluster, OldProgram, Shape};
+use gfs_tests::{Cluster, OldProgram};
 
 use crate::access::{closed, operate};
 use crate::gateway_keys::{Gateway, Key};
@@ -44,7 +44,7 @@ async fn versions_get_501_from_older_masters() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_and_directories_above_buckets_have_versions() {
-    let mut cluster = Cluster::start(Shape { chunkservers: 1, ..closed() }).await.unwrap();
+    let mut cluster = Cluster::start(closed()).await.unwrap();
     operate(&cluster, &["mkdir", "-p", "/s3"]);
     cluster.add_volume("/s3/photos", 1).await.unwrap();
     operate(&cluster, &["mkdir", "-p", "/all/photos"]);
