@@ -131,7 +131,7 @@ fn rules_that_make_no_sense_are_refused() {
     ] {
         assert_eq!(parsed(&[rule]).unwrap_err(), code, "{rule}");
     }
-    assert_eq!(parsed(&[]).unwrap_err(), "MalformedXML");
+    assert_eq!(s3_form::parse(Vec::new(), None).unwrap_err().code().as_str(), "MalformedXML");
 }
 
 #[test]
