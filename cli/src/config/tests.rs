@@ -69,9 +69,13 @@ fn each_flag_of_a_program_can_be_set_in_its_file() {
         "masters" | "join" | "listen" | "advertise" => "'a:1'",
         "timeout" | "trash" | "abandoned" => "'7d'",
         "chunk-size" | "buffer" | "call-log" | "memory" => "'64MiB'",
-        "json" | "closed" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" => "true",
+        "json" | "closed" | "bootstrap" | "shadow" | "add-disks" | "audit-reads" | "disks-encrypted" => {
+            "true"
+        }
         "read-from" => "'leader'",
         "log" => "'json'",
+        "tls-min" => "'1.2'",
+        "cors" => "'all'",
         _ => "3",
     };
     for (at, program) in ProgramKind::ALL.into_iter().enumerate() {
