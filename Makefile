@@ -67,7 +67,7 @@ check-package: package
 # wait for servers: more of them run at a time than there are processors. So do many unit tests. Only Python can load
 # the library gfs-python, so pytest tests it.
 TEST = GFS_BIN=$(abspath $(TARGET))/release/gfs GFS_SIM_BIN=$(abspath $(TARGET))/release/gfs-sim \
-	$(CARGO) test --locked --release --config .ci/tests.toml --workspace --exclude gfs-python --no-fail-fast
+	$(CARGO) test --locked --release --config .ci/tests.toml --workspace --exclude gfs-python --exclude gfs-kube --no-fail-fast
 SIMULATION = --config 'profile.release.package.gfs-jepsen.opt-level=0' --config 'profile.release.package.gfs-sim.opt-level=0'
 STORIES = 6
 UNITS = 4
@@ -99,7 +99,8 @@ posix: build
 
 verify: setup
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --locked --release --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --locked --release --all-targets -- -D warnings
+	$(CARGO) clippy --locked --release --package gfs-kube --all-targets -- -D warnings
 	@python/run lint
 	@if $(CARGO) deny --version >/dev/null 2>&1; then $(CARGO) deny check; \
 	else echo "cargo-deny is not installed: licences and advisories were not checked"; fi
@@ -164,7 +165,7 @@ proof: build
 FAULTY = GFS_BIN=$(TARGET)/faults/gfs $(TARGET)/faults/gfs-jepsen
 .PHONY: faulty-programs
 faulty-programs: setup
-	$(BUILD) --workspace --features faults --bin gfs --bin gfs-jepsen
+	$(BUILD) --features faults --bin gfs --bin gfs-jepsen
 	@mkdir -p $(TARGET)/faults && cp $(TARGET)/release/gfs $(TARGET)/release/gfs-jepsen $(TARGET)/faults/
 faults: faulty-programs
 	$(FAULTY) faults

@@ -1,0 +1,3 @@
+//! The program `gfs-kube`.
+
+fn main() {}
