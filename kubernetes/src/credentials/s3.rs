@@ -1,0 +1,95 @@
+//! Makes the directory of the buckets, the buckets that the values name, and a first key. It removes none of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::error::Result;
+use crate::secrets;
+use crate::topic::{Context, Topic};
+
+const KEY: &str = "AWS_ACCESS_KEY_ID";
+const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
+
+#[derive(Deserialize)]
+struct ListedKey {
+    key: String,
+    manages: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Key {
+    key: String,
+    secret: String,
+}
+
+#[derive(Default)]
+pub(crate) struct S3 {
+    /// The directories that this leader has made.
+    made: Vec<String>,
+}
+
+impl Topic for S3 {
+    const NAME: &'static str = "S3";
+    const PERIOD: Duration = Duration::from_secs(15);
+
+    async fn tick(&mut self, context: &Context) -> Result<()> {
+        let wanted = context.wanted().await?;
+        let url: String = wanted.value("s3Url")?;
+        if url.is_empty() {
+            return Ok(());
+        }
+        let root: String = wanted.value("s3Root")?;
+        let directories = directories(&root, &wanted.value::<String>("buckets")?);
+        if directories != self.made {
+            let words: Vec<_> =
+                ["mkdir", "-p"].into_iter().chain(directories.iter().map(String::as_str)).collect();
+            context.gfs.run(&words).await?;
+            self.made = directories;
+        }
+        keep_key(context, &root, &url).await
+    }
+}
+
+fn directories(root: &str, buckets: &str) -> Vec<String> {
+    let buckets = buckets.split_whitespace().map(|bucket| format!("{}/{bucket}", root.trim_end_matches('/')));
+    std::iter::once(root.to_owned()).chain(buckets).collect()
+}
+
+/// After a kill between its two steps, the cluster has a further key, whose secret nobody has seen.
+async fn keep_key(context: &Context, root: &str, url: &str) -> Result<()> {
+    let Context { client, release, gfs, .. } = context;
+    let name = release.object("s3");
+    let saved = secrets::read(client, release, &name).await?.and_then(|saved| {
+        Some(Key {
+            key: secrets::text(&saved, KEY)?.to_owned(),
+            secret: secrets::text(&saved, SECRET)?.to_owned(),
+        })
+    });
+    let listed = gfs.all::<ListedKey>(&["key", "list"]).await?;
+    let works = |saved: &Key| {
+        listed.iter().any(|one| one.key == saved.key && one.manages.iter().any(|path| path == root))
+    };
+    let Key { key, secret } = match saved.filter(works) {
+        Some(saved) => saved,
+        None => gfs.one(&["key", "create", "--manage", root]).await?,
+    };
+    let data =
+        [(KEY, key.as_str()), (SECRET, &secret), ("AWS_ENDPOINT_URL", url), ("AWS_REGION", "us-east-1")];
+    if secrets::save(client, release, &name, "gateway", BTreeMap::new(), &data).await? {
+        tracing::info!(secret = name, key, "saved a key for S3");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buckets_are_directories_of_the_root() {
+        assert_eq!(directories("/buckets", ""), ["/buckets"]);
+        assert_eq!(directories("/", "a b"), ["/", "/a", "/b"]);
+    }
+}

@@ -1,0 +1,72 @@
+//! Reads and writes the Secrets of a release. Helm doesn't know them, so they stay when it is uninstalled.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::Client;
+use kube::api::{ObjectMeta, PostParams};
+
+use crate::error::{Error, Result};
+use crate::release::Release;
+
+/// With this label, the token in the key `token` is kept up to date when authorities or masters change.
+pub(crate) const TOKEN_LABEL: &str = "gfs/token";
+/// The Secret with this suffix says that the release has a cluster.
+pub(crate) const CLUSTER: &str = "cluster";
+
+pub(crate) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
+    str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok()
+}
+
+/// Creates a Secret, or replaces its data. Returns whether that was a change. Labels and annotations that others have
+/// added stay. A Secret of somebody else is never changed.
+pub(crate) async fn save(
+    client: &Client,
+    release: &Release,
+    name: &str,
+    component: &str,
+    annotations: BTreeMap<String, String>,
+    data: &[(&str, &str)],
+) -> Result<bool> {
+    let secrets = release.api::<Secret>(client);
+    let old = secrets.get_opt(name).await?;
+    let empty = || Secret {
+        metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
+        ..Secret::default()
+    };
+    old.iter().try_for_each(|old| require_own(release, old))?;
+    let mut new = old.clone().unwrap_or_else(empty);
+    new.metadata.labels.get_or_insert_default().extend(release.labels(component));
+    if !annotations.is_empty() {
+        new.metadata.annotations.get_or_insert_default().extend(annotations);
+    }
+    let entries = data.iter().map(|(key, value)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec())));
+    new.data = (!data.is_empty()).then(|| entries.collect());
+    match old {
+        Some(old) if old == new => return Ok(false),
+        Some(_) => secrets.replace(name, &PostParams::default(), &new).await?,
+        None => secrets.create(&PostParams::default(), &new).await?,
+    };
+    Ok(true)
+}
+
+/// Fails if a Secret of this name belongs to somebody else.
+pub(crate) async fn read(client: &Client, release: &Release, name: &str) -> Result<Option<Secret>> {
+    let secret = release.api::<Secret>(client).get_opt(name).await?;
+    secret.iter().try_for_each(|secret| require_own(release, secret))?;
+    Ok(secret)
+}
+
+fn require_own(release: &Release, secret: &Secret) -> Result<()> {
+    if release.owns(&secret.metadata) {
+        return Ok(());
+    }
+    Err(Error::unusable(
+        format!(
+            "the Secret {} lacks the labels of this release",
+            secret.metadata.name.as_deref().unwrap_or_default()
+        ),
+        "move it to another name, because gfs needs this one",
+    ))
+}
