@@ -1,0 +1,21 @@
+{{- if or (gt (len .Release.Name) 30) (not (regexMatch "^[a-z]([a-z0-9-]*[a-z0-9])?$" .Release.Name)) }}
+{{- fail "the name of the release begins those of Services and pods: choose at most 30 small letters, digits and hyphens, with a letter first" }}
+{{- end }}
+{{- if lt (int .Values.chunkserver.count) (int .Values.cluster.replication) }}
+{{- fail (printf "cluster.replication is %v, but chunkserver.count only %v: raise the count, or lower the replication" .Values.cluster.replication .Values.chunkserver.count) }}
+{{- end }}
+# What the controller brings about. Change it with `helm upgrade`.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-wanted
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "gfs.labels" (list . "master") | nindent 4 }}
+data:
+  masters: {{ .Values.master.count | quote }}
+  chunkservers: {{ .Values.chunkserver.count | quote }}
+  masterDiskSize: {{ .Values.master.disk.size | quote }}
+  chunkserverDiskSize: {{ .Values.chunkserver.disk.size | quote }}
+  s3Url: "{{ if .Values.gateway.count }}{{ include "gfs.s3Url" . }}{{ end }}"
+  s3Root: {{ .Values.gateway.root | quote }}
+  buckets: {{ join " " .Values.gateway.buckets | quote }}
