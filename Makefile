@@ -7,13 +7,14 @@ RUN = $(CARGO) run --locked --release --quiet --bin
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
 
-.PHONY: help setup build python demo install package check-package test releases doors page posix verify fix jepsen jepsen-volumes proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
+.PHONY: help setup build build-kube kubernetes python demo install package check-package test releases doors page posix verify fix jepsen jepsen-volumes proof faults bugs mutants bench model fuzz fuzz-corpus sim sim-faults
 
 help:
 	@echo "make demo     a cluster stores and returns a real tree of files, and loses two servers meanwhile"
 	@echo "make test     the unit tests, the stories on real clusters, and the tests of the Python SDK"
 	@echo "make releases builds earlier releases from the history; without them make test skips the tests of upgrades"
 	@echo "make build    the program, target/release/gfs"
+	@echo "make build-kube  the controller and the driver for Kubernetes, target/release/gfs-kube"
 	@echo "make python   the wheel of the Python SDK, in target/wheels"
 	@echo "make install  the program, its man pages and completions, to PREFIX (/usr/local)"
 	@echo "make package  a .deb and a .tar.gz in target/package"
@@ -25,6 +26,7 @@ help:
 	@echo "make fix      formats, and applies what the lints can correct"
 	@echo "make doors    programs that speak S3 use a cluster, each as its users do; needs Python, iproute2 and micromamba (DOORS=name for one)"
 	@echo "make page     clicks through the web page in Chromium, and takes screenshots; needs Chromium and npm (PARTS=name for one)"
+	@echo "make kubernetes  the chart and the driver on a Kubernetes of five nodes; needs root, Debian and micromamba (PROOFS=names for some)"
 	@echo "make jepsen   tests a real cluster under faults of processes, network, disks and members (an hour)"
 	@echo "make jepsen-volumes  only the runs of make jepsen with two volumes, on open and closed clusters (10 minutes)"
 	@echo "make proof    16 clients append 10,000 records each under faults; measures waits after losses (half an hour)"
@@ -43,6 +45,10 @@ setup:
 
 build: setup
 	$(BUILD) --bin gfs
+
+# By its package: it is no default member, and has dependencies and features of its own.
+build-kube:
+	$(BUILD) --package gfs-kube
 
 # Installs maturin below target/python first.
 python:
@@ -77,6 +83,7 @@ test: setup
 	$(TEST) --doc --quiet
 	GFS_BIN=$(abspath $(TARGET))/release/gfs python/run test; others=$$?; \
 	RUST_TEST_THREADS=$(UNITS) $(TEST) --lib --bins --examples --test slice || others=$$?; \
+	$(CARGO) test --locked --release --config .ci/tests.toml --package gfs-kube || others=$$?; \
 	RUST_TEST_THREADS=$(STORIES) $(TEST) --test stories && exit $$others
 
 # RELEASES=COMMIT builds another one.
@@ -93,6 +100,13 @@ page: setup
 	$(BUILD) --bin gfs --example page_fixtures
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/page/run $(PARTS)
 
+# Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
+# The proofs of upgrades begin with the last release, which is built once; with GFS_OLD_BIN, with that program.
+LAST_RELEASE = f61df80f
+kubernetes: build build-kube
+	@$(if $(GFS_OLD_BIN),,tests/releases/build $(LAST_RELEASE))
+	@GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) tests/kubernetes/run all $(PROOFS)
+
 # The programs come from crates.io, and are kept in target/judges.
 posix: build
 	@GFS_BIN=$(abspath $(TARGET))/release/gfs tests/posix/run
@@ -106,7 +120,8 @@ verify: setup
 	else echo "cargo-deny is not installed: licences and advisories were not checked"; fi
 
 fix: setup
-	$(CARGO) clippy --locked --release --workspace --all-targets --fix --allow-dirty --allow-staged
+	$(CARGO) clippy --locked --release --all-targets --fix --allow-dirty --allow-staged
+	$(CARGO) clippy --locked --release --package gfs-kube --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all
 	@python/run fix
 

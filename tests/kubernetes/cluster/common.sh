@@ -1,0 +1,9 @@
+# What `start` and `node` share.
+debian=$K8S_DIR/debian
+# The control plane and DNS. Node N is 198.18.0.1N, and its pods are in 198.19.N.0/24. These networks are reserved for tests.
+HUB=198.18.0.1
+# The Go programs trade memory for processor time.
+export GOGC=300
+
+start() { "${@:2}" >"$RUN/log/$1" 2>&1 & }
+retry() { for _ in $(seq 200); do "$@" >/dev/null 2>&1 && return; sleep 2; done; "$@"; }

@@ -1,0 +1,1 @@
+"""The proofs, one topic in each file. `make kubernetes` runs them."""

@@ -1,0 +1,3 @@
+# What all proofs install, unless they say otherwise.
+image: {repository: localhost/gfs, tag: test, pullPolicy: Never}
+gateway: {count: 1}
