@@ -73,6 +73,24 @@ gateway:
   podAnnotations: {}
   extraArgs: []
 
+# The CSI driver and the mounter, two privileged pods on each node.
+volumes:
+  enabled: true
+  # Empty for RELEASE.NAMESPACE.gfs. Volumes name their driver, so don't change it later.
+  driverName: ""
+  kubeletDirectory: /var/lib/kubelet
+  # For the unsaved writes of each volume on a node, and for reading ahead.
+  mountMemory: 256MiB
+  # After a mount has crashed, evict the pods that can't use its successor.
+  evictBrokenPods: false
+  driverResources:
+    requests: {cpu: 10m, memory: 32Mi}
+  # For all mounts of a node together.
+  mounterRequests: {cpu: 100m, memory: 256Mi}
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: [{operator: Exists}]
+  priorityClassName: system-node-critical
+
 controller:
   resources:
     requests: {cpu: 10m, memory: 64Mi}

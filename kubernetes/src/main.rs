@@ -4,10 +4,13 @@
 
 mod controller;
 mod credentials;
+mod csi;
 mod disk;
 mod error;
 mod events;
 mod gfs;
+mod mounter;
+mod node;
 mod pods;
 mod prepare;
 mod release;
@@ -39,6 +42,10 @@ enum Command {
     /// Get a pod ready for its server; the first master makes the cluster
     #[command(subcommand)]
     Prepare(prepare::Args),
+    /// Be the CSI driver of a node: give its pods their volumes
+    Csi(csi::Args),
+    /// Run the mounts of a node for its driver
+    Mounter(mounter::Args),
 }
 
 #[tokio::main(worker_threads = 2)]
@@ -60,6 +67,9 @@ async fn run(command: Command) -> Result<()> {
         Command::Controller(args) => until_stopped(controller::run(args)).await.unwrap_or(Ok(())),
         // After a success the kubelet would start the server.
         Command::Prepare(args) => until_stopped(prepare::run(args)).await.unwrap_or(Err(Error::Stopped)),
+        // These two have work to do after SIGTERM.
+        Command::Csi(args) => csi::run(args).await,
+        Command::Mounter(args) => mounter::run(args).await,
     }
 }
 
