@@ -54,6 +54,17 @@ chunkserver:
   podAnnotations: {}
   extraArgs: []
 
+# The class of the claims that get a directory in gfs.
+storageClass:
+  # Empty for the name of the release.
+  name: ""
+  # Whether claims without a class get this one.
+  default: false
+  reclaimPolicy: Delete
+  # replication, trash and max-entries.
+  parameters: {}
+  mountOptions: []
+
 gateway:
   # 0 for no S3.
   count: 2

@@ -12,6 +12,8 @@ use crate::release::Release;
 
 /// With this label, the token in the key `token` is kept up to date when authorities or masters change.
 pub(crate) const TOKEN_LABEL: &str = "gfs/token";
+/// The component of the Secrets of volumes. They get [`TOKEN_LABEL`].
+pub(crate) const VOLUME: &str = "volume";
 /// The Secret with this suffix says that the release has a cluster.
 pub(crate) const CLUSTER: &str = "cluster";
 
@@ -38,6 +40,9 @@ pub(crate) async fn save(
     old.iter().try_for_each(|old| require_own(release, old))?;
     let mut new = old.clone().unwrap_or_else(empty);
     new.metadata.labels.get_or_insert_default().extend(release.labels(component));
+    if component == VOLUME {
+        new.metadata.labels.get_or_insert_default().insert(TOKEN_LABEL.to_owned(), "true".to_owned());
+    }
     if !annotations.is_empty() {
         new.metadata.annotations.get_or_insert_default().extend(annotations);
     }

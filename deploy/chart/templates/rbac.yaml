@@ -23,7 +23,7 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
   - {apiGroups: [""], resources: [pods], verbs: [list, patch]}
   # Each volume has a Secret, so their names can't be listed here.
-  - {apiGroups: [""], resources: [secrets], verbs: [get, list, create, update]}
+  - {apiGroups: [""], resources: [secrets], verbs: [get, list, create, update, delete]}
   - {apiGroups: [""], resources: [events], verbs: [create, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

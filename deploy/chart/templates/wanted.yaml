@@ -16,6 +16,7 @@ data:
   chunkservers: {{ .Values.chunkserver.count | quote }}
   masterDiskSize: {{ .Values.master.disk.size | quote }}
   chunkserverDiskSize: {{ .Values.chunkserver.disk.size | quote }}
+  driver: "{{ if .Values.volumes.enabled }}{{ include "gfs.driverName" . }}{{ end }}"
   s3Url: "{{ if .Values.gateway.count }}{{ include "gfs.s3Url" . }}{{ end }}"
   s3Root: {{ .Values.gateway.root | quote }}
   buckets: {{ join " " .Values.gateway.buckets | quote }}

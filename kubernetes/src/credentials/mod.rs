@@ -5,7 +5,7 @@
 mod invitations;
 mod renewal;
 mod s3;
-mod token_check;
+pub(crate) mod token_check;
 mod tokens;
 
 pub(crate) use self::invitations::Invitations;

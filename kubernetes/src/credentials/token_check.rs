@@ -16,7 +16,7 @@ struct Identity {
     kind: Option<String>,
 }
 
-pub(super) struct Valid {
+pub(crate) struct Valid {
     /// Without the end of its line.
     pub(super) token: String,
     /// As in `gfs user list`.
@@ -24,7 +24,7 @@ pub(super) struct Valid {
 }
 
 /// `None` if the cluster refuses the token. Nobody else may use the file `copy` meanwhile.
-pub(super) async fn check(gfs: &Gfs, copy: &Path, token: &str) -> Result<Option<Valid>> {
+pub(crate) async fn check(gfs: &Gfs, copy: &Path, token: &str) -> Result<Option<Valid>> {
     let failed = || Error::io(format!("keep a token in {}", copy.display()));
     tokio::fs::write(copy, token).await.map_err(failed())?;
     let identity = gfs.with_token_file(copy).one::<Identity>(&["whoami"]).await;

@@ -1,0 +1,65 @@
+{{- /* The classes of volumes and snapshots, and the controller's rights for the claims of all namespaces. */}}
+{{- if .Values.volumes.enabled }}
+{{- $name := .Values.storageClass.name | default .Release.Name }}
+{{- range list .Values.master .Values.chunkserver }}
+{{- if or (eq .disk.storageClass $name) (and $.Values.storageClass.default (not .disk.storageClass)) }}
+{{- fail "the servers would wait for disks of their own class: name another class in master.disk.storageClass and chunkserver.disk.storageClass" }}
+{{- end }}
+{{- end }}
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ $name | quote }}
+  labels: {{- include "gfs.labels" (list $ "volume") | nindent 4 }}
+  {{- if .Values.storageClass.default }}
+  annotations: {storageclass.kubernetes.io/is-default-class: "true"}
+  {{- end }}
+provisioner: {{ include "gfs.driverName" . | quote }}
+reclaimPolicy: {{ .Values.storageClass.reclaimPolicy }}
+allowVolumeExpansion: true
+{{- with .Values.storageClass.mountOptions }}
+mountOptions: {{ toJson . }}
+{{- end }}
+{{- with .Values.storageClass.parameters }}
+parameters:
+  {{- range $key, $value := . }}
+  {{- /* Helm reads numbers as floats, and would write a million as 1e+06. */}}
+  {{ $key }}: {{ kindIs "string" $value | ternary $value (int64 $value) | quote }}
+  {{- end }}
+{{- end }}
+{{- if .Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1/VolumeSnapshotClass" }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  name: {{ $name | quote }}
+  labels: {{- include "gfs.labels" (list $ "volume") | nindent 4 }}
+  # Each driver has a default of its own.
+  annotations: {snapshot.storage.kubernetes.io/is-default-class: "true"}
+driver: {{ include "gfs.driverName" . | quote }}
+deletionPolicy: {{ .Values.storageClass.reclaimPolicy }}
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ include "gfs.globalName" . }}-claims
+  labels: {{- include "gfs.labels" (list $ "master") | nindent 4 }}
+rules:
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}
+  - {apiGroups: [""], resources: [persistentvolumes], verbs: [list, create, patch, delete]}
+  - {apiGroups: [""], resources: [events], verbs: [create, patch]}
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses], verbs: [list]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots], verbs: [list]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents], verbs: [list, patch]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents/status], verbs: [patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ include "gfs.globalName" . }}-claims
+  labels: {{- include "gfs.labels" (list $ "master") | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "gfs.globalName" . }}-claims}
+subjects: [{kind: ServiceAccount, name: {{ .Release.Name }}-master, namespace: {{ .Release.Namespace | quote }}}]
+{{- end }}
