@@ -238,6 +238,13 @@ impl Members {
         let metrics = self.metrics();
         let nodes = metrics.membership_config.nodes();
         self.network.set_member_addresses(nodes.map(|(id, node)| (*id, node.address.clone())));
+        let membership = &metrics.membership_config;
+        let is_member = |id| membership.get_node(&id).is_some();
+        self.network.spare.lock().set_membership(
+            self.network.source,
+            membership.get_joint_config(),
+            is_member,
+        );
         if self.network.ask_if_group_superseded().await {
             self.stop_as_removed();
             return Ok(());

@@ -8,3 +8,4 @@ pub(crate) mod empty_appends;
 pub(crate) mod message;
 pub(crate) mod network;
 pub(crate) mod shared_rounds;
+pub(crate) mod spare_members;

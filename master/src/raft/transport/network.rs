@@ -30,7 +30,7 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use pb::peer_client::PeerClient;
 use pb::raft_client::RaftClient;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::transport::Channel;
 
 use super::address_book::Addresses;
@@ -41,6 +41,7 @@ use super::message::{
     AppendBody, AppendReply, GoneBody, GoneReply, SnapshotReply, TransferBody, TransferReply, VoteBody,
     VoteReply,
 };
+use super::spare_members::SpareMembers;
 use crate::identity::MemberIdentity;
 use crate::raft::ReadIndex;
 use crate::raft::reports::clock::GroupClock;
@@ -95,6 +96,8 @@ pub(crate) struct Network {
     pub(crate) restart: IdSkipState,
     /// When each member last answered a heartbeat or took entries. Locked for a few instructions only.
     answered: Mutex<BTreeMap<u64, Moment>>,
+    /// Locked for a few instructions only.
+    pub(crate) spare: Mutex<SpareMembers>,
     /// Entries up to this index are no longer sent: members that need them get a checkpoint.
     left_behind: AtomicU64,
     /// The address of a member, if a master with another id has answered there instead. Locked only briefly.
@@ -146,6 +149,7 @@ impl Network {
             acknowledged: Mutex::default(),
             restart,
             answered: Mutex::default(),
+            spare: Mutex::default(),
             left_behind: AtomicU64::default(),
             replaced: Mutex::default(),
             channels: Mutex::default(),
@@ -481,6 +485,15 @@ impl PeerConnection {
         message::decode_body(&answer).map_err(malformed_reply_error)
     }
 
+    async fn until_heartbeat_may_leave(&self, period: Duration) {
+        let now = Instant::now();
+        let leaves = self.network.spare.lock().schedule(self.target, now, period);
+        // Even a timer that is due waits for the next millisecond.
+        if leaves > now {
+            sleep_until(leaves).await;
+        }
+    }
+
     /// Waits until the member has been silent for too long, or this message has taken too long.
     async fn until_silent_or_timed_out(&self) {
         let clock = &self.network.environment.clock;
@@ -515,8 +528,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let is_heartbeat = self.purpose == ConnectionPurpose::Heartbeat;
+        if is_heartbeat {
+            self.until_heartbeat_may_leave(option.hard_ttl()).await;
+        }
         #[cfg(test)]
         if self.purpose == ConnectionPurpose::Entries {
             *self.network.sent.lock().entry(self.target).or_default() += 1;
@@ -543,6 +560,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let response = reply.into_response().map_err(malformed_reply_error)?;
         match &response {
             AppendEntriesResponse::Success => {
+                if is_heartbeat {
+                    self.network.spare.lock().note_answer(self.target, Instant::now());
+                }
                 let last = request.entries.last().map(|entry| entry.log_id).or(previous);
                 self.network.record_acknowledgement(self.target, term, last);
             }
