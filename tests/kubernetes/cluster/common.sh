@@ -5,5 +5,14 @@ HUB=198.18.0.1
 # The Go programs trade memory for processor time.
 export GOGC=300
 
-start() { "${@:2}" >"$RUN/log/$1" 2>&1 & }
-retry() { for _ in $(seq 200); do "$@" >/dev/null 2>&1 && return; sleep 2; done; "$@"; }
+start() { { "${@:2}" || echo "$1" >>"$RUN/failed"; } >"$RUN/log/$1" 2>&1 & }
+
+# Gives up early if a server has ended.
+retry() {
+    for _ in $(seq 200); do
+        "$@" >/dev/null 2>&1 && return
+        [[ ! -e $RUN/failed ]] || { tail -n 3 "$RUN/log/$(head -1 "$RUN/failed")" >&2 && return 1; }
+        sleep 2
+    done
+    "$@"
+}
