@@ -31,7 +31,7 @@ use crate::operations::multipart::uploads;
 use crate::operations::versions::page_marker::PageMarker;
 use crate::operations::{get_object, list_objects, object_attributes, tagging};
 use crate::s3s_fixes::aws_chunked::ChunkSplitter;
-use crate::s3s_fixes::xml_bodies::BODIES;
+use crate::s3s_fixes::xml_bodies::{BODIES, NEW_BUCKET};
 use crate::s3s_fixes::{requests, responses};
 use crate::settings::cors_rules::CorsRules;
 use crate::settings::fields::{LIMITS, Settings};
@@ -215,6 +215,7 @@ fn stored_settings(data: &[u8]) {
 /// read them and sent them again.
 fn xml_of_settings(data: &[u8]) {
     let is_accepted = BODIES.iter().filter(|body| body.check(data).is_ok()).count() > 0;
+    assert!(tagging::parse_tags_of_new_bucket(data).is_err() || NEW_BUCKET.check(data).is_ok());
     let cors = CORSConfiguration::deserialize(&mut s3s::xml::Deserializer::new(data));
     if let Some(rules) = cors.ok().and_then(|sent| CorsRules::from_s3(sent.cors_rules).ok()) {
         let text = String::from_utf8_lossy(data);

@@ -18,6 +18,7 @@ from boto3.s3.transfer import TransferConfig
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 MIB = 1 << 20
@@ -38,11 +39,11 @@ def refused(code, call, **parameters):
     raise AssertionError(f"{code} expected: {parameters}")
 
 
-def raw(method, path, body=b"", **headers):
+def raw(method, path, body=b"", key=None, **headers):
     """Sends a signed request that boto3 itself would not send. Returns the status, the headers and the text."""
     headers = {name.replace("_", "-"): value for name, value in headers.items()}
     request = AWSRequest(method, os.environ["AWS_ENDPOINT_URL"] + path, data=body, headers=headers)
-    S3SigV4Auth(boto3.Session().get_credentials(), "s3", "gfs").add_auth(request)
+    S3SigV4Auth(key or boto3.Session().get_credentials(), "s3", "gfs").add_auth(request)
     connection = http.client.HTTPConnection("127.0.0.1", 21100)
     connection.request(method, path, body, dict(request.headers.items()))
     answer = connection.getresponse()
@@ -519,6 +520,39 @@ def tags_and_acls():
     refused("NoSuchKey", s3.put_object_acl, **bucket, Key="missing", ACL="private")
 
 
+def new_buckets_keep_their_tags():
+    def create(name, *elements, **headers):
+        body = f"<CreateBucketConfiguration>{''.join(elements)}</CreateBucketConfiguration>"
+        return raw("PUT", f"/{name}", body.encode(), **headers)
+
+    tags = lambda names, value: f"<Tags>{''.join(f'<Tag><Key>{name}</Key><Value>{value}</Value></Tag>' for name in names)}</Tags>"
+    assert create("labelled", "<LocationConstraint>eu-west-1</LocationConstraint>", tags("a", "b &amp; c"))[0] == 200
+    assert create("labelled", tags("x", "y"))[0] == 409
+    assert s3.get_bucket_tagging(Bucket="labelled")["TagSet"] == [{"Key": "a", "Value": "b & c"}]
+    assert create("unlabelled", "<LocationConstraint/><Tags/>")[0] == 200
+    for element, text in [
+        (tags("aa", ""), "InvalidTag"),
+        (tags(range(20), "x" * 200), "InvalidRequest"),
+        ("<Location><Type>AvailabilityZone</Type></Location>", "the element Location of"),
+    ]:
+        for headers in ({}, {"x_amz_bucket_object_lock_enabled": "true"}):
+            assert text in create("refused", element, **headers)[2], text
+            refused(404, s3.head_bucket, Bucket="refused")
+
+    everything = {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}
+    no_tags = {**everything, "Effect": "Deny", "Action": "s3:PutBucketTagging"}
+    Path("policy.json").write_text(json.dumps({"Statement": [everything, no_tags]}))
+    key = json.loads(gfs("key", "create", "--json", "--policy", "policy.json"))
+    key = Credentials(key["key"], key["secret"])
+    assert "s3:PutBucketTagging" in create("refused", tags("a", "b"), key=key)[2]
+    assert create("refused", key=key)[0] == 200
+
+
+def signatures_may_have_their_time_in_date():
+    # With this header botocore sends no x-amz-date.
+    assert raw("PUT", "/bucket/dated", b"x", Date="now")[0] == 200 and get("dated") == b"x"
+
+
 def settings():
     """Starts another gateway, whose buckets are in subdomains, with a port for metrics and few connections."""
     gfs("mkdir", "/second")
@@ -555,6 +589,7 @@ def settings():
 
 
 more = [unsigned_headers, refusals, conditional_copies, names, owners, slow_clients, files, other_writers, details]
+more += [new_buckets_keep_their_tags, signatures_may_have_their_time_in_date]
 for test in [buckets, objects, conditions, lists, directories, copies, parts, signatures, *more, tags_and_acls, settings]:
     test()
     print("ok:", test.__name__, flush=True)

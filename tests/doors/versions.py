@@ -269,6 +269,38 @@ def policies_decide_on_versions():
     assert [key for key, _, _ in vault.listed()[0]] == ["denied", "denied"]
 
 
+def reading_shows_locks_only_with_their_rights():
+    vault = Bucket.new("shown", ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": in_days(1), "ObjectLockLegalHoldStatus": "ON"}
+    version = vault.put("a", Tagging="t=1", **lock)
+    retention = {"x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date"}
+    hold, tags = {"x-amz-object-lock-legal-hold"}, {"x-amz-tagging-count"}
+
+    def shown_to(client, **more):
+        calls = (client.head_object, client.get_object)
+        head, get = (set(call(Bucket="shown", Key="a", **more)["ResponseMetadata"]["HTTPHeaders"]) for call in calls)
+        assert head & (retention | hold | tags) == get & (retention | hold | tags)
+        return head & (retention | hold | tags)
+
+    def policy(effect, *actions, **more):
+        statement = {"Effect": effect, "Action": [f"s3:{name}" for name in actions], "Resource": "arn:aws:s3:::shown/*", **more}
+        return json.dumps({"Statement": [statement]})
+
+    reader = client_with("--read", "/shown")
+    assert shown_to(reader) == retention | hold | tags
+    shown_by = {"PutObject": set(), "GetObjectRetention": retention, "GetObjectLegalHold": hold, "GetObjectTagging": tags}
+    for action, shown in shown_by.items():
+        with open("policy.json", "w") as file:
+            file.write(policy("Allow", "GetObject", "GetObjectVersion", action))
+        vault.put_bucket_policy(Policy=policy("Allow", "GetObject", "GetObjectVersion", action, Principal="*"))
+        assert shown_to(unsigned) == shown and shown_to(unsigned, VersionId=version) == shown - tags, action
+        assert shown_to(reader) == retention | hold | tags
+        vault.delete_bucket_policy()
+        assert shown_to(client_with("--policy", "policy.json")) == shown, action
+    vault.put_bucket_policy(Policy=policy("Deny", "GetObjectRetention", Principal="*"))
+    assert shown_to(s3) == hold | tags
+
+
 def strangers_see_no_private_versions():
     bucket = Bucket.new("public", "Enabled")
     versions = {key: bucket.put(key, b"x") for key in ("page", "open/page", "secret", "private/plan")}
@@ -379,6 +411,7 @@ for test in (
     lists_agree_with_a_model,
     only_managing_keys_remove_versions,
     policies_decide_on_versions,
+    reading_shows_locks_only_with_their_rights,
     strangers_see_no_private_versions,
     links_lead_to_no_versions_of_other_buckets,
     locks_hold,

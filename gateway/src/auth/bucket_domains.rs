@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hyper::Request;
 use hyper::header::HOST;
+use hyper::{HeaderMap, Request, Uri};
 use s3s::S3Result;
 use s3s::host::{S3Host, VirtualHost};
 
@@ -28,9 +28,13 @@ impl BucketDomains {
 
     /// `None` if the request names no valid bucket. It reads the URL as s3s does.
     pub(crate) fn target_of<B>(&self, request: &Request<B>) -> Option<Target> {
-        let path = urlencoding::decode(request.uri().path()).ok()?;
+        self.target_in(request.uri(), request.headers())
+    }
+
+    pub(crate) fn target_in(&self, uri: &Uri, headers: &HeaderMap) -> Option<Target> {
+        let path = urlencoding::decode(uri.path()).ok()?;
         let path = path.strip_prefix('/')?;
-        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+        let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         let host = host.filter(|host| host.parse::<SocketAddr>().is_err() && host.parse::<IpAddr>().is_err());
         let target = match host.and_then(|host| self.bucket_in(&name_of_host(host))) {
             Some(bucket) => Target { bucket, is_in_host: true, is_object: !path.is_empty() },

@@ -387,8 +387,36 @@ impl RequestContext {
     }
 }
 
-/// The rights that operations need only in buckets with versions or locks. All are about the request's own bucket.
+/// The rights that operations need only for versions, locks or tags. All are about the request's own bucket.
 impl RequestContext {
+    /// Whether the answer to a GET or HEAD may show what this action reads. S3 leaves it out otherwise.
+    pub(crate) fn may_also_read(&self, action: Action, key: &str, version: Option<&str>) -> bool {
+        let path = self.caller.gateway.store.root.bucket_path(&self.bucket);
+        let case = self.case(&self.bucket, &path, self.settings.as_deref());
+        if !case.has_policy() {
+            return true;
+        }
+        let is_lent = self.gateway.store.borrower().is_some();
+        match case.rule(Operation::further(action, Need::Read).of_version(version), Some(key), &self.facts())
+        {
+            Ruling::Open { has_right, lent_by } => (has_right && !is_lent) || lent_by.is_some(),
+            Ruling::DeniedByKey(_) | Ruling::DeniedByBucket(_) => false,
+        }
+    }
+
+    /// A key that may create a bucket may give it tags, unless its policy denies that.
+    pub(crate) fn check_may_tag_new_bucket(&self) -> S3Result<()> {
+        let path = self.caller.gateway.store.root.bucket_path(&self.bucket);
+        let tagging = Operation::further(Action::PutBucketTagging, Need::WholeBucket);
+        match self.case(&self.bucket, &path, None).rule(tagging, None, &self.facts()) {
+            Ruling::Open { .. } => Ok(()),
+            Ruling::DeniedByKey(_) | Ruling::DeniedByBucket(_) => Err(s3_error!(
+                AccessDenied,
+                "the policy of the access key denies s3:PutBucketTagging: create the bucket without tags"
+            )),
+        }
+    }
+
     fn may_as_manager(&self, action: Action, object: Option<&str>) -> bool {
         let path = self.caller.gateway.store.root.bucket_path(&self.bucket);
         self.case(&self.bucket, &path, self.settings.as_deref()).may_as_manager(action, object, &self.facts())

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use hyper::HeaderMap;
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result, TrailingHeaders, s3_error};
@@ -77,6 +78,8 @@ pub(crate) struct RequestContext {
     pub(crate) headers: HeaderMap,
     pub(crate) signed: SignedHeaders,
     pub(crate) trailers: Option<TrailingHeaders>,
+    /// The body of a `PUT` to a bucket, and else empty. s3s drops the tags in that of `CreateBucket`.
+    pub(crate) bucket_body: Bytes,
     /// See [`FromForm`].
     pub(crate) is_form: bool,
     pub(crate) request_id: RequestId,

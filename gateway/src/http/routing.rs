@@ -15,6 +15,7 @@ use crate::auth::signed_headers::{PRESIGNED_SECONDS_MAX, parameters_of};
 use crate::config::CorsDefault;
 use crate::forms::form::Form;
 use crate::http::cors::{CrossOrigin, Permission};
+use crate::s3s_fixes::date_header;
 use crate::settings::cache::{Bucket, SettingsCache};
 use crate::settings::cors_rules::CorsRules;
 use crate::unsupported_headers::{AES256, ENCRYPTION};
@@ -119,7 +120,7 @@ impl Router {
             ));
         }
         match classify(&request)? {
-            RequestKind::Ordinary => {}
+            RequestKind::Ordinary => date_header::copy_for_signature(&mut request),
             RequestKind::PresignedV2 => {
                 let target = self.domains.target_of(&request);
                 let url = UrlV2::take_from(&mut request, target.as_ref(), SystemTime::now())?;

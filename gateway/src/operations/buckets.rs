@@ -1,7 +1,7 @@
 //! Creates, lists and deletes buckets.
 
 use futures::StreamExt;
-use gfs_client::fs::At;
+use gfs_client::fs::{At, Attributes, ObjectLock};
 use s3s::dto::{
     AccessControlPolicy, Bucket, CreateBucketInput, CreateBucketOutput, Grant, Grantee, ListBucketsInput,
     ListBucketsOutput, Permission, Type,
@@ -11,8 +11,10 @@ use s3s::{S3Result, s3_error};
 use crate::auth::request_context::{Gateway, RequestContext};
 use crate::error::{failed_with, to_s3_error};
 use crate::mapping::object_paths::is_bucket_name;
+use crate::mapping::stored_metadata::Tags;
 use crate::mapping::{empty_directories, volumes};
 use crate::operations::list_objects::fixed_owner;
+use crate::operations::tagging::parse_tags_of_new_bucket;
 use crate::storage::file_permissions::{Right, may};
 
 /// Maximum number of buckets on a page, as in S3.
@@ -64,13 +66,18 @@ impl Gateway {
         if is_locked {
             context.check_may_lock_bucket()?;
         }
+        let tags = parse_tags_of_new_bucket(&context.bucket_body)?;
+        if !tags.is_empty() {
+            context.check_may_tag_new_bucket()?;
+        }
         let made = self.store.fs.create_dir(self.store.root.bucket_path(&input.bucket)).await;
         // An earlier bucket of this name may have had settings.
         self.settings.forget(&input.bucket);
         match made {
             Ok(bucket) => {
-                if is_locked {
-                    self.lock_new_bucket(&bucket).await?;
+                if let Err(error) = Box::pin(self.set_up_bucket(&bucket, tags, is_locked)).await {
+                    self.remove_unfinished_bucket(&bucket).await;
+                    return Err(error);
                 }
                 Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) })
             }
@@ -86,6 +93,25 @@ impl Gateway {
                 ))
             }
             Err(error) => Err(to_s3_error(error)),
+        }
+    }
+
+    async fn set_up_bucket(&self, bucket: &Attributes, tags: Tags, is_locked: bool) -> S3Result<()> {
+        // The lock first: another client's object would make it impossible.
+        if is_locked {
+            self.store.fs.set_object_lock(bucket.id, ObjectLock::new()).await.map_err(to_s3_error)?;
+        }
+        if !tags.is_empty() {
+            self.replace_setting(&bucket.name, |settings| &mut settings.tags, Some(tags)).await?;
+        }
+        Ok(())
+    }
+
+    /// The client of a failed request must not find a bucket that lacks its lock or its tags.
+    async fn remove_unfinished_bucket(&self, bucket: &Attributes) {
+        let at = At::from(self.store.root.bucket_path(&bucket.name)).itself();
+        if let Err(error) = self.store.fs.remove(at).only_directory().await {
+            tracing::warn!(bucket = bucket.name, %error, "new bucket stays without its object lock or tags");
         }
     }
 

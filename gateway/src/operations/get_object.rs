@@ -23,6 +23,7 @@ use crate::mapping::stored_metadata::{
     etag_of, truncate_to_seconds,
 };
 use crate::mapping::versions::{legal_hold_name, mode_name, version_header};
+use crate::policy::actions::Action;
 use crate::transfer::checksums::{S3Checksum, set_checksum};
 use crate::transfer::download::Download;
 
@@ -136,9 +137,10 @@ impl ReadConditions {
 
 /// Makes the answer to a GET or HEAD. This is a macro, because both have the same fields, but different types.
 macro_rules! response_with_headers {
-    ($output:ident, $object:expr, $part:expr, $sum:expr) => {{
+    ($output:ident, $object:expr, $part:expr, $sum:expr, $may_read:expr) => {{
         let headers = $object.headers();
-        let Attributes { retention, legal_hold, .. } = $object.attributes;
+        let retention = $object.attributes.retention.filter(|_| $may_read(Action::GetObjectRetention));
+        let legal_hold = $object.attributes.legal_hold.filter(|_| $may_read(Action::GetObjectLegalHold));
         let mut output = $output {
             accept_ranges: Some("bytes".to_owned()),
             cache_control: headers.cache_control,
@@ -292,9 +294,10 @@ impl Gateway {
         conditions.check(&object)?;
         let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
         let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
-        let mut answer = response_with_headers!(GetObjectOutput, object, part, sum);
+        let may_read = |action| context.may_also_read(action, &input.key, input.version_id.as_deref());
+        let mut answer = response_with_headers!(GetObjectOutput, object, part, sum, may_read);
         answer.output.expiration = self.expiration_of_opened(&input.bucket, &input.key, &object).await;
-        answer.output.tag_count = object.tag_count();
+        answer.output.tag_count = object.tag_count().filter(|_| may_read(Action::GetObjectTagging));
         answer.output.body = Some(match object.file {
             Some(file) => {
                 Download::begin(file, part.range, self.store.memory.clone(), Some(self.metrics.clone()))
@@ -324,9 +327,10 @@ impl Gateway {
         conditions.check(&object)?;
         let part = RequestedRange::new(&object, input.range, input.part_number, context)?;
         let sum = self.checksum_to_send(&object, &part, input.checksum_mode.is_some()).await?;
-        let mut answer = response_with_headers!(HeadObjectOutput, object, part, sum);
+        let may_read = |action| context.may_also_read(action, &input.key, input.version_id.as_deref());
+        let mut answer = response_with_headers!(HeadObjectOutput, object, part, sum, may_read);
         answer.output.expiration = self.expiration_of_opened(&input.bucket, &input.key, &object).await;
-        if let Some(count) = object.tag_count() {
+        if let Some(count) = object.tag_count().filter(|_| may_read(Action::GetObjectTagging)) {
             answer.headers.insert("x-amz-tagging-count", count.into());
         }
         Ok(answer)

@@ -1,12 +1,14 @@
 //! The tags of objects and buckets: their limits, and the calls that read and replace them.
 
 use s3s::dto::{GetObjectTaggingOutput, Tag};
+use s3s::xml::Deserializer;
 use s3s::{S3Result, s3_error};
 
 use crate::auth::request_context::Gateway;
 use crate::error::{repeat_if_replaced, to_replaced_or_s3_error};
 use crate::mapping::object_paths::ObjectAddress;
 use crate::mapping::stored_metadata::{TAGS, Tags, encode_record};
+use crate::s3s_fixes::xml_bodies::NEW_BUCKET;
 
 /// Limits on tags, as in S3.
 const OBJECT_TAGS_MAX: usize = 10;
@@ -26,6 +28,23 @@ pub(crate) fn parse_tags(header: Option<&str>) -> S3Result<Tags> {
         Ok((decode(name)?, decode(value)?))
     });
     validate_tags(pairs.collect::<S3Result<_>>()?, OBJECT_TAGS_MAX)
+}
+
+/// Parses the tags in the body of `CreateBucket`, and refuses what else it has beside a region.
+pub(crate) fn parse_tags_of_new_bucket(xml: &[u8]) -> S3Result<Tags> {
+    if xml.is_empty() {
+        return Ok(Tags::new());
+    }
+    NEW_BUCKET.check(xml)?;
+    let mut tags = Vec::new();
+    let read = Deserializer::new(xml).element(|root, _| {
+        root.for_each_element(|element, name| match name {
+            b"Tags" => element.list_content::<Tag>("Tag").map(|found| tags.extend(found)),
+            _ => element.content::<String>().map(drop),
+        })
+    });
+    read.map_err(|_| s3_error!(MalformedXML, "each Tag has one Key and one Value"))?;
+    from_tag_set(tags, BUCKET_TAGS_MAX)
 }
 
 fn from_tag_set(tags: Vec<Tag>, count_max: usize) -> S3Result<Tags> {

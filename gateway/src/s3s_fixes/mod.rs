@@ -3,6 +3,7 @@
 //! May use: `auth`, `mapping`, `transfer`.
 
 pub(crate) mod aws_chunked;
+pub(crate) mod date_header;
 pub(crate) mod requests;
 pub(crate) mod responses;
 pub(crate) mod xml_bodies;

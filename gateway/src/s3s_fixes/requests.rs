@@ -27,6 +27,7 @@ use crate::auth::bucket_domains::BucketDomains;
 use crate::auth::request_context::{Caller, FromForm, RequestContext, access_denied, unsigned_refusal};
 use crate::auth::signed_headers::{SignedHeaders, VerifiedSignature, parameters_of};
 use crate::mapping::stored_metadata::RequestId;
+use crate::s3s_fixes::date_header;
 use crate::s3s_fixes::xml_bodies::{SETTING_XML_BYTES_MAX, expected_bodies};
 use crate::transfer::checksums::BodyHasher;
 use crate::transfer::upload::to_body_error;
@@ -82,9 +83,7 @@ impl CorrectingRoute {
 
     /// Refuses a stranger before any body is read, unless the bucket allows something to everybody.
     async fn check_unsigned(&self, caller: &Caller, uri: &Uri, headers: &HeaderMap) -> S3Result<()> {
-        let mut head = hyper::Request::new(());
-        (*head.uri_mut(), *head.headers_mut()) = (uri.clone(), headers.clone());
-        let target = self.domains.target_of(&head).ok_or_else(unsigned_refusal)?;
+        let target = self.domains.target_in(uri, headers).ok_or_else(unsigned_refusal)?;
         let known = caller.gateway.settings.of_bucket(&target.bucket).await?;
         let policy =
             known.as_ref().and_then(|known| known.settings.policy.as_ref()).ok_or_else(unsigned_refusal)?;
@@ -118,6 +117,7 @@ impl S3Route for CorrectingRoute {
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
         let S3Request { input: mut body, method, uri, mut headers, mut extensions, trailing_headers, .. } =
             request;
+        date_header::remove_copy(&mut headers, &mut extensions);
         let signature = match request.credentials {
             Some(credentials) => Some(VerifiedSignature {
                 key_id: credentials.access_key,
@@ -144,6 +144,13 @@ impl S3Route for CorrectingRoute {
             expected
                 .check(&verify_xml_checksums(&mut body, &headers, trailers, SETTING_XML_BYTES_MAX).await?)?;
         }
+        let is_for_bucket = || self.domains.target_in(&uri, &headers).is_some_and(|target| !target.is_object);
+        let bucket_body = match method == Method::PUT && is_for_bucket() {
+            true => {
+                verify_xml_checksums(&mut body, &headers, trailing_headers.clone(), XML_BYTES_MAX).await?
+            }
+            false => Bytes::new(),
+        };
         let context = RequestContext {
             rights: caller.key.as_ref().map(|key| key.rights.clone()).unwrap_or_default(),
             gateway: caller.gateway.clone(),
@@ -152,6 +159,7 @@ impl S3Route for CorrectingRoute {
             settings: None,
             request_id: RequestId::new(headers.get("amz-sdk-invocation-id").and_then(|id| id.to_str().ok())),
             trailers: trailing_headers,
+            bucket_body,
             is_form: extensions.get::<FromForm>().is_some(),
             region: request.region.map(|region| region.as_str().to_owned()),
             location: url_without_query(self.scheme, &uri, &headers),

@@ -26,6 +26,13 @@ pub(crate) struct XmlBody {
 pub(crate) const FORM_TAGS: XmlBody =
     XmlBody { parameter: "tagging", root: "Tagging", leaves: &["TagSet/Tag/Key", "TagSet/Tag/Value"] };
 
+/// The body of `CreateBucket`, which no parameter selects.
+pub(crate) const NEW_BUCKET: XmlBody = XmlBody {
+    parameter: "",
+    root: "CreateBucketConfiguration",
+    leaves: &["LocationConstraint", "Tags/Tag/Key", "Tags/Tag/Value"],
+};
+
 pub(crate) const BODIES: &[XmlBody] = &[
     XmlBody {
         parameter: "publicAccessBlock",

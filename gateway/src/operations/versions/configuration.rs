@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gfs_client::fs::{At, Attributes, DefaultRetention, EntryId, ObjectLock, Versioning};
+use gfs_client::fs::{Attributes, DefaultRetention, EntryId, ObjectLock, Versioning};
 use s3s::dto::{
     self, BucketVersioningStatus, GetBucketVersioningOutput, MFADelete, ObjectLockConfiguration,
     ObjectLockEnabled, ObjectLockRule, VersioningConfiguration,
@@ -69,17 +69,6 @@ impl Gateway {
         };
         let bucket = self.store.check_bucket(&self.store.root.bucket_path(bucket)).await?;
         self.store.fs.set_versioning(bucket.id, versioning).await.map(drop).map_err(to_s3_error)
-    }
-
-    /// Locks a bucket that this request has made. If that fails, the client must not find an unprotected one.
-    pub(crate) async fn lock_new_bucket(&self, bucket: &Attributes) -> S3Result<()> {
-        let fs = &self.store.fs;
-        let Err(error) = fs.set_object_lock(bucket.id, ObjectLock::new()).await else { return Ok(()) };
-        let at = At::from(self.store.root.bucket_path(&bucket.name)).itself();
-        if let Err(error) = fs.remove(at).only_directory().await {
-            tracing::warn!(bucket = bucket.name, %error, "new bucket stays without its object lock");
-        }
-        Err(to_s3_error(error))
     }
 
     pub(crate) async fn get_lock_configuration(&self, bucket: &str) -> S3Result<ObjectLockConfiguration> {
