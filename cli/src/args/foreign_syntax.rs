@@ -53,10 +53,15 @@ fn translate_minio_server(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let is_at = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
     let is_path_or_flag =
         |word: &str| word.contains('/') || word == "data" || (word.starts_with("--") && word != "--help");
+    let has_flag_of_minio = || {
+        let mut names = arguments.iter().filter_map(|word| word.to_str()?.split('=').next());
+        names.any(|name| ["--address", "--console-address", "--certs-dir"].contains(&name))
+    };
     if is_at(1, "minio") && is_at(2, "server") {
         arguments.splice(1..3, ["single".into()]);
     } else if is_at(1, "server")
-        && arguments.get(2).and_then(|word| word.to_str()).is_some_and(is_path_or_flag)
+        && (arguments.get(2).and_then(|word| word.to_str()).is_some_and(is_path_or_flag)
+            || has_flag_of_minio())
     {
         arguments[1] = "single".into();
     }

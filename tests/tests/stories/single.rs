@@ -55,6 +55,24 @@ async fn variables_of_minio_give_a_key_and_buckets_in_a_closed_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn public_access_is_changed_or_explained() {
+    let Some(mut single) = Instance::new() else { return };
+    let with = |buckets| [&ROOT.variables()[..], &[("GFS_S3_BUCKETS", buckets)]].concat();
+    single.start(&with("closed:download,kept:download"), &[]).await;
+    let paths = ["/closed/sub/a", "/kept/sub/a"];
+    for path in paths {
+        single.put(ROOT, path, "a");
+    }
+    single.stop().await;
+    single.start(&with("closed:private,kept"), &[]).await;
+    assert_eq!(paths.map(|path| single.status_of_unsigned(path)), ["403", "200"]);
+
+    let part = single.run(&["set", "/closed/sub", "public=read"]);
+    assert!(String::from_utf8_lossy(&part.stderr).contains("`--root /closed`"), "{part:?}");
+    single.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changed_variables_revoke_the_former_key_and_no_other() {
     let Some(mut single) = Instance::new() else { return };
     single.start(&[("GFS_S3_BUCKETS", "work")], &[]).await;

@@ -127,6 +127,7 @@ async fn quota_limits_what_its_user_keeps() {
         assert!(!refused.status.success(), "{text}");
         complaint(&refused)
     };
+    assert!(printed(&alice(&homes, "gfs set /alice")).contains("only administrators see a lifecycle"));
     assert!(refusal("gfs set /alice trash=3650d").contains("/alice: under a quota"));
     assert!(refusal("head -c 1600000 /dev/urandom | gfs put - /alice/f").contains("quota of /alice"));
     printed(&alice(&homes, "head -c 800000 /dev/urandom >file; gfs put file /alice/f; gfs rm /alice/f"));

@@ -31,6 +31,11 @@ fn can_be_bucket(path: &str, entry: &Attributes) -> bool {
     entry.is_directory() && gfs_gateway::is_bucket_name(name)
 }
 
+/// `None` for a directory in the root, where gateways have their buckets by default.
+fn directory_above(path: &str) -> Option<&str> {
+    path.trim_end_matches('/').rsplit_once('/').map(|(above, _)| above).filter(|above| !above.is_empty())
+}
+
 /// Whether the masters let this client use the settings of buckets. Trying it would be a line in the audit log.
 async fn may_use_settings(fs: &Gfs) -> Result<bool> {
     Ok(fs.identity().await?.user.is_none_or(|user| matches!(user.kind, UserKind::Admin | UserKind::Gateway)))
@@ -55,16 +60,25 @@ impl Bucket {
 }
 
 /// The part of the output of `gfs set PATH` that is about a bucket.
-pub(super) struct Report(Result<Option<Bucket>>);
+pub(super) struct Report(Result<Found>);
+
+enum Found {
+    Nothing,
+    /// The directory may have settings that this user can't read.
+    Hidden,
+    Settings(Box<Bucket>),
+}
 
 impl Report {
     /// A failure becomes a part of the report, so that the other settings are still shown.
-    pub(super) async fn read(fs: &Gfs, entry: &Attributes) -> Self {
+    pub(super) async fn read(fs: &Gfs, path: &str, entry: &Attributes) -> Self {
         let read = async {
             if entry.is_directory() && may_use_settings(fs).await? {
-                Bucket::read(fs, entry).await
+                Ok(Bucket::read(fs, entry).await?.map(Box::new).map_or(Found::Nothing, Found::Settings))
+            } else if can_be_bucket(path, entry) && directory_above(path).is_none() {
+                Ok(Found::Hidden)
             } else {
-                Ok(None)
+                Ok(Found::Nothing)
             }
         };
         if entry.volume() == 0 {
@@ -87,9 +101,9 @@ impl Report {
         };
         let rule = |rule: &Rule| json!({"id": rule.id, "enabled": !rule.disabled, "text": rule.to_string()});
         match &self.0 {
-            Ok(None) => {}
+            Ok(Found::Nothing | Found::Hidden) => {}
             Err(error) => all["bucket"] = json!({"error": error.to_string()}),
-            Ok(Some(bucket)) => {
+            Ok(Found::Settings(bucket)) => {
                 all["bucket"] = json!({
                     "public": bucket.public.to_string(),
                     "expire_days": bucket.expire_days,
@@ -107,9 +121,10 @@ impl Report {
         let mut add =
             |label: &str, text: &str| lines.push(format!("  {label:<12} {}", escape_controls(text)));
         match &self.0 {
-            Ok(None) => {}
+            Ok(Found::Nothing) => {}
+            Ok(Found::Hidden) => add("bucket", "only administrators see a lifecycle or public access here"),
             Err(error) => add("bucket", &format!("unknown: {error}")),
-            Ok(Some(bucket)) => {
+            Ok(Found::Settings(bucket)) => {
                 add("public", &bucket.public.to_string());
                 for (index, rule) in bucket.rules.iter().enumerate() {
                     add(if index == 0 { "lifecycle" } else { "" }, &format!("{}: {rule}", rule.id));
@@ -122,7 +137,7 @@ impl Report {
                 if !bucket.rules.is_empty() && bucket.runs == Runs::default() {
                     add(
                         "last run",
-                        "none yet: the rules need a gateway for which this directory is a bucket",
+                        "none yet: it begins within half a minute if a gateway serves this bucket",
                     );
                 }
                 if !bucket.rules.is_empty() && usage.trash == Some(Duration::ZERO) {
@@ -179,9 +194,13 @@ pub(super) async fn note_after(
         let has_rules = settings::read(fs, entry.id).await.ok()?.lifecycle.is_some();
         return has_rules.then(|| format!("the other rules of the bucket stay: `gfs set {word}` shows them"));
     }
+    let root = shell_quote(directory_above(path)?);
+    if changes.iter().any(|setting| matches!(setting, Setting::Public(_))) {
+        return Some(format!(
+            "this holds only at a gateway with `--root {root}`. For a part of a bucket, use \
+             `mc anonymous set download ALIAS/BUCKET/PREFIX/`, or `none`"
+        ));
+    }
     let expires = changes.iter().any(|setting| matches!(setting, Setting::Expire(_)));
-    let above =
-        path.trim_end_matches('/').rsplit_once('/').map(|(above, _)| above).filter(|above| !above.is_empty());
-    let root = shell_quote(above.filter(|_| expires)?);
-    Some(format!("files expire only while a gateway runs with `--root {root}`"))
+    expires.then(|| format!("files expire only while a gateway runs with `--root {root}`"))
 }

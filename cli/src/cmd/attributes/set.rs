@@ -39,7 +39,7 @@ pub(crate) async fn run(session: &Session, args: &Set) -> Result<()> {
         if args.changes.is_empty() {
             let entry = fs.attributes(path).await?;
             let usage = fs.own_usage(path).await?;
-            let bucket = bucket::Report::read(fs, &entry).await;
+            let bucket = bucket::Report::read(fs, path, &entry).await;
             let text = || bucket.add_to_text(as_text(path, &entry, &usage), &usage);
             return session.print(&bucket.add_to_json(as_json(path, &entry, &usage)), text);
         }

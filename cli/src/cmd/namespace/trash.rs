@@ -128,7 +128,32 @@ pub(crate) async fn restore_by_id(fs: &Gfs, path: &str, target: &str, id: Versio
 
 /// Restores the entry that was deleted at `path`. It never replaces anything.
 async fn restore(fs: &Gfs, path: &str, target: &str, id: EntryId) -> Result<()> {
-    fs.restore(target).id(id).await.map_err(|error| explain_restore_error(path, target, error))
+    let mut restored = fs.restore(target).id(id).await;
+    let lacks_directory = |error: &Error| failed_with!(error, NotFound) && !has_left_trash(error);
+    if path == target
+        && restored.as_ref().is_err_and(lacks_directory)
+        && let Some(directory) = vanished_parent(fs, path).await?
+    {
+        NewModes::new(fs).create_directory_and_parents(directory).await?;
+        restored = fs.restore(target).id(id).await;
+    }
+    restored.map_err(|error| explain_restore_error(path, target, error))
+}
+
+/// The directory of a path, if it is missing and can't be restored. A gateway removes it so with its last object.
+async fn vanished_parent<'a>(fs: &Gfs, path: &'a str) -> Result<Option<&'a str>> {
+    let mut vanished = None;
+    for above in path.rmatch_indices('/').map(|(end, _)| &path[..end]).filter(|above| !above.is_empty()) {
+        if fs.exists(above).await? {
+            break;
+        }
+        // That one has its owner and mode, which may hide the file.
+        if fs.trash(above).newest().await?.is_some() {
+            return Ok(None);
+        }
+        vanished.get_or_insert(above);
+    }
+    Ok(vanished)
 }
 
 /// Restores entries that were deleted one by one below a directory, as S3 clients do. Creates missing directories and

@@ -35,6 +35,7 @@ fn command_lines_of_minio_are_understood() {
         assert_eq!(ignored(&found), ["--console-address"]);
     }
     assert!(settings("server data", &[]).unwrap().data.ends_with("data"));
+    assert!(settings("server d2 --console-address :9001", &[]).unwrap().data.ends_with("d2"));
     let found = settings("server /data --certs-dir /certs --json", &[]).unwrap().gateway;
     assert_eq!((found.tls_key, found.log), (Some("/certs/private.key".into()), Some(LogFormat::Json)));
     for line in ["server /data{1...4}", "server /a /b", "server http://minio1/data"] {
@@ -108,10 +109,11 @@ fn buckets_are_listed_as_for_bitnami() {
     let found = settings("single", &[("MINIO_DEFAULT_BUCKETS", "\"one, two:none;three\"")]).unwrap();
     assert_eq!(found.buckets.iter().map(|bucket| &*bucket.name).collect::<Vec<_>>(), ["one", "two", "three"]);
     let found =
-        settings("single", &[("GFS_S3_BUCKETS", "one,two:download,three:public,four:upload")]).unwrap();
+        settings("single", &[("GFS_S3_BUCKETS", "one,two:download,three:public,four:upload,five:none")])
+            .unwrap();
     assert_eq!(
         found.buckets.iter().map(|bucket| bucket.is_public).collect::<Vec<_>>(),
-        [false, true, true, false]
+        [None, Some(true), Some(true), None, Some(false)]
     );
     assert_eq!(ignored(&found), ["GFS_S3_BUCKETS three:public", "GFS_S3_BUCKETS four:upload"]);
     for wrong in ["My_Photos", "a/b", "photos:everybody"] {

@@ -64,8 +64,8 @@ impl fmt::Debug for WantedKey {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct WantedBucket {
     pub(crate) name: String,
-    /// Whether everybody may read its objects.
-    pub(crate) is_public: bool,
+    /// Whether everybody may read its objects; `None` leaves that as it is.
+    pub(crate) is_public: Option<bool>,
 }
 
 /// A value, and the variable that gave it.
@@ -159,25 +159,27 @@ impl Variables {
         let is_separator = |letter: char| letter.is_whitespace() || ",;\"'".contains(letter);
         let mut buckets = Vec::new();
         for item in value.split(is_separator).filter(|item| !item.is_empty()) {
-            let (name, policy) = item.split_once(':').unwrap_or((item, "none"));
+            let (name, policy) = item.split_once(':').unwrap_or((item, ""));
             if !gfs_gateway::is_bucket_name(name) {
                 return Err(usage_error(format!(
                     "{variable}: {name:?} can't be a bucket: write 3 to 63 small letters, digits, `-` and `.`"
                 )));
             }
-            if !["none", "private", "download", "upload", "public"].contains(&policy) {
-                return Err(usage_error(format!(
-                    "{variable}: {item:?}: write {name}, or {name}:download to let everybody read"
-                )));
-            }
+            let is_public = match policy {
+                "" | "upload" => None,
+                "none" | "private" => Some(false),
+                "download" | "public" => Some(true),
+                _ => {
+                    return Err(usage_error(format!(
+                        "{variable}: {item:?}: write {name}, or {name}:download to let everybody read"
+                    )));
+                }
+            };
             if ["upload", "public"].contains(&policy) {
                 let advice = "writes without a key stay refused; `mc anonymous set` allows them";
                 self.ignored.push(IgnoredSetting { name: format!("{variable} {item}"), advice });
             }
-            buckets.push(WantedBucket {
-                name: name.to_owned(),
-                is_public: ["download", "public"].contains(&policy),
-            });
+            buckets.push(WantedBucket { name: name.to_owned(), is_public });
         }
         Ok(buckets)
     }

@@ -155,11 +155,15 @@ async fn ensure_buckets(fs: &Gfs, root: &str, buckets: &[WantedBucket]) -> Resul
             fs.create_dir(&path).parents().await.with_context(|| format!("can't make the bucket {name}"))?;
             tracing::info!(bucket = name, "made a bucket");
         }
-        if *is_public {
-            match ensure_public(fs, &path).await {
+        if let Some(is_public) = *is_public {
+            match ensure_public_access(fs, &path, is_public).await {
                 // An operator has closed the bucket on purpose, or its policy is damaged: the others must still be served.
                 Err(error) if exit::code_of(&error) != exit::UNAVAILABLE => {
-                    tracing::warn!(bucket = name, error = message_of(&error), "can't make a bucket public");
+                    tracing::warn!(
+                        bucket = name,
+                        error = message_of(&error),
+                        "can't change the public access of a bucket"
+                    );
                 }
                 done => done?,
             }
@@ -168,11 +172,11 @@ async fn ensure_buckets(fs: &Gfs, root: &str, buckets: &[WantedBucket]) -> Resul
     Ok(())
 }
 
-/// A policy that allows anything to everybody stays as it is.
-async fn ensure_public(fs: &Gfs, path: &str) -> Result<()> {
-    if public_access::of(fs, path).await? == PublicAccess::Off {
-        public_access::set(fs, path, true).await?;
-        tracing::info!(path, "let everybody read the objects of a bucket");
+/// In a bucket that is to be public, a policy that allows anything to everybody stays as it is.
+async fn ensure_public_access(fs: &Gfs, path: &str, is_public: bool) -> Result<()> {
+    if (public_access::of(fs, path).await? != PublicAccess::Off) != is_public {
+        public_access::set(fs, path, is_public).await?;
+        tracing::info!(path, is_public, "changed the public access of a bucket");
     }
     Ok(())
 }
