@@ -10,6 +10,8 @@ use s3s::dto::{
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
+use crate::mapping::object_paths::check_prefix_of_rule;
+
 pub(crate) const PUT: &str = "s3:ObjectCreated:Put";
 pub(crate) const COMPLETE_UPLOAD: &str = "s3:ObjectCreated:CompleteMultipartUpload";
 pub(crate) const PUT_TAGGING: &str = "s3:ObjectCreated:PutTagging";
@@ -147,6 +149,7 @@ impl NotificationRule {
                 ));
             }
         }
+        check_prefix_of_rule(rule.prefix.as_deref().unwrap_or_default())?;
         Ok(rule)
     }
 
@@ -267,6 +270,7 @@ mod tests {
             (queue("arn:minio:sqs::a:kafka", &[PUT], &[]), "arn:minio:sqs::a:kafka"),
             (queue("arn:minio:sqs::../a:webhook", &[PUT], &[]), "destination"),
             (queue(&arn, &[PUT], &[("suffix", "*.jpg")]), "no wildcards"),
+            (queue(&arn, &[PUT], &[("prefix", "/in/")]), "no key has the prefix"),
             (queue(&arn, &[PUT], &[("regex", "a")]), "not \"regex\""),
             (queue(&arn, &[PUT], &[("prefix", "a"), ("prefix", "b")]), "only one prefix"),
         ] {

@@ -210,6 +210,10 @@ def directories():
     etag = s3.head_object(Bucket="bucket", Key="marked/")["ETag"]
     s3.delete_object(Bucket="bucket", Key="marked/", IfMatch=etag)
     assert keys(Prefix="marked") == []
+    put("implied/by/last", b"x")
+    s3.delete_object(Bucket="bucket", Key="implied/by/last")
+    gfs("undelete", "/bucket/implied/by/last")
+    assert get("implied/by/last") == b"x", "the directories that went with an object come back with it"
     put("again/x")
     for is_deleted in [False, True]:
         put("again/", Metadata={"mode": "700"}, Tagging="a=b")

@@ -101,7 +101,9 @@ def replaced_and_deleted_objects_stay():
     assert bucket.put("a/b", b"before") is None and "VersionId" not in bucket.head_object("a/b")
     refused("NotImplemented", bucket.set, "Enabled", MFADelete="Enabled")
     refused("MalformedXML", bucket.set, "enabled")
+    bucket.delete_object("missing", VersionId="")
     bucket.set("Enabled")
+    refused("InvalidArgument", bucket.delete_object, "a/b", VersionId="")
     assert bucket.get_bucket_versioning()["Status"] == "Enabled"
     large = os.urandom(9 * MIB)
     first, second, third = bucket.put("a/b", b"one", Tagging="t=1"), bucket.put("a/b", large), bucket.upload("a/b", b"three")
@@ -370,6 +372,11 @@ def locks_hold():
     refused("NoSuchObjectLockConfiguration", vault.get_object_retention, "free")
 
     rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
+    try:
+        too_long = {"DefaultRetention": {"Mode": "COMPLIANCE", "Years": 11}}
+        raise AssertionError(vault.put_object_lock_configuration(ObjectLockConfiguration={**rule, "Rule": too_long}))
+    except ClientError as error:
+        assert error.response["Error"]["Message"].startswith("/vault: "), error
     vault.put_object_lock_configuration(ObjectLockConfiguration=rule)
     assert vault.get_object_lock_configuration()["ObjectLockConfiguration"] == rule
     ruled = {"VersionId": vault.put("ruled", ObjectLockLegalHoldStatus="ON")}

@@ -12,6 +12,7 @@ use s3s::{S3Result, s3_error};
 use crate::lifecycle::rules::{
     DAY_SECONDS, Expiry, Filter, FilterForm, Lifecycle, Noncurrent, Rule, from_seconds,
 };
+use crate::mapping::object_paths::check_prefix_of_rule;
 use crate::mapping::stored_metadata::{random_id, to_unix_seconds};
 
 /// Limits as in S3. The stored size of all rules usually ends earlier.
@@ -55,6 +56,7 @@ fn parse_rule(sent: LifecycleRule) -> S3Result<Rule> {
             .map(|days| positive("DaysAfterInitiation", days.unwrap_or(0)))
             .transpose()?,
     };
+    check_prefix_of_rule(rule.filter.prefix())?;
     if rule.expiry.is_none() && rule.noncurrent.is_none() && rule.upload_days.is_none() {
         return Err(s3_error!(InvalidRequest, "the rule {:?} has no action, such as Expiration", rule.id));
     }
@@ -122,8 +124,11 @@ fn parse_filter(sent: Option<LifecycleRuleFilter>, legacy_prefix: Option<String>
         }
         return Ok(Filter { form: FilterForm::Legacy, prefix: Some(prefix), ..Filter::default() });
     }
-    if filter.above_bytes.zip(filter.below_bytes).is_some_and(|(above, below)| above >= below) {
-        return Err(s3_error!(InvalidArgument, "ObjectSizeLessThan must be above ObjectSizeGreaterThan"));
+    if filter.below_bytes.is_some_and(|below| below <= filter.above_bytes.unwrap_or(0)) {
+        return Err(s3_error!(
+            InvalidArgument,
+            "ObjectSizeLessThan must be above 0 and ObjectSizeGreaterThan"
+        ));
     }
     let sizes = filter.above_bytes.iter().chain(&filter.below_bytes).count();
     if sizes + filter.tags.len() + usize::from(filter.prefix.is_some()) > 1 {

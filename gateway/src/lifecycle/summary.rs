@@ -38,7 +38,6 @@ impl fmt::Display for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = Some(self.prefix()).filter(|prefix| !prefix.is_empty());
         let mut parts: Vec<String> = prefix.map(|prefix| format!("prefix {prefix:?}")).into_iter().collect();
-        parts.extend(self.prefix().starts_with('/').then(|| "which no key has".to_owned()));
         parts.extend(self.tags.iter().map(|(name, value)| format!("tag {name:?}={value:?}")));
         parts.extend(self.above_bytes.map(|bytes| format!("above {}", show_bytes(bytes))));
         parts.extend(self.below_bytes.map(|bytes| format!("below {}", show_bytes(bytes))));

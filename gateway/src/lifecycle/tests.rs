@@ -128,6 +128,12 @@ fn rules_that_make_no_sense_are_refused() {
         (&format!("<Status>enabled</Status>{IN_A_DAY}"), "MalformedXML"),
         (&format!("<Prefix>a</Prefix>{tag}{IN_A_DAY}"), "MalformedXML"),
         (&format!("{tag}{abort}"), "InvalidRequest"),
+        (&format!("<Prefix>/tmp/</Prefix>{IN_A_DAY}"), "InvalidArgument"),
+        (&format!("<Filter><Prefix>tmp/*</Prefix></Filter>{IN_A_DAY}"), "NotImplemented"),
+        (
+            &format!("<Filter><ObjectSizeLessThan>0</ObjectSizeLessThan></Filter>{IN_A_DAY}"),
+            "InvalidArgument",
+        ),
     ] {
         assert_eq!(parsed(&[rule]).unwrap_err(), code, "{rule}");
     }

@@ -31,6 +31,21 @@ pub fn is_bucket_name(name: &str) -> bool {
     check_bucket_name(name)
 }
 
+/// Refuses the prefix of a rule if it would select nothing, or not what its author means.
+pub(crate) fn check_prefix_of_rule(prefix: &str) -> S3Result<()> {
+    let directories = prefix.rsplit_once('/').map(|(directories, _)| directories.split('/'));
+    if directories.into_iter().flatten().any(|name| ["", ".", ".."].contains(&name)) {
+        return Err(s3_error!(
+            InvalidArgument,
+            "no key has the prefix of this rule: write it like `tmp/`, without a slash at its beginning, `//` or `./`"
+        ));
+    }
+    if prefix.contains('*') {
+        return Err(s3_error!(NotImplemented, "the prefix of a rule has no wildcards: leave out the *"));
+    }
+    Ok(())
+}
+
 pub(crate) fn is_hidden_name(name: &str) -> bool {
     name == UPLOADS || is_unfinished(name)
 }
@@ -88,6 +103,16 @@ mod tests {
         );
         let root = BucketRoot::new(FilePath::parse("/s3/data").unwrap());
         assert_eq!(root.address_of("b", "a").path(), "/s3/data/b/a");
+    }
+
+    #[test]
+    fn rules_need_a_prefix_that_keys_can_have() {
+        for prefix in ["/", "/tmp/", "tmp//", "./tmp", "a/../b", "tmp/*"] {
+            assert!(check_prefix_of_rule(prefix).is_err(), "{prefix:?}");
+        }
+        for prefix in ["", "tmp", "tmp/", ".", "a/..", ".git/a"] {
+            assert!(check_prefix_of_rule(prefix).is_ok(), "{prefix:?}");
+        }
     }
 
     #[test]

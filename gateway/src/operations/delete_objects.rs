@@ -36,6 +36,12 @@ impl Gateway {
     ) -> S3Result<DeleteObjectOutput> {
         let version = parse_version_id(input.version_id.as_deref())?;
         let address = self.store.root.address_of(&input.bucket, &input.key);
+        // A script with an unset variable wants to remove an old version, not to hide the current one.
+        if input.version_id.as_deref() == Some("")
+            && self.versions_of_bucket(&address.bucket).await?.versioning != Versioning::Off
+        {
+            return Err(s3_error!(InvalidArgument, "versionId is empty: name a version, or leave it out"));
+        }
         let parents = address.parent_paths().into_iter().collect();
         if let Some(link) = symlinks::select_symlinks(&self.store.fs, parents).await?.first() {
             return Err(symlinks::behind_link_error(link));

@@ -165,7 +165,10 @@ fn parse_statement(json: &Json, number: usize, subject: Subject<'_>) -> Result<S
         let mut actions = parse_action(text)?;
         match (effect, subject) {
             (Effect::Deny, _) => check_deny_can_apply(&statement, text, actions, subject)?,
-            (Effect::Allow, Subject::Bucket(_)) => actions = lendable(text, actions)?,
+            (Effect::Allow, Subject::Bucket(_)) => {
+                actions = lendable(text, actions)?;
+                within_resources(&statement, text, actions, subject)?;
+            }
             (Effect::Allow, Subject::Key) => {}
         }
         statement.actions = statement.actions.and(actions);
@@ -259,6 +262,27 @@ fn reach_of(pattern: &Pattern, subject: Subject<'_>) -> Actions {
     only_if(buckets, Actions::OF_BUCKETS).and(only_if(objects, Actions::OF_OBJECTS))
 }
 
+/// Those of the actions of `text` that apply to a resource of the statement. There must be one.
+fn within_resources(
+    statement: &Statement,
+    text: &str,
+    actions: Actions,
+    subject: Subject<'_>,
+) -> Result<Actions> {
+    let reach = statement.resources.iter().fold(Actions::NONE, |all, one| all.and(reach_of(one, subject)));
+    if actions.overlaps(reach) {
+        return Ok(actions.within(reach));
+    }
+    let needed = match reach.overlaps(Actions::OF_OBJECTS) {
+        true => "BUCKET, with a condition on s3:prefix for a part of a list",
+        false => "BUCKET/*",
+    };
+    Err(Malformed(format!(
+        "the {:?} of {text:?} applies to none of its resources: this action needs {RESOURCE_PREFIX}{needed}",
+        statement.effect
+    )))
+}
+
 /// Refuses a `Deny` of an action that it would never refuse: its author would feel protected.
 fn check_deny_can_apply(
     statement: &Statement,
@@ -273,17 +297,7 @@ fn check_deny_can_apply(
             "the Deny of {text:?} applies only in the policy of a key, with the resource {RESOURCE_PREFIX}*"
         )));
     }
-    let reach = statement.resources.iter().fold(Actions::NONE, |all, one| all.and(reach_of(one, subject)));
-    let mut actions = actions.within(reach);
-    if actions == Actions::NONE {
-        let needed = match reach.overlaps(Actions::OF_OBJECTS) {
-            true => "BUCKET, with a condition on s3:prefix for a part of a list",
-            false => "BUCKET/*",
-        };
-        return Err(Malformed(format!(
-            "the Deny of {text:?} applies to none of its resources: this action needs {RESOURCE_PREFIX}{needed}"
-        )));
-    }
+    let mut actions = within_resources(statement, text, actions, subject)?;
     for condition in statement.conditions.iter().filter(|condition| !condition.is_met_without_key()) {
         actions = actions.within(condition.key.actions());
         if actions == Actions::NONE {

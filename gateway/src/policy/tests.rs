@@ -77,6 +77,11 @@ fn rules_that_would_do_nothing_are_refused_by_name() {
         (false, "at least one", format!("{deny},'Action':[],'Resource':'*'")),
         (false, "BUCKET/*", format!("{deny},'Action':['s3:ListBucket','s3:GetObject'],'Resource':'@b'")),
         (false, "s3:ListBucket", format!("{deny},'Action':'s3:ListBucket','Resource':'@b/secret/*'")),
+        (
+            false,
+            "Allow of",
+            "'Effect':'Allow','Principal':'*','Action':'s3:GetObject','Resource':'@b'".into(),
+        ),
         (false, "policy of a key", format!("{deny},'Action':'s3:ListAllMyBuckets','Resource':'*'")),
         (false, "not in this bucket", format!("{deny},'Action':'s3:*','Resource':'@bb/*'")),
         (false, "empty names", format!("{deny},'Action':'s3:*','Resource':'@b//x'")),

@@ -89,6 +89,17 @@ impl CorsRule {
                 is_pattern(text) && !host.is_empty() && host.bytes().all(is_letter)
             },
         )?;
+        check_each(
+            "AllowedOrigin",
+            &rule.origins,
+            "it as browsers do: with its scheme, and without the port 80 of http or 443 of https",
+            |text| {
+                let text = text.trim_end_matches('/').to_ascii_lowercase();
+                let has = |scheme, port| text.starts_with(scheme) && text.ends_with(port);
+                let has_scheme = text.contains("://") || text.contains('*') || text == "null";
+                has_scheme && !has("http:", ":80") && !has("https:", ":443")
+            },
+        )?;
         check_each("AllowedMethod", &rule.methods, "GET, HEAD, PUT, POST or DELETE", |text| {
             METHODS.contains(&text)
         })?;
@@ -186,6 +197,9 @@ mod tests {
             rule("https://example.com/app", "GET"),
             rule("https://a.test,https://b.test", "GET"),
             rule("", "GET"),
+            rule("a.test", "GET"),
+            rule("https://a.test:443/", "GET"),
+            rule("http://a.test:80", "GET"),
             CORSRule { allowed_headers: Some(vec!["a, b".into()]), ..rule("*", "GET") },
             CORSRule { expose_headers: Some(vec!["x-amz-*".into()]), ..rule("*", "GET") },
             CORSRule { max_age_seconds: Some(-1), ..rule("*", "GET") },

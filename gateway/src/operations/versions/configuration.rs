@@ -103,7 +103,8 @@ impl Gateway {
             ));
         }
         let lock = ObjectLock::new().with_default(default);
-        self.store.fs.set_object_lock(bucket.id, lock).await.map(drop).map_err(to_s3_error)
+        let set = self.store.fs.set_object_lock(bucket.id, lock).await;
+        set.map(drop).map_err(|error| to_s3_error(error.named(&self.store.root.bucket_path(&bucket.name))))
     }
 }
 
