@@ -62,8 +62,8 @@ spec:
             - {name: s3, containerPort: 9000}
             - {name: metrics, containerPort: 9001}
           # /healthz fails without masters, and a restart would not help.
-          startupProbe: {httpGet: {path: /minio/health/live, port: s3}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
-          livenessProbe: {httpGet: {path: /minio/health/live, port: s3}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
+          startupProbe: {tcpSocket: {port: s3}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
+          livenessProbe: {tcpSocket: {port: s3}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 3, timeoutSeconds: 5, failureThreshold: 5}
           # Requests still arrive until each node has taken the pod out of the Service.
           lifecycle: {preStop: {sleep: {seconds: 5}}}

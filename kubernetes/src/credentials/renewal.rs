@@ -40,7 +40,11 @@ impl Topic for Renewal {
 
     async fn tick(&mut self, context: &Context) -> Result<()> {
         let authority = context.gfs.one::<Authority>(&["access", "ca"]).await?.pem;
-        let masters = context.gfs.all::<Master>(&["master", "list", "--volume", "/"]).await?;
+        let masters = context.gfs.output(&["master", "list"]).await?.all::<Master>()?;
+        // The command fails if a further group of masters is silent, but lists the others first.
+        if masters.is_empty() {
+            return Ok(());
+        }
         let stamp = stamp(&authority, masters.into_iter().map(|master| master.address).collect());
         let outdated =
             format!("{},{TOKEN_LABEL}=true,{STAMP_LABEL}!={stamp}", context.release.whole_selector());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::error::Result;
+use crate::gfs::Exit;
 use crate::secrets;
 use crate::topic::{Context, Topic};
 
@@ -15,7 +16,12 @@ const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 #[derive(Deserialize)]
 struct ListedKey {
     key: String,
-    manages: Vec<String>,
+    rights: Vec<Right>,
+}
+
+#[derive(Deserialize)]
+struct Right {
+    path: String,
 }
 
 #[derive(Deserialize)]
@@ -69,11 +75,17 @@ async fn keep_key(context: &Context, root: &str, url: &str) -> Result<()> {
     });
     let listed = gfs.all::<ListedKey>(&["key", "list"]).await?;
     let works = |saved: &Key| {
-        listed.iter().any(|one| one.key == saved.key && one.manages.iter().any(|path| path == root))
+        listed.iter().any(|one| one.key == saved.key && one.rights.iter().any(|right| right.path == root))
     };
     let Key { key, secret } = match saved.filter(works) {
         Some(saved) => saved,
-        None => gfs.one(&["key", "create", "--manage", root]).await?,
+        None => match gfs.one(&["key", "create", "--manage", root]).await {
+            // Before 0.7.0, buckets had no settings to manage.
+            Err(error) if error.exit() == Some(Exit::Usage) => {
+                gfs.one(&["key", "create", "--write", root]).await?
+            }
+            made => made?,
+        },
     };
     let data =
         [(KEY, key.as_str()), (SECRET, &secret), ("AWS_ENDPOINT_URL", url), ("AWS_REGION", "us-east-1")];
