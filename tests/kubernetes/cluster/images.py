@@ -45,7 +45,10 @@ def store(data: bytes) -> str:
 
 def make_layer(program: Path, install: Callable[[Path, Path], None]) -> str:
     """Returns the digest of a layer with what `install` puts below /usr. Each is made only once."""
-    sources = [program, *(path for path in sorted((PROJECT / "deploy").iterdir()) if os.access(path, os.X_OK))]
+    sources = [
+        program,
+        *(path for path in sorted((PROJECT / "deploy").iterdir()) if os.access(path, os.X_OK)),
+    ]
     state = [(path, path.stat().st_size, path.stat().st_mtime_ns) for path in sources if path.is_file()]
     note = LAYERS / f"{hashlib.sha256(repr(state).encode()).hexdigest()}.digest"
     if not note.exists():
@@ -91,8 +94,13 @@ def make_image(name: str, base: Json, layers: list[str]) -> Json:
 
 def make_images(gfs: Path, gfs_kube: Path, old_gfs: Path | None = None) -> list[Json]:
     """The images that frame/pods.py names, and the one that holds a pod's namespaces."""
-    base = json.loads(file_of(json.loads((RUN / "base/manifest.json").read_text())["config"]["digest"]).read_text())
-    empty = base | {"config": {"Entrypoint": ["/usr/bin/pause", "-P"]}, "rootfs": {"type": "layers", "diff_ids": []}}
+    base = json.loads(
+        file_of(json.loads((RUN / "base/manifest.json").read_text())["config"]["digest"]).read_text()
+    )
+    empty = base | {
+        "config": {"Entrypoint": ["/usr/bin/pause", "-P"]},
+        "rootfs": {"type": "layers", "diff_ids": []},
+    }
     pause = make_layer(Path(os.environ["K8S_DIR"], "debian/usr/bin/catatonit"), install_as("pause"))
     images = [make_image("localhost/pause:test", empty, [pause])]
     kube = make_layer(gfs_kube, install_as("gfs-kube"))
@@ -104,10 +112,21 @@ def make_images(gfs: Path, gfs_kube: Path, old_gfs: Path | None = None) -> list[
 
 def send(node: Path, images: list[Json]) -> None:
     """Imports the images that differ from those of the node."""
-    ctr = ["nsenter", "--target", (node / "pid").read_text().strip(), "--mount", "--net", "ctr", "-n", "k8s.io"]
+    ctr = [
+        "nsenter",
+        "--target",
+        (node / "pid").read_text().strip(),
+        "--mount",
+        "--net",
+        "ctr",
+        "-n",
+        "k8s.io",
+    ]
     rows = map(str.split, subprocess.check_output([*ctr, "images", "list"], text=True).splitlines())
     present = {row[0]: row[2] for row in rows}
-    images = [new for new in images if present.get(new["annotations"]["io.containerd.image.name"]) != new["digest"]]
+    images = [
+        new for new in images if present.get(new["annotations"]["io.containerd.image.name"]) != new["digest"]
+    ]
     if not images:
         return
     blobs = {image["digest"] for image in images}
@@ -132,4 +151,6 @@ if __name__ == "__main__":
     made = make_images(*map(Path, sys.argv[1:]))
     for folder in sorted(RUN.glob("node?")):
         send(folder, made)
-    (RUN / "images").write_text("".join(f"{image['annotations']['io.containerd.image.name']}\n" for image in made))
+    (RUN / "images").write_text(
+        "".join(f"{image['annotations']['io.containerd.image.name']}\n" for image in made)
+    )

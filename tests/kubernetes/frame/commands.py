@@ -40,7 +40,9 @@ def run(*words: str | Path, input: str | None = None, check: bool = True, second
     """Runs a program. With `check`, it must succeed."""
     command = shlex.join(map(str, words))
     try:
-        done = subprocess.run(words, input=input or "", capture_output=True, text=True, errors="replace", timeout=seconds)
+        done = subprocess.run(
+            words, input=input or "", capture_output=True, text=True, errors="replace", timeout=seconds
+        )
     except subprocess.TimeoutExpired:
         raise AssertionError(f"`{command}` did not end within {seconds} s") from None
     if check and done.returncode:

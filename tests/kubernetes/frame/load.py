@@ -67,7 +67,9 @@ class Load:
     def check(self) -> None:
         """Fails if a call has failed, or if the records are not those that were appended."""
         failures = self.failures()
-        assert not failures, f"{len(failures)} calls failed, {self.calls()} succeeded:\n" + "\n".join(failures)
+        assert not failures, f"{len(failures)} calls failed, {self.calls()} succeeded:\n" + "\n".join(
+            failures
+        )
         appended = self._sh("cat appended").split()
         found = self._sh(f"gfs cat --records /{self._name}/log").split()
         assert found == appended, f"appended {appended}, but read {found}"

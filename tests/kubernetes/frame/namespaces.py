@@ -29,7 +29,11 @@ class Namespace:
         """Makes a namespace with a new name."""
         namespace = Namespace(f"proof-{secrets.token_hex(2)}")
         namespace.apply(
-            {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace.name, "labels": {LABEL: ""}}},
+            {
+                "apiVersion": "v1",
+                "kind": "Namespace",
+                "metadata": {"name": namespace.name, "labels": {LABEL: ""}},
+            },
         )
         # No pod is accepted before this exists. Kubernetes may make it first.
         namespace.attempt("create", "serviceaccount", "default")
@@ -62,7 +66,9 @@ class Namespace:
 
     def events(self, reason: str = "") -> list[str]:
         """The messages of all Events, or of those with this reason."""
-        return [event.get("message", "") for event in self.items("events") if reason in ("", event.get("reason"))]
+        return [
+            event.get("message", "") for event in self.items("events") if reason in ("", event.get("reason"))
+        ]
 
     def pods(self, selector: str = "") -> list[Pod]:
         """The pods, in the order of their names."""
@@ -142,7 +148,10 @@ class Namespace:
     def report(self) -> str:
         """What helps to understand a failure."""
         events = self.attempt("get", "events", "--sort-by=.lastTimestamp").out.splitlines()
-        parts = [self.attempt("get", "pods,persistentvolumeclaims", "--output=wide").out, *events[-EVENTS_MAX:]]
+        parts = [
+            self.attempt("get", "pods,persistentvolumeclaims", "--output=wide").out,
+            *events[-EVENTS_MAX:],
+        ]
         for pod in self.pods():
             flags = ["--all-containers", "--prefix", "--ignore-errors", f"--tail={LOG_LINES_MAX}"]
             parts.append(self.attempt("logs", pod.name, *flags).out)

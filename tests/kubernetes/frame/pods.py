@@ -53,8 +53,23 @@ class Pod:
         seconds: float = SECONDS,
     ) -> Result:
         """Runs a program in the pod."""
-        flags = [f"--namespace={self.namespace.name}", f"--container={container or ''}", f"--stdin={input is not None}"]
-        return run("kubectl", "exec", "--quiet", *flags, self.name, "--", *words, input=input, check=check, seconds=seconds)
+        flags = [
+            f"--namespace={self.namespace.name}",
+            f"--container={container or ''}",
+            f"--stdin={input is not None}",
+        ]
+        return run(
+            "kubectl",
+            "exec",
+            "--quiet",
+            *flags,
+            self.name,
+            "--",
+            *words,
+            input=input,
+            check=check,
+            seconds=seconds,
+        )
 
     def sh(self, script: str, container: str | None = None) -> str:
         """Runs commands, which must all succeed."""

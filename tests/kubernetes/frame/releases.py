@@ -49,7 +49,9 @@ class Release:
     def rollback(self, wait: bool = True) -> None:
         """Runs `helm rollback`."""
         helm("rollback", self.name, f"--namespace={self.namespace.name}")
-        self.values = json.loads(helm("get", "values", self.name, f"--namespace={self.namespace.name}", "--output=json"))
+        self.values = json.loads(
+            helm("get", "values", self.name, f"--namespace={self.namespace.name}", "--output=json")
+        )
         if wait:
             self.wait()
 
@@ -64,16 +66,26 @@ class Release:
         """Waits until all servers are ready. They need not be up to date."""
 
         def is_complete() -> bool:
-            objects = self.namespace.items("statefulsets,deployments,daemonsets,pods,configmaps", self._selector())
+            objects = self.namespace.items(
+                "statefulsets,deployments,daemonsets,pods,configmaps", self._selector()
+            )
             pods = [one for one in objects if one["kind"] == "Pod"]
-            counts = next((one["data"] for one in objects if one["metadata"]["name"] == f"{self.name}-wanted"), {})
-            for owner in (one for one in objects if one["kind"] in ("StatefulSet", "Deployment", "DaemonSet")):
+            counts = next(
+                (one["data"] for one in objects if one["metadata"]["name"] == f"{self.name}-wanted"), {}
+            )
+            for owner in (
+                one for one in objects if one["kind"] in ("StatefulSet", "Deployment", "DaemonSet")
+            ):
                 name, labels = owner["metadata"]["name"], owner["spec"]["selector"]["matchLabels"]
                 wanted = owner["spec"].get("replicas", owner["status"].get("desiredNumberScheduled"))
                 # A new StatefulSet has one pod, until gfs-kube sets its size.
-                if owner["kind"] == "StatefulSet" and "gfs/sized" not in owner["metadata"].get("annotations", {}):
+                if owner["kind"] == "StatefulSet" and "gfs/sized" not in owner["metadata"].get(
+                    "annotations", {}
+                ):
                     wanted = int(counts.get(f"{labels['app.kubernetes.io/component']}s", wanted))
-                ready = sum(is_ready(pod) for pod in pods if labels.items() <= pod["metadata"]["labels"].items())
+                ready = sum(
+                    is_ready(pod) for pod in pods if labels.items() <= pod["metadata"]["labels"].items()
+                )
                 assert ready >= wanted, f"{ready} of {wanted} pods of {name} are ready"
             return bool(pods)
 
@@ -114,6 +126,10 @@ class Release:
                 },
             )
         return self._clients[node]
+
+    def forget_clients(self) -> None:
+        """After their pods were deleted: `client` then starts new ones."""
+        self._clients.clear()
 
     def gfs(self, *words: str) -> str:
         """Runs `gfs` as an administrator. It must succeed."""

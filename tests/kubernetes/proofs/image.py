@@ -22,7 +22,9 @@ done
 """
 
 
-def start_gfs(namespace: Namespace, name: str, words: str, *, has_disk: bool = True, wait: bool = True) -> Pod:
+def start_gfs(
+    namespace: Namespace, name: str, words: str, *, has_disk: bool = True, wait: bool = True
+) -> Pod:
     """Runs the image's own entry point with these arguments."""
     container: Json = {
         "command": None,
@@ -55,7 +57,9 @@ def test_default_command_runs_under_the_restricted_level(namespace: Namespace) -
     pod.sh("gfs-kube --version; fusermount3 --version; test -x /usr/sbin/mount.gfs")
 
 
-@pytest.mark.parametrize("words", ["master create --data /data/a", "chunkserver --data=/data --masters 127.0.0.1:7000"])
+@pytest.mark.parametrize(
+    "words", ["master create --data /data/a", "chunkserver --data=/data --masters 127.0.0.1:7000"]
+)
 def test_server_refuses_a_missing_disk(namespace: Namespace, words: str) -> None:
     pod = start_gfs(namespace, "server", f"{words} --listen 127.0.0.1:7001", has_disk=False, wait=False)
     assert ending(pod)["exitCode"] == 2
@@ -72,7 +76,9 @@ def longest_wait_during_a_crash(client: Pod, server: Pod, name: str) -> int:
         writer = background.submit(client.run, "bash", "-ec", WRITER, name, seconds=900)
         try:
             before = len(until("the writer writes", lambda: times()[1:]))
-            [process] = [id for id, command in server.processes().items() if command.startswith("gfs chunkserver")]
+            [process] = [
+                id for id, command in server.processes().items() if command.startswith("gfs chunkserver")
+            ]
             os.kill(process, signal.SIGKILL)
             assert ending(server)["exitCode"] == 128 + signal.SIGKILL
             later = len(times())
@@ -84,7 +90,9 @@ def longest_wait_during_a_crash(client: Pod, server: Pod, name: str) -> int:
 
 
 def test_writes_go_on_within_a_second_after_a_crash(namespace: Namespace) -> None:
-    masters = start_gfs(namespace, "master", "master --bootstrap --data /data --listen $(IP):7000").ip() + ":7000"
+    masters = (
+        start_gfs(namespace, "master", "master --bootstrap --data /data --listen $(IP):7000").ip() + ":7000"
+    )
     words = f"chunkserver --data /data --listen $(IP):7100 --masters {masters}"
     servers = [start_gfs(namespace, f"chunkserver-{number}", words, wait=False) for number in range(3)]
     client = namespace.start_pod("client", container={"env": [{"name": "GFS_MASTERS", "value": masters}]})
