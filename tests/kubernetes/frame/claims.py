@@ -10,9 +10,7 @@ from frame.releases import Release
 
 GIB = 1 << 30
 # Lists all below /mnt with kind, mode, owner, number of links and target, and the checksums of the files.
-DESCRIBE_TREE = (
-    "cd /mnt; find . -printf '%p %y %m %U:%G %l\\n' | sort; find . -type f -print0 | sort -z | xargs -0r sha256sum"
-)
+DESCRIBE_TREE = "cd /mnt; find . -printf '%p %y %m %U:%G %l\\n' | sort; find . -type f -print0 | sort -z | xargs -0r sha256sum"
 
 
 @dataclass(frozen=True)
@@ -28,7 +26,12 @@ class Claim:
         """Doesn't wait for a volume."""
         usual = {"storageClassName": "gfs", "accessModes": ["ReadWriteMany"]}
         whole = merged(usual | {"resources": {"requests": {"storage": size}}}, spec)
-        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": whole}
+        claim = {
+            "apiVersion": "v1",
+            "kind": "PersistentVolumeClaim",
+            "metadata": {"name": name},
+            "spec": whole,
+        }
         words = ["create", "--validate=false", "--filename=-", "--output=jsonpath={.metadata.uid}"]
         return Claim(namespace, name, namespace.kubectl(*words, input=json.dumps(claim)))
 
@@ -62,7 +65,9 @@ class Claim:
 
     def delete(self) -> None:
         """Deletes the claim, and the pod of the same name."""
-        self.namespace.kubectl("delete", f"pod/{self.name}", f"persistentvolumeclaim/{self.name}", "--ignore-not-found")
+        self.namespace.kubectl(
+            "delete", f"pod/{self.name}", f"persistentvolumeclaim/{self.name}", "--ignore-not-found"
+        )
 
     def wait_for_event(self, words: str) -> None:
         """Waits for an Event of this claim that contains the words."""
@@ -77,13 +82,17 @@ def clone_of(claim: Claim) -> Json:
 
 def driver_of(release: Release) -> str:
     """The name of the release's driver."""
-    return release.namespace.kubectl("get", "configmap", f"{release.name}-wanted", "--output=jsonpath={.data.driver}")
+    return release.namespace.kubectl(
+        "get", "configmap", f"{release.name}-wanted", "--output=jsonpath={.data.driver}"
+    )
 
 
 def add_class(release: Release, name: str, **fields: Json) -> str:
     """Makes a further storage class of the release, which is deleted with its namespace. Returns its name."""
     space = get("namespace", release.namespace.name) or {}
-    owner = {"apiVersion": "v1", "kind": "Namespace"} | {key: space["metadata"][key] for key in ("name", "uid")}
+    owner = {"apiVersion": "v1", "kind": "Namespace"} | {
+        key: space["metadata"][key] for key in ("name", "uid")
+    }
     metadata = {"name": f"{release.namespace.name}-{name}", "ownerReferences": [owner]}
     head = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata}
     apply(head | {"provisioner": driver_of(release)} | fields)

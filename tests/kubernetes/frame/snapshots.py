@@ -17,12 +17,26 @@ CONTENT = "volumesnapshotcontent"
 
 def _definition(kind: str, plural: str, scope: str) -> Json:
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    version = {"name": "v1", "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
+    version = {
+        "name": "v1",
+        "served": True,
+        "storage": True,
+        "schema": schema,
+        "subresources": {"status": {}},
+    }
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
-        "metadata": {"name": f"{plural}.{GROUP}", "annotations": {"api-approved.kubernetes.io": "unapproved, a test"}},
-        "spec": {"group": GROUP, "names": {"kind": kind, "plural": plural}, "scope": scope, "versions": [version]},
+        "metadata": {
+            "name": f"{plural}.{GROUP}",
+            "annotations": {"api-approved.kubernetes.io": "unapproved, a test"},
+        },
+        "spec": {
+            "group": GROUP,
+            "names": {"kind": kind, "plural": plural},
+            "scope": scope,
+            "versions": [version],
+        },
     }
 
 
@@ -75,7 +89,9 @@ class Snapshot:
         link = {"namespace": self.namespace.name, "name": self.name, "uid": uid}
         _patch(self.content, {"metadata": {"finalizers": [FINALIZER]}, "spec": {"volumeSnapshotRef": link}})
         status = json.dumps({"status": {"boundVolumeSnapshotContentName": self.content}})
-        self.namespace.kubectl("patch", "volumesnapshot", self.name, "--subresource=status", "--type=merge", "-p", status)
+        self.namespace.kubectl(
+            "patch", "volumesnapshot", self.name, "--subresource=status", "--type=merge", "-p", status
+        )
         return self
 
     def handle(self) -> str:
@@ -98,4 +114,6 @@ class Snapshot:
     def delete(self, wait: bool = True) -> None:
         """Deletes the snapshot and its content."""
         _patch(self.content, {"metadata": {"annotations": {IS_GONE: "yes"}}})
-        self.namespace.kubectl("delete", f"volumesnapshot/{self.name}", f"{CONTENT}/{self.content}", f"--wait={wait}")
+        self.namespace.kubectl(
+            "delete", f"volumesnapshot/{self.name}", f"{CONTENT}/{self.content}", f"--wait={wait}"
+        )

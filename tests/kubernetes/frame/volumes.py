@@ -58,7 +58,11 @@ class Volume:
         apply(named | {"kind": "PersistentVolume", "spec": common | own | reserved})
         release.namespace.apply(
             named | {"kind": "Secret", "stringData": {"token": token}},
-            named | {"kind": "PersistentVolumeClaim", "spec": common | {"volumeName": name, "resources": {"requests": size}}},
+            named
+            | {
+                "kind": "PersistentVolumeClaim",
+                "spec": common | {"volumeName": name, "resources": {"requests": size}},
+            },
         )
         return volume
 
@@ -75,7 +79,14 @@ class Volume:
         }
 
     def start_pod(
-        self, name: str, node: str, *, mount: Json = None, claim: Json = None, spec: Json = None, wait: bool = True
+        self,
+        name: str,
+        node: str,
+        *,
+        mount: Json = None,
+        claim: Json = None,
+        spec: Json = None,
+        wait: bool = True,
     ) -> Pod:
         """Starts a pod that has the volume at /mnt."""
         parts = self.pod_parts(mount, claim)
@@ -144,9 +155,18 @@ def call_driver(release: Release, node: str, method: str, request: Message) -> A
         sent, reply = Path(scratch, "sent"), Path(scratch, "reply")
         sent.write_bytes(b"\0" + len(content).to_bytes(4, "big") + content)
         reply.touch()
-        flags = ["--silent", "--http2-prior-knowledge", "--header", "content-type: application/grpc", "--dump-header", "-"]
+        flags = [
+            "--silent",
+            "--http2-prior-knowledge",
+            "--header",
+            "content-type: application/grpc",
+            "--dump-header",
+            "-",
+        ]
         files = ["--unix-socket", str(socket), "--data-binary", f"@{sent}", "--output", str(reply)]
         headers = run("curl", *flags, *files, f"http://localhost/csi.v1.{method}", check=False).out
         found = dict(re.findall(r"grpc-(status|message): (\S*)", headers))
         assert "status" in found, f"the driver of {node} has not answered"
-        return Answer(int(found["status"]), unquote(found.get("message", "")) or reply.read_bytes().decode("latin-1"))
+        return Answer(
+            int(found["status"]), unquote(found.get("message", "")) or reply.read_bytes().decode("latin-1")
+        )

@@ -47,7 +47,12 @@ def test_claim_reaches_no_other_claim(shared: Release, namespace: Namespace) -> 
     deleted = shared.json("trash", "list", other.data)
     pod = own.start_pod()
     pod.sh(f"ln -s {other.data}/file /mnt/absolute; ln -s ../../{other.volume}/data/file /mnt/relative")
-    for path in ["/mnt/absolute", "/mnt/relative", f"/mnt/../../{other.volume}/data/file", "/mnt/../manifest.json"]:
+    for path in [
+        "/mnt/absolute",
+        "/mnt/relative",
+        f"/mnt/../../{other.volume}/data/file",
+        "/mnt/../manifest.json",
+    ]:
         assert "No such file" in pod.run("cat", path, check=False).err
 
     pod.run("tee", "/tmp/token", input=shared.namespace.secret(own.volume)["token"])
@@ -88,10 +93,14 @@ def test_clone_equals_its_source_and_outlives_it(shared: Release, namespace: Nam
     source = Claim.make(namespace, "source", "2Gi")
     pod = source.start_pod()
     # More entries than one command of the masters copies.
-    pod.sh("cd /mnt; cp /usr/bin/bash .; mkdir -m 750 many; ln -s bash link; cd many; seq 600 | xargs touch; sync /mnt")
+    pod.sh(
+        "cd /mnt; cp /usr/bin/bash .; mkdir -m 750 many; ln -s bash link; cd many; seq 600 | xargs touch; sync /mnt"
+    )
     tree = pod.sh(DESCRIBE_TREE)
     Claim.make(namespace, "small", dataSource=clone_of(source)).wait_for_event("at least 2Gi")
-    kept, dropped = (Claim.make(namespace, name, "3Gi", dataSource=clone_of(source)) for name in ("kept", "dropped"))
+    kept, dropped = (
+        Claim.make(namespace, name, "3Gi", dataSource=clone_of(source)) for name in ("kept", "dropped")
+    )
     kept.wait()
     dropped.start_pod().sh("echo changed >/mnt/bash")
     dropped.delete()
@@ -118,7 +127,9 @@ def test_claim_made_again_leaves_the_retained_one_alone(shared: Release, namespa
     wait_for_traces(shared, {new.volume: set(), old.volume: WHOLE})
 
     kubectl("patch", "persistentvolume", old.volume, '--patch={"spec": {"claimRef": null}}')
-    heir = Claim.make(namespace, "heir", storageClassName=f"{shared.namespace.name}-retain", volumeName=old.volume)
+    heir = Claim.make(
+        namespace, "heir", storageClassName=f"{shared.namespace.name}-retain", volumeName=old.volume
+    )
     assert heir.start_pod().sh("cat /mnt/file") == "old\n"
     heir.delete()
     kubectl("delete", "persistentvolume", old.volume)
@@ -134,7 +145,9 @@ def test_hand_made_volume_deletes_nothing_and_loses_nothing(shared: Release, nam
         """An edited copy of the owner's volume, with its annotations and its policy Delete."""
         volume = get("persistentvolume", owner.volume) or {}
         full_name = f"{namespace.name}-{name}"
-        volume["metadata"] = {"name": full_name} | {key: volume["metadata"][key] for key in ("annotations", "finalizers")}
+        volume["metadata"] = {"name": full_name} | {
+            key: volume["metadata"][key] for key in ("annotations", "finalizers")
+        }
         volume["spec"]["csi"]["volumeHandle"] = full_name
         volume["spec"]["claimRef"] = {"namespace": namespace.name, "name": name}
         apply(volume)
@@ -147,7 +160,10 @@ def test_hand_made_volume_deletes_nothing_and_loses_nothing(shared: Release, nam
 
     second = make_by_hand("second")
     owner.delete()
-    until("the owner waits", lambda: f"{namespace.name}-second leads to the same files" in kubectl("get", "events"))
+    until(
+        "the owner waits",
+        lambda: f"{namespace.name}-second leads to the same files" in kubectl("get", "events"),
+    )
     assert second.start_pod().sh("cat /mnt/file") == "kept\n"
     second.delete()
     kubectl("delete", "persistentvolume", f"{namespace.name}-second")
@@ -162,7 +178,9 @@ def test_refusals_are_events_and_leave_nothing(shared: Release, namespace: Names
         "no block devices": Claim.make(namespace, "block", volumeMode="Block"),
         'unknown parameter "replicas"': Claim.make(namespace, "unknown", storageClassName=unknown),
         "is not a time": Claim.make(namespace, "invalid", storageClassName=invalid),
-        "does not exist": Claim.make(namespace, "clone", dataSource={"kind": "PersistentVolumeClaim", "name": "none"}),
+        "does not exist": Claim.make(
+            namespace, "clone", dataSource={"kind": "PersistentVolumeClaim", "name": "none"}
+        ),
         "install the VolumeSnapshot resources": Claim.make(namespace, "restore", dataSource=snapshot),
     }
     for words, claim in claims.items():
@@ -180,7 +198,10 @@ def test_volumes_are_found_again_after_their_objects_are_lost(shared: Release, n
     claim.start_pod().sh("echo found >/mnt/file")
     claim.resize("2Gi")
     saved = [f"/kubernetes/volumes/{one.volume}/manifest.json" for one in (earlier, claim)]
-    until("the manifests are saved", lambda: all(words in shared.gfs("cat", *saved) for words in ("released", "2Gi")))
+    until(
+        "the manifests are saved",
+        lambda: all(words in shared.gfs("cat", *saved) for words in ("released", "2Gi")),
+    )
     manifests = shared.gfs("cat", *saved)
     claim.delete()
     kubectl("delete", "persistentvolume", earlier.volume, claim.volume)

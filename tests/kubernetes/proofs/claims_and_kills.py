@@ -33,7 +33,12 @@ MAKING = [
     "after mv .*{}",
     "after user add {}",
 ]
-DELETING = ["before user remove {}", "after user remove {}", "before rm .*unfinished/{}", "after rm .*volumes/{}"]
+DELETING = [
+    "before user remove {}",
+    "after user remove {}",
+    "before rm .*unfinished/{}",
+    "after rm .*volumes/{}",
+]
 SNAPSHOTTING = ["after mkdir .*{}", "after snapshot .*{}", "after put .*{}", "after mv .*{}"]
 
 
@@ -44,7 +49,9 @@ class Controller:
     pod: Pod
 
     def send(self, number: signal.Signals) -> None:
-        found = [pid for pid, words in self.pod.processes("controller").items() if "gfs-kube controller" in words]
+        found = [
+            pid for pid, words in self.pod.processes("controller").items() if "gfs-kube controller" in words
+        ]
         os.kill(min(found), number)
 
     def run_another_until(self, point: str, name: str) -> None:
@@ -70,7 +77,9 @@ def controller(shared: Release) -> Iterator[Controller]:
     controller.send(signal.SIGCONT)
 
 
-def test_each_claim_gets_one_directory_and_token(shared: Release, namespace: Namespace, controller: Controller) -> None:
+def test_each_claim_gets_one_directory_and_token(
+    shared: Release, namespace: Namespace, controller: Controller
+) -> None:
     controller.send(signal.SIGSTOP)
     claims = []
     for number, point in enumerate(MAKING):
@@ -94,13 +103,17 @@ def test_each_claim_gets_one_directory_and_token(shared: Release, namespace: Nam
         claim.delete()
         controller.run_another_until(point, claim.volume)
     controller.send(signal.SIGCONT)
-    wait_for_traces(shared, {claim.volume: set() for claim in deleted} | {claim.volume: WHOLE for claim in kept})
+    wait_for_traces(
+        shared, {claim.volume: set() for claim in deleted} | {claim.volume: WHOLE for claim in kept}
+    )
     until("the claim is larger", lambda: source.status()["capacity"]["storage"] == "2Gi")
     assert [shared.json("set", claim.data)["max_bytes"] for claim in (source, clone)] == [2 * GIB, 3 * GIB]
     assert shared.gfs("cat", f"{clone.data}/file") == f"/mnt/{source.name}\n"
 
 
-def test_claim_deleted_half_way_leaves_nothing(shared: Release, namespace: Namespace, controller: Controller) -> None:
+def test_claim_deleted_half_way_leaves_nothing(
+    shared: Release, namespace: Namespace, controller: Controller
+) -> None:
     controller.send(signal.SIGSTOP)
     claims = []
     for point in MAKING:
@@ -112,7 +125,9 @@ def test_claim_deleted_half_way_leaves_nothing(shared: Release, namespace: Names
     wait_for_traces(shared, {claim.volume: set() for claim in claims} | {last.volume: WHOLE})
 
 
-def test_each_snapshot_gets_one_directory(shared: Release, namespace: Namespace, controller: Controller) -> None:
+def test_each_snapshot_gets_one_directory(
+    shared: Release, namespace: Namespace, controller: Controller
+) -> None:
     source = Claim.make(namespace, "source")
     wait_for_traces(shared, {source.volume: WHOLE})
     controller.send(signal.SIGSTOP)

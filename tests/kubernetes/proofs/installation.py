@@ -11,7 +11,8 @@ from frame import CHART, PROJECT, Namespace, Release, helm, run, stays, until
 S3 = """
 s3() {
     curl --silent --show-error --fail-with-body --aws-sigv4 "aws:amz:$AWS_REGION:s3" \\
-        --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" --header x-amz-content-sha256:UNSIGNED-PAYLOAD "$AWS_ENDPOINT_URL$@"
+        --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" --header x-amz-content-sha256:UNSIGNED-PAYLOAD \\
+        "$AWS_ENDPOINT_URL$@"
 }
 """
 
@@ -41,15 +42,16 @@ def test_s3_works_through_the_service(installed: Release) -> None:
     pod = installed.namespace.start_pod("s3", container={"envFrom": [{"secretRef": {"name": "gfs-s3"}}]})
     pod.sh(S3 + "s3 /photos/one --upload-file /usr/bin/bash; s3 /photos/one | cmp - /usr/bin/bash")
     buckets = pod.sh(S3 + "s3 /second --request PUT; s3 /")
-    assert buckets.count("<Name>") == 2 and "<Name>second</Name>" in buckets
+    assert buckets.count("<Name>") == 2
+    assert "<Name>second</Name>" in buckets
     assert (
         pod.sh('curl --silent --output /dev/null --write-out "%{http_code}" $AWS_ENDPOINT_URL/photos/one')
         == "403"
     )
 
     old = {gateway.name for gateway in installed.pods("gateway")}
-    loop = "for n in $(seq 3000); do [[ ! -e /tmp/stop ]] || break; s3 /photos/one -I >/dev/null; sleep 0.2; done; echo done"
-    pod.sh(f"{S3} ({loop}) </dev/null >/tmp/said 2>&1 &")
+    loop = "for n in {1..3000}; do [[ ! -e /tmp/stop ]] || break; s3 /photos -I >/dev/null; sleep .2; done"
+    pod.sh(f"{S3} ({loop}; echo done) </dev/null >/tmp/said 2>&1 &")
     installed.namespace.kubectl("rollout", "restart", "deployment/gfs-gateway")
     until("the gateways are new", lambda: not old & {gateway.name for gateway in installed.pods("gateway")})
     assert until("the requests have ended", lambda: pod.sh("touch /tmp/stop; cat /tmp/said")) == "done\n"
@@ -133,4 +135,5 @@ def test_wrong_value_is_refused(value: str, said: str) -> None:
         f"--set={value}",
         check=False,
     )
-    assert result.code and said in result.err
+    assert result.code
+    assert said in result.err

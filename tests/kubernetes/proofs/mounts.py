@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from frame import IMAGE, Json, Node, Pod, Release, run, stays, until
 from frame.volumes import Answer, Message, Volume, call_driver, driver_of, pod_on
 
@@ -28,7 +29,9 @@ def without_pods_of_volumes(shared: Release) -> Iterator[None]:
 
 
 def mounts_of(release: Release, node: str) -> list[str]:
-    return [line for line in Node(node).mounts() if " fuse.gfs " in line and f".{release.namespace.name}." in line]
+    return [
+        line for line in Node(node).mounts() if " fuse.gfs " in line and f".{release.namespace.name}." in line
+    ]
 
 
 def reads(pod: Pod, path: str) -> str:
@@ -38,7 +41,9 @@ def reads(pod: Pod, path: str) -> str:
 
 
 def metrics(release: Release, node: str) -> str:
-    return run("curl", "--silent", "--fail", f"http://{pod_on(release, 'mounter', node).ip()}:9101/metrics").out
+    return run(
+        "curl", "--silent", "--fail", f"http://{pod_on(release, 'mounter', node).ip()}:9101/metrics"
+    ).out
 
 
 def kill_mount(volume: Volume, node: str) -> None:
@@ -58,7 +63,9 @@ def kill_driver(release: Release, node: str) -> None:
 def writing(pod: Pod) -> Iterator[None]:
     """The pod writes meanwhile, through a descriptor that stays open and to new files. Nothing may fail."""
     loop = "exec 3>/mnt/log; for ((n = 1; n < 9000; n++)); do echo $n >&3; sync /mnt/log; echo $n >/mnt/last"
-    pod.sh(f"(set +e; (set -e; {loop}; [ ! -e /tmp/stop ] || break; sleep 0.2; done); echo $? >/tmp/code) >/tmp/out 2>&1 &")
+    pod.sh(
+        f"(set +e; (set -e; {loop}; [ ! -e /tmp/stop ] || break; sleep 0.2; done); echo $? >/tmp/code) >/tmp/out 2>&1 &"
+    )
     until("the pod writes", lambda: reads(pod, "/mnt/last").isdigit())
     yield
     pod.sh("touch /tmp/stop")
@@ -71,7 +78,9 @@ def writing(pod: Pod) -> Iterator[None]:
 def frozen(release: Release, component: str) -> Iterator[None]:
     """The servers of this kind answer nothing meanwhile."""
     pods = release.pods(component)
-    servers = [process for pod in pods for process, line in pod.processes().items() if f"gfs {component}" in line]
+    servers = [
+        process for pod in pods for process, line in pod.processes().items() if f"gfs {component}" in line
+    ]
     assert servers
     for server in servers:
         os.kill(server, signal.SIGSTOP)
@@ -90,7 +99,9 @@ def test_pods_on_two_nodes_share_files_and_locks(shared: Release) -> None:
     other.sh("cmp /usr/bin/bash /mnt/program")
     assert other.sh("df --output=size -B1 /mnt | tail -1").strip() == str(1 << 30)
 
-    one.sh("flock /mnt/lock sh -c 'touch /tmp/held; until [ -e /tmp/free ]; do sleep 0.1; done' >/dev/null 2>&1 &")
+    one.sh(
+        "flock /mnt/lock sh -c 'touch /tmp/held; until [ -e /tmp/free ]; do sleep 0.1; done' >/dev/null 2>&1 &"
+    )
     until("the lock is held", lambda: reads(one, "/tmp/held") == "")
     assert other.run("flock", "--nonblock", "/mnt/lock", "true", check=False).code == 1
     # A killed program stops waiting, because the mount sees the processes of pods.
@@ -131,7 +142,11 @@ def test_fs_group_gets_only_the_top_directory(shared: Release) -> None:
     shared.gfs("mkdir", f"{volume.path}/old")
     pod = volume.start_pod("user", "node1", spec={"securityContext": {"runAsUser": 1234, "fsGroup": 4321}})
     pod.sh("touch /mnt/new")
-    assert pod.sh("stat -c '%u:%g %a' /mnt /mnt/old /mnt/new").splitlines() == ["0:4321 2775", "0:0 755", "1234:4321 644"]
+    assert pod.sh("stat -c '%u:%g %a' /mnt /mnt/old /mnt/new").splitlines() == [
+        "0:4321 2775",
+        "0:0 755",
+        "1234:4321 644",
+    ]
 
 
 def test_wrong_volume_says_why_and_leaves_nothing(shared: Release) -> None:
@@ -142,7 +157,10 @@ def test_wrong_volume_says_why_and_leaves_nothing(shared: Release) -> None:
         Volume.create(shared, "suid"): 'the mount option "suid"',
     }
     pods = [volume.start_pod("waits", "node1", wait=False) for volume in reasons]
-    until("all reasons are Events", lambda: all(why in str(shared.namespace.events("FailedMount")) for why in reasons.values()))
+    until(
+        "all reasons are Events",
+        lambda: all(why in str(shared.namespace.events("FailedMount")) for why in reasons.values()),
+    )
     assert not any(pod.is_ready() for pod in pods)
     for pod in pods:
         pod.delete()
@@ -160,15 +178,21 @@ class Calls:
         Node(node).path(self.staging).mkdir(parents=True)
 
     def _call(self, method: str, request: Message) -> Answer:
-        return call_driver(self.volume.release, self.node, f"Node/Node{method}", {1: self.volume.name, **request})
+        return call_driver(
+            self.volume.release, self.node, f"Node/Node{method}", {1: self.volume.name, **request}
+        )
 
     def stage(self) -> int:
         capability: Message = {2: {}, 3: {1: 5}}
         token: Message = {1: "token", 2: self.token}
-        return self._call("StageVolume", {3: self.staging, 4: capability, 5: token, 6: {1: "path", 2: self.volume.path}}).code
+        return self._call(
+            "StageVolume", {3: self.staging, 4: capability, 5: token, 6: {1: "path", 2: self.volume.path}}
+        ).code
 
     def publish(self, read_only: bool = False) -> int:
-        return self._call("PublishVolume", {3: self.staging, 4: self.target, 5: {2: {}, 3: {1: 5}}, 6: int(read_only)}).code
+        return self._call(
+            "PublishVolume", {3: self.staging, 4: self.target, 5: {2: {}, 3: {1: 5}}, 6: int(read_only)}
+        ).code
 
     def measure(self) -> int:
         return self._call("GetVolumeStats", {2: self.target}).code
@@ -192,7 +216,11 @@ def test_each_call_can_be_repeated_also_after_a_kill(shared: Release) -> None:
         assert (len(volume.mounts("node3")), volume.processes("node3")) == (mounts, before)
         if call == calls.publish:
             Node("node3").path(f"{calls.target}/file").write_text("kept")
-            assert (calls.measure(), calls.publish(read_only=True), calls.unstage()) == (OK, EXISTS, TOO_EARLY)
+            assert (calls.measure(), calls.publish(read_only=True), calls.unstage()) == (
+                OK,
+                EXISTS,
+                TOO_EARLY,
+            )
     assert not volume.leftovers("node3")
     assert not Node("node3").path(calls.target).exists()
     assert shared.gfs("cat", f"{volume.path}/file") == "kept"
@@ -230,18 +258,27 @@ def test_killed_mount_returns_to_the_pods_that_follow(shared: Release) -> None:
         pod.wait()
     for _ in range(3):
         kill_mount(volume, "node1")
-        until("the pods read again", lambda: reads(follows, "/mnt/file") == reads(reader, "/mnt/file") == "whole")
+        until(
+            "the pods read again",
+            lambda: reads(follows, "/mnt/file") == reads(reader, "/mnt/file") == "whole",
+        )
         # The volume's own, and two for each pod.
         until("the mounts don't pile up", lambda: len(volume.mounts("node1")) == 1 + 2 * 4)
     follows.sh("touch /mnt/new")
     assert "Read-only file system" in reader.run("touch", "/mnt/new", check=False).err
     assert f'gfs_mount_crashes_total{{volume="{volume.name}"}} 3' in metrics(shared, "node1")
     target = next(line.split()[4] for line in volume.mounts("node1") if plain.uid() in line)
-    assert "started again" in call_driver(shared, "node1", "Node/NodeGetVolumeStats", {1: volume.name, 2: target}).text
+    assert (
+        "started again"
+        in call_driver(shared, "node1", "Node/NodeGetVolumeStats", {1: volume.name, 2: target}).text
+    )
     for pod in (plain, part):
         assert DEAD in reads(pod, "/mnt/file")
         pod.kill()
-    until("restarted containers read again", lambda: reads(plain, "/mnt/file") == reads(part, "/mnt/file") == "whole")
+    until(
+        "restarted containers read again",
+        lambda: reads(plain, "/mnt/file") == reads(part, "/mnt/file") == "whole",
+    )
 
 
 def test_next_mounter_resumes_the_mounts_of_a_killed_one(shared: Release) -> None:
@@ -258,17 +295,26 @@ def test_next_mounter_resumes_the_mounts_of_a_killed_one(shared: Release) -> Non
 
 def test_silent_cluster_keeps_mounts_and_unsaved_changes(shared: Release) -> None:
     """A pod with a dead mount can end, too. Others' users find such pods stuck."""
-    staying, leaving, dead = Volume.create(shared), Volume.create(shared, "fast_close", "timeout=10s"), Volume.create(shared)
+    staying, leaving, dead = (
+        Volume.create(shared),
+        Volume.create(shared, "fast_close", "timeout=10s"),
+        Volume.create(shared),
+    )
     pod, writer, victim = (volume.start_pod("pod", "node1") for volume in (staying, leaving, dead))
     pod.sh("echo whole >/mnt/file")
     writer.sh("echo first >/mnt/file; sync /mnt/file")
     before = staying.processes("node1")
-    writer.sh("(exec 3>>/mnt/file; until [ -e /tmp/go ]; do sleep 0.1; done; echo last >&3; touch /tmp/done) >/dev/null 2>&1 &")
+    writer.sh(
+        "(exec 3>>/mnt/file; until [ -e /tmp/go ]; do sleep 0.1; done; echo last >&3; touch /tmp/done) >/dev/null 2>&1 &"
+    )
     with frozen(shared, "chunkserver"):
         writer.sh("touch /tmp/go")
         until("the file is written", lambda: reads(writer, "/tmp/done") == "")
         writer.delete()
-        until("the changes are on the node", lambda: f'unsaved_files{{volume="{leaving.name}"}} 1' in metrics(shared, "node1"))
+        until(
+            "the changes are on the node",
+            lambda: f'unsaved_files{{volume="{leaving.name}"}} 1' in metrics(shared, "node1"),
+        )
         with frozen(shared, "master"):
             kill_mount(dead, "node1")
             victim.delete()
@@ -282,7 +328,11 @@ def test_silent_cluster_keeps_mounts_and_unsaved_changes(shared: Release) -> Non
 def test_pod_writes_on_while_the_driver_is_killed_and_upgraded(shared: Release) -> None:
     volume = Volume.create(shared)
     pod = volume.start_pod("writer", "node1")
-    before, busy, idle = volume.processes("node1"), pod_on(shared, "mounter", "node1"), pod_on(shared, "mounter", "node2")
+    before, busy, idle = (
+        volume.processes("node1"),
+        pod_on(shared, "mounter", "node1"),
+        pod_on(shared, "mounter", "node2"),
+    )
     program = Node("node1").path(f"/var/lib/kubelet/plugins/{driver_of(shared)}/gfs")
     with writing(pod):
         driver = pod_on(shared, "driver", "node1")
@@ -317,7 +367,9 @@ def test_pods_keep_their_process_after_mount_replace(shared: Release) -> None:
     with writing(pod):
         before = set(volume.mounts("node1"))
         token = f"/run/gfs/mounted/{volume.name}/token"
-        pod_on(shared, "mounter", "node1").sh(f"gfs mount --replace {volume.staging()} --token-file {token} >/dev/null 2>&1 &")
+        pod_on(shared, "mounter", "node1").sh(
+            f"gfs mount --replace {volume.staging()} --token-file {token} >/dev/null 2>&1 &"
+        )
         until("the volume has another process", lambda: set(volume.mounts("node1")) - before)
         stays("the pod keeps its mount", lambda: len(volume.mounts("node1")) == 2, 6)
 
@@ -331,7 +383,10 @@ def replica_set(volume: Volume, name: str, mount: Json) -> Json:
         "apiVersion": "apps/v1",
         "kind": "ReplicaSet",
         "metadata": {"name": f"{volume.name}-{name}"},
-        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}},
+        "spec": {
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": spec},
+        },
     }
 
 
@@ -347,7 +402,10 @@ def test_only_pods_that_cannot_recover_are_evicted(shared: Release) -> None:
         until("the pods read", lambda: reads(plain, "/mnt/file") == reads(follows, "/mnt/file") == "whole")
         kill_mount(volume, "node3")
         until("the pod is evicted", lambda: plain.object() is None)
-        until("its successor reads", lambda: [reads(pod, "/mnt/file") for pod in shared.namespace.pods("app=plain")] == ["whole"])
+        until(
+            "its successor reads",
+            lambda: [reads(pod, "/mnt/file") for pod in shared.namespace.pods("app=plain")] == ["whole"],
+        )
         assert reads(follows, "/mnt/file") == "whole"
         assert alone.is_ready()
     finally:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from frame import Namespace, Release, apply, get, kubectl, recycle_disks, stays, until
+from frame import Namespace, Release, apply, kubectl, recycle_disks, stays, until
 from frame.namespaces import LABEL
 
 
@@ -38,7 +38,7 @@ def uninstall(release: Release) -> None:
 
 
 def lose_namespace(release: Release) -> dict[str, str]:
-    """Deletes the namespace with its Secrets and claims, and makes it anew. Returns the volume of each claim."""
+    """Replaces the namespace by an empty one. Returns the volume that each claim had."""
     namespace = release.namespace
     claims = namespace.items("persistentvolumeclaims")
     uninstall(release)
@@ -60,10 +60,7 @@ def reserve(namespace: Namespace, volumes: dict[str, str]) -> None:
             }
         }
         kubectl("patch", "persistentvolume", volume, f"--patch={json.dumps(patch)}")
-        until(
-            f"{volume} is free",
-            lambda: (get("persistentvolume", volume) or {})["status"]["phase"] == "Available",
-        )  # noqa: B023
+        kubectl("wait", "--for=jsonpath={.status.phase}=Available", "--timeout=5m", f"pv/{volume}")
     recycle_disks()
 
 
@@ -82,7 +79,8 @@ def test_new_installation_finds_the_old_cluster(shared: Release, cluster: str) -
     uninstall(shared)
     shared.install()
     check_is_whole(shared, cluster)
-    assert key and shared.namespace.secret("gfs-s3") == key
+    assert key
+    assert shared.namespace.secret("gfs-s3") == key
 
 
 def test_disks_are_enough_after_losing_the_namespace(shared: Release, cluster: str) -> None:

@@ -25,7 +25,9 @@ def test_chart_makes_a_class_once_kubernetes_has_snapshots(shared: Release) -> N
 def test_restore_equals_its_source_whatever_is_deleted(shared: Release, namespace: Namespace) -> None:
     source = Claim.make(namespace, "source", "2Gi")
     pod = source.start_pod()
-    pod.sh("cd /mnt; cp /usr/bin/bash .; mkdir -m 750 many; ln -s bash link; cd many; seq 600 | xargs touch; sync /mnt")
+    pod.sh(
+        "cd /mnt; cp /usr/bin/bash .; mkdir -m 750 many; ln -s bash link; cd many; seq 600 | xargs touch; sync /mnt"
+    )
     tree, began = pod.sh(DESCRIBE_TREE), time.time_ns()
     snapshot, dropped = Snapshot.take(source, "monday"), Snapshot.take(source, "dropped")
     status, handle = snapshot.wait(), dropped.wait()["snapshotHandle"]
@@ -52,7 +54,9 @@ def test_restore_equals_its_source_whatever_is_deleted(shared: Release, namespac
     assert (pod.sh(DESCRIBE_TREE), size_in_df(pod)) == (tree, 3 * GIB)
 
 
-def test_retained_snapshot_is_found_again(shared: Release, namespace: Namespace, other_namespace: Namespace) -> None:
+def test_retained_snapshot_is_found_again(
+    shared: Release, namespace: Namespace, other_namespace: Namespace
+) -> None:
     source = Claim.make(namespace, "source")
     source.start_pod().sh("echo kept >/mnt/file")
     snapshot = Snapshot.take(source, "kept", "Retain")
@@ -61,6 +65,11 @@ def test_retained_snapshot_is_found_again(shared: Release, namespace: Namespace,
     snapshot.delete()
     source.delete()
 
-    kubectl("create", "--filename=-", input=shared.gfs("cat", f"/kubernetes/snapshots/{handle}/manifest.json"))
+    kubectl(
+        "create", "--filename=-", input=shared.gfs("cat", f"/kubernetes/snapshots/{handle}/manifest.json")
+    )
     found = Snapshot(namespace, "kept", handle).bind()
-    assert Claim.make(namespace, "restored", dataSource=found.as_source()).start_pod().sh("cat /mnt/file") == "kept\n"
+    assert (
+        Claim.make(namespace, "restored", dataSource=found.as_source()).start_pod().sh("cat /mnt/file")
+        == "kept\n"
+    )
