@@ -204,6 +204,12 @@ async fn find_ordinary_user(fs: &Gfs, name: &str) -> Result<KeyUser> {
         ))
         .into());
     }
+    if user.directory.is_some() {
+        let what = format!(
+            "{name} is confined to a directory, and can have no keys: make one with paths, and without this user"
+        );
+        return Err(Cause::bad_argument(what).into());
+    }
     Ok(KeyUser { name: user.name, uid: user.uid })
 }
 

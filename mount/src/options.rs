@@ -1,5 +1,7 @@
 //! The options of a mount.
 
+use std::path::PathBuf;
+
 use rustix::mount::MountFlags;
 
 use crate::memory_limit::MEMORY_BYTES;
@@ -33,6 +35,7 @@ pub struct MountOptions {
     pub(crate) source: String,
     pub(crate) flags: MountFlags,
     pub(crate) memory_bytes: u64,
+    pub(crate) unsaved_directory: Option<PathBuf>,
 }
 
 impl Default for MountOptions {
@@ -45,6 +48,7 @@ impl Default for MountOptions {
             source: "gfs".to_owned(),
             flags: MountFlags::NOSUID | MountFlags::NODEV,
             memory_bytes: MEMORY_BYTES,
+            unsaved_directory: None,
         }
     }
 }
@@ -84,6 +88,12 @@ impl MountOptions {
     /// The name that `df` and `mount` show as the source.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.source = name.into();
+        self
+    }
+    /// The local directory in which the mount keeps changes that it can't save when it ends, and looks for those of
+    /// earlier mounts.
+    pub fn unsaved_directory(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.unsaved_directory = Some(directory.into());
         self
     }
     /// Limits the memory for unsaved writes and for reading ahead. Returns false if the limit is too low:

@@ -87,7 +87,7 @@ impl Viewer {
         match screen {
             Screen::Overview | Screen::Servers => true,
             Screen::Files | Screen::Buckets | Screen::Trash | Screen::Locks => {
-                self.kind() != UserKind::Monitor
+                !matches!(self.kind(), UserKind::Monitor | UserKind::Backup)
             }
             Screen::Keys => self.is_admin(),
             Screen::Users => self.knows_users() || self.is_in_open_cluster(),

@@ -68,12 +68,13 @@ The token is printed once: the cluster keeps only its hash. A plain user has the
 machine, unless flags give them.
 
 With --replace, a user keeps what no flag changes. A flag for another kind makes the user anew, and so does --uid \
-without such a flag: it makes a plain user.
+without such a flag: it makes a plain user. Only --no-directory ends a confinement.
 
 Examples:
   gfs user add alice                         alice then runs `gfs login`
   gfs user add bob --uid 1001 --gid 1001 --groups staff,2000
-  (umask 077; gfs user add nightly --admin > nightly.token)
+  gfs user add web --host --root --directory /sites/web
+  (umask 077; gfs user add nightly --backup > nightly.token)
   gfs user add alice --replace               a new token; the old one ends";
 
 #[derive(Args, Debug)]
@@ -88,7 +89,7 @@ pub(crate) struct UserAdd {
     #[arg(long, group = "kind")]
     pub(crate) host: bool,
     /// With --host: also root and the other ids below 1000
-    #[arg(long, requires = "host", conflicts_with_all = ["admin", "gateway", "monitor"])]
+    #[arg(long, requires = "host", conflicts_with_all = ["admin", "gateway", "monitor", "backup"])]
     pub(crate) root: bool,
     /// An S3 gateway
     #[arg(long, group = "kind")]
@@ -96,6 +97,15 @@ pub(crate) struct UserAdd {
     /// A monitor, which reads the status and metrics, but no files
     #[arg(long, group = "kind")]
     pub(crate) monitor: bool,
+    /// A program that makes backups and reads the status, but no files
+    #[arg(long, group = "kind")]
+    pub(crate) backup: bool,
+    /// For a plain user or a host: the token reaches only this directory of the cluster
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["admin", "gateway", "monitor", "backup"])]
+    pub(crate) directory: Option<String>,
+    /// With --replace: the new token is not confined to a directory
+    #[arg(long, requires = "replace", conflicts_with = "directory")]
+    pub(crate) no_directory: bool,
     /// The owner of the user's files
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)))]
     pub(crate) uid: Option<u32>,

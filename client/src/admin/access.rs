@@ -1,5 +1,6 @@
 //! Users, invitations, and the closing of a cluster: the values, and the requests to the masters.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gfs_proto::access::{Invitation, Token};
@@ -9,6 +10,8 @@ use gfs_proto::pb::change_access_request::Change;
 use gfs_proto::{Error, Result, pb};
 
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
+use crate::tree::route::Effect;
+use crate::values::address::{At, parse_path};
 
 /// Whom a cluster lets in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -58,10 +61,12 @@ pub enum UserKind {
     Gateway,
     /// A monitoring program: may read the state of the cluster and metrics, but no files.
     Monitor,
+    /// A program that makes backups: may do that, and read the state of the cluster, but no files.
+    Backup,
 }
 
 impl UserKind {
-    /// `user`, `admin`, `host`, `gateway` or `monitor`.
+    /// `user`, `admin`, `host`, `gateway`, `monitor` or `backup`.
     pub fn name(self) -> &'static str {
         match self {
             Self::User => "user",
@@ -69,6 +74,7 @@ impl UserKind {
             Self::Host => "host",
             Self::Gateway => "gateway",
             Self::Monitor => "monitor",
+            Self::Backup => "backup",
         }
     }
 }
@@ -89,6 +95,9 @@ pub struct User {
     pub groups: Vec<u32>,
     /// For the kind `Host`: whether it may also act for root and the other user ids below 1000.
     pub root: bool,
+    /// For the kinds `User` and `Host`: the path of the only directory that the token reaches. It must exist when the token is
+    /// made, and the token reaches nothing while that directory has another path.
+    pub directory: Option<String>,
 }
 
 impl User {
@@ -104,21 +113,23 @@ impl User {
             pb::UserKind::Host => UserKind::Host,
             pb::UserKind::Gateway => UserKind::Gateway,
             pb::UserKind::Monitor => UserKind::Monitor,
+            pb::UserKind::Backup => UserKind::Backup,
         };
-        let pb::UserRecord { name, uid, gid, groups, root, .. } = record;
-        Self { name, kind, uid, gid, groups, root }
+        let pb::UserRecord { name, uid, gid, groups, root, confinement, .. } = record;
+        Self { name, kind, uid, gid, groups, root, directory: confinement.map(|to| to.path) }
     }
 
-    fn to_wire(&self) -> pb::UserRecord {
-        let Self { name, kind, uid, gid, groups, root } = self.clone();
+    fn to_wire(&self, confinement: Option<pb::Confinement>) -> pb::UserRecord {
+        let Self { name, kind, uid, gid, groups, root, directory: _ } = self.clone();
         let kind = match kind {
             UserKind::User => pb::UserKind::User,
             UserKind::Admin => pb::UserKind::Admin,
             UserKind::Host => pb::UserKind::Host,
             UserKind::Gateway => pb::UserKind::Gateway,
             UserKind::Monitor => pb::UserKind::Monitor,
+            UserKind::Backup => pb::UserKind::Backup,
         };
-        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0 }
+        pb::UserRecord { name, kind: kind.into(), uid, gid, groups, root, id: 0, confinement }
     }
 }
 
@@ -332,13 +343,35 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) async fn add_user(&self, user: &User) -> Result<Token> {
-        self.put_user(pb::PutUserRequest { user: Some(user.to_wire()), ..Default::default() }).await
+    pub(crate) async fn add_user(self: &Arc<Self>, user: &User) -> Result<Token> {
+        self.put_user(Box::pin(self.request_to_put(user)).await?).await
     }
 
-    pub(crate) async fn replace_user(&self, user: &User) -> Result<Token> {
-        self.put_user(pb::PutUserRequest { user: Some(user.to_wire()), replace: true, ..Default::default() })
+    pub(crate) async fn replace_user(self: &Arc<Self>, user: &User) -> Result<Token> {
+        self.put_user(pb::PutUserRequest { replace: true, ..Box::pin(self.request_to_put(user)).await? })
             .await
+    }
+
+    async fn request_to_put(self: &Arc<Self>, user: &User) -> Result<pb::PutUserRequest> {
+        let request = pb::PutUserRequest { knows_confinements: true, ..Default::default() };
+        let Some(path) = &user.directory else {
+            return Ok(pb::PutUserRequest { user: Some(user.to_wire(None)), ..request });
+        };
+        let path = parse_path(path)?;
+        let (mut way, mut directory) = (String::new(), 0);
+        // The masters follow no link on the way to a token's directory.
+        for name in path.names() {
+            way = format!("{way}/{name}");
+            let look =
+                |core: Arc<Self>, at: At| async move { core.look_up(&at.itself(), 0, Duration::ZERO).await };
+            let found = self.route(&At::from(way.clone()), Effect::Reads, look).await?.attributes;
+            if !found.is_directory() {
+                return Err(Error::NotADirectory { path: way });
+            }
+            directory = found.id.raw();
+        }
+        let confinement = pb::Confinement { path: path.to_string(), directory };
+        Ok(pb::PutUserRequest { confined_user: Some(user.to_wire(Some(confinement))), ..request })
     }
 
     /// Stores a user. The token is made here, so the masters see only its hash, and a retry is harmless.

@@ -1,6 +1,6 @@
 //! The calls for operators: users, servers, backups, and the health of chunks.
 //!
-//! May use: `values`, `state`, `chunk`, `file`.
+//! May use: `values`, `state`, `chunk`, `file`, `tree`.
 
 pub(crate) mod access;
 pub(crate) mod all_groups;

@@ -39,6 +39,8 @@ pub struct Usage {
     /// Number of bytes that may still be added, if this directory or one above has a limit. `None` also from masters
     /// of an older release.
     pub bytes_left: Option<u64>,
+    /// Like `bytes_left`, for entries.
+    pub entries_left: Option<u64>,
     /// Of a directory with a limit: the number of entries that were deleted below it, and still count for users.
     pub trash_entries: u64,
     /// The bytes of these entries.
@@ -142,6 +144,7 @@ impl Core {
             complete: reply.complete,
             replication: Some(reply.replication).filter(|count| *count > 0),
             bytes_left: reply.bytes_left,
+            entries_left: reply.entries_left,
             trash_entries: reply.trash_entries,
             trash_bytes: reply.trash_bytes,
             trash: reply.trash_ms.map(Duration::from_millis),

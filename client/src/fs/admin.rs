@@ -268,10 +268,12 @@ impl Admin {
         change_access(change: AccessChange) -> (),
             fails "`InvalidInput` if the cluster has no keys, or somebody would be locked out; `Unsupported`.";
         /// Makes a user, and returns its token. The cluster keeps only a hash of it.
-        add_user(user: &User) -> Token, fails "`AlreadyExists`; `InvalidInput` for a bad name; `Unsupported`.";
+        add_user(user: &User) -> Token,
+            fails "`AlreadyExists`; `InvalidInput` for a bad name; `NotFound` or `WrongType` for its directory; `Unsupported`.";
         /// Makes a user, replacing any user with this name and revoking the old token. Returns the new token, also
         /// while a volume is silent. [`Admin::await_volumes`] says whether the old one has ended in all volumes.
-        replace_user(user: &User) -> Token, fails "`InvalidInput` for a bad name; `Unsupported`.";
+        replace_user(user: &User) -> Token,
+            fails "`InvalidInput` for a bad name; `NotFound` or `WrongType` for its directory; `Unsupported`.";
         /// Removes a user and revokes its token. The user's files stay.
         remove_user(name: &str) -> (), fails "`NotFound`; `Unsupported`.";
         /// An invitation for masters and shadows, and how long it lasts.

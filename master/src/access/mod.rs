@@ -269,10 +269,15 @@ fn act_for(holder: &User, wanted: User) -> Result<User> {
         Err(Error::Denied { what: format!("{} can't act for {}: {why}", holder.name, wanted.name) })
     };
     match (holder.kind, wanted.kind) {
-        (UserKind::User | UserKind::Host | UserKind::Monitor, _) => denied("it needs the token of a gateway"),
+        (UserKind::User | UserKind::Host | UserKind::Monitor | UserKind::Backup, _) => {
+            denied("it needs the token of a gateway")
+        }
+        // Guard gateway_for_confined: a gateway does some work with its own rights, after a look at the modes.
+        _ if wanted.confinement.is_some() => denied("that user is confined to a directory"),
         (_, UserKind::User) => Ok(wanted),
         // Guard gateway_as_admin: acting for an administrator gives all rights to files, none to the cluster.
         (_, UserKind::Admin | UserKind::Gateway) => Ok(User { kind: UserKind::Gateway, ..wanted }),
         (_, UserKind::Host | UserKind::Monitor) => denied("that is a host or a monitor"),
+        (_, UserKind::Backup) => denied("that user only makes backups"),
     }
 }

@@ -38,8 +38,16 @@ fn take_lines(queue: &mut mpsc::Receiver<Message>) -> Vec<Value> {
 }
 
 fn call_of_ann() -> Call {
-    let user =
-        User { id: 7, name: "ann".into(), kind: UserKind::User, uid: 1, gid: 1, groups: vec![], root: false };
+    let user = User {
+        id: 7,
+        name: "ann".into(),
+        kind: UserKind::User,
+        uid: 1,
+        gid: 1,
+        groups: vec![],
+        root: false,
+        confinement: None,
+    };
     let address = "[::ffff:10.0.0.9]:5000".parse().ok();
     Call { caller: Caller::User(user.into()), address, ..Call::default() }
 }

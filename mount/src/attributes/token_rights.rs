@@ -22,6 +22,8 @@ pub(crate) enum Rights {
     User(User),
     /// A host token that may not act for root.
     Host(User),
+    /// A host token that may act for root, but only in one directory.
+    ConfinedRoot(User),
 }
 
 impl Rights {
@@ -29,17 +31,22 @@ impl Rights {
         match user {
             Some(user) if user.kind == UserKind::User => Self::User(user),
             Some(user) if user.kind == UserKind::Host && !user.root => Self::Host(user),
+            Some(user) if user.directory.is_some() => Self::ConfinedRoot(user),
             Some(_) | None => Self::Full,
         }
     }
+    /// Whether owners and modes refuse nothing.
     pub(crate) fn is_full(&self) -> bool {
-        matches!(self, Self::Full)
+        matches!(self, Self::Full | Self::ConfinedRoot(_))
+    }
+    pub(crate) fn is_confined(&self) -> bool {
+        matches!(self, Self::User(user) | Self::Host(user) | Self::ConfinedRoot(user) if user.directory.is_some())
     }
 
     /// Adjusts the owners that the kernel sees, so that its permission checks agree with those of the masters.
     pub(crate) fn adjust_view(&self, view: KernelView, allows_others: bool) -> KernelView {
         match self {
-            Self::Full => view,
+            Self::Full | Self::ConfinedRoot(_) => view,
             // Show the token's files as the mounting user's. Not if root mounts for other users: the token's user may be
             // one of them, and root passes the kernel's checks anyway.
             Self::User(user) if view.owner != 0 || !allows_others => KernelView {
@@ -57,20 +64,20 @@ impl Rights {
     pub(crate) fn restricted_name(&self) -> Option<&str> {
         match self {
             Self::Full => None,
-            Self::User(user) | Self::Host(user) => Some(&user.name),
+            Self::User(user) | Self::Host(user) | Self::ConfinedRoot(user) => Some(&user.name),
         }
     }
 
     pub(crate) fn is_user(&self, uid: u32) -> bool {
         match self {
-            Self::Full => true,
+            Self::Full | Self::ConfinedRoot(_) => true,
             Self::User(user) => uid == user.uid,
             Self::Host(_) => uid >= HOST_ID_MIN,
         }
     }
     fn is_in_group(&self, gid: u32) -> bool {
         match self {
-            Self::Full => true,
+            Self::Full | Self::ConfinedRoot(_) => true,
             Self::User(user) => gid == user.gid || user.groups.contains(&gid),
             Self::Host(host) => gid >= HOST_ID_MIN || host.groups.contains(&gid),
         }
@@ -84,7 +91,7 @@ impl Rights {
         let allows = |shift: u32| (entry.mode >> shift) & wanted.bits() == wanted.bits();
         let is_member = self.is_in_group(entry.group.unwrap_or(0));
         let may = match self {
-            Self::Full => true,
+            Self::Full | Self::ConfinedRoot(_) => true,
             Self::User(_) if self.owns(entry) => allows(6),
             Self::User(_) if is_member => allows(3),
             Self::User(_) => allows(0),
@@ -104,7 +111,7 @@ impl Rights {
     pub(crate) fn owner_of_new(&self, wanted: Owner) -> Owner {
         let (uid, gid) = match self {
             Self::User(user) => (user.uid, user.gid),
-            Self::Full | Self::Host(_) => (NOBODY, NOBODY),
+            Self::Full | Self::Host(_) | Self::ConfinedRoot(_) => (NOBODY, NOBODY),
         };
         Owner {
             uid: if self.is_user(wanted.uid) { wanted.uid } else { uid },

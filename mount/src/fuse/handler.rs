@@ -49,8 +49,6 @@ use crate::statistics::{MountStatistics, STATISTICS_ATTRIBUTE};
 /// Longest name in bytes.
 const NAME_BYTES_MAX: u32 = 255;
 const _: () = assert!(NAME_BYTES_MAX as usize == gfs_proto::path::NAME_BYTES_MAX);
-/// The number of files that `df -i` shows. In fact the number is not limited, but programs expect one.
-const FILES_MAX: u64 = 1 << 32;
 
 impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
@@ -647,7 +645,8 @@ impl Filesystem for FuseHandler {
                         let all = blocks.all;
                         let free = blocks.free;
                         let size = free_space::BLOCK_BYTES;
-                        reply.statfs(all, free, free, FILES_MAX, FILES_MAX, size, NAME_BYTES_MAX, size);
+                        let files = blocks.entries;
+                        reply.statfs(all, free, free, files.all, files.free, size, NAME_BYTES_MAX, size);
                     }
                     Err(error) => reply.error(into_errno(error)),
                 })

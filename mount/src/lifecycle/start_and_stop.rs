@@ -204,7 +204,13 @@ impl Mount {
                     tracing::error!("the directory of a mount was set twice");
                 }
                 if !is_read_only {
-                    store_and_remove_kept_changes(&tree.fs, &tree.rights, tree.groups()).await;
+                    store_and_remove_kept_changes(
+                        &tree.fs,
+                        &tree.rights,
+                        tree.groups(),
+                        tree.unsaved_directory.as_deref(),
+                    )
+                    .await;
                 }
             })
         };
@@ -394,7 +400,8 @@ async fn keep_on_local_disk(tree: &Tree, saved: KernelResult<()>) -> Result<(), 
         return Ok(());
     }
     let unstored = tokio::time::timeout(LAST_CALLS, tree.files.copy_unstored()).await.unwrap_or_default();
-    let directory = format::directory_for_cluster(tree.fs.cluster_id()).filter(|_| !unstored.is_empty());
+    let directory = format::directory_for_cluster(tree.fs.cluster_id(), tree.unsaved_directory.as_deref())
+        .filter(|_| !unstored.is_empty());
     let Some(directory) = directory else { return Err(MountError::Lost) };
     let directory = format::directory_for_user(&directory, tree.rights.restricted_name());
     let mut is_all_kept = true;

@@ -17,12 +17,28 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const REPLICAS: u32 = 3;
 /// The block size in which sizes are reported.
 pub(crate) const BLOCK_BYTES: u32 = 4096;
+/// The number of files that `df -i` shows without a quota. In fact the number is not limited, but programs expect one.
+const FILES_MAX: u64 = 1 << 32;
 
 /// Usable sizes in blocks: divided by the number of replicas, and limited by quotas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct BlockCounts {
     pub(crate) all: u64,
     pub(crate) free: u64,
+    pub(crate) entries: EntryCounts,
+}
+
+/// What `df -i` shows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct EntryCounts {
+    pub(crate) all: u64,
+    pub(crate) free: u64,
+}
+
+impl Default for EntryCounts {
+    fn default() -> Self {
+        Self { all: FILES_MAX, free: FILES_MAX }
+    }
 }
 
 /// The last known sizes, and when they were fetched.
@@ -69,7 +85,15 @@ async fn fetch_block_counts(fs: &Gfs, directory: EntryId) -> Result<BlockCounts>
     let quota = usage.and_then(|usage| {
         Some(Quota { used: usage.bytes.saturating_add(usage.version_bytes), left: usage.bytes_left? })
     });
-    Ok(count_blocks(&servers?, replicas, quota))
+    let entries = usage.and_then(|usage| {
+        let free = usage.entries_left?;
+        let used = [usage.directories, usage.versions, usage.trash_entries]
+            .into_iter()
+            .fold(usage.files, u64::saturating_add);
+        let all = used.saturating_add(free);
+        Some(EntryCounts { all: usage.entries_max.map_or(all, |limit| all.min(limit)), free })
+    });
+    Ok(BlockCounts { entries: entries.unwrap_or_default(), ..count_blocks(&servers?, replicas, quota) })
 }
 
 /// The bytes below a directory, and those that its quotas still allow.
@@ -89,7 +113,11 @@ fn count_blocks(servers: &[ServerStatus], replicas: u32, quota: Option<Quota>) -
     let free = sum(|server| server.free_bytes);
     let (used, free) = quota.map_or((used, free), |quota| (quota.used, free.min(quota.left)));
     let block = u64::from(BLOCK_BYTES);
-    BlockCounts { all: used.saturating_add(free) / block, free: free / block }
+    BlockCounts {
+        all: used.saturating_add(free) / block,
+        free: free / block,
+        entries: EntryCounts::default(),
+    }
 }
 
 #[cfg(test)]
@@ -105,15 +133,21 @@ mod tests {
     #[test]
     fn free_space_is_divided_by_the_replica_count() {
         let servers = [server(true), server(true), server(true), server(false)];
-        assert_eq!(count_blocks(&servers, 3, None), BlockCounts { all: 9 << 8, free: 6 << 8 });
-        assert_eq!(count_blocks(&servers, 1, None), BlockCounts { all: 27 << 8, free: 18 << 8 });
+        assert_eq!(
+            count_blocks(&servers, 3, None),
+            BlockCounts { all: 9 << 8, free: 6 << 8, ..Default::default() }
+        );
+        assert_eq!(
+            count_blocks(&servers, 1, None),
+            BlockCounts { all: 27 << 8, free: 18 << 8, ..Default::default() }
+        );
     }
 
     #[test]
     fn quota_is_the_size_if_the_disks_have_room_for_it() {
         let servers = [server(true), server(true)];
         let with = |used, left| count_blocks(&servers, 2, Some(Quota { used, left }));
-        assert_eq!(with(1 << 20, 4 << 20), BlockCounts { all: 5 << 8, free: 4 << 8 });
-        assert_eq!(with(1 << 20, 90 << 20), BlockCounts { all: 7 << 8, free: 6 << 8 });
+        assert_eq!(with(1 << 20, 4 << 20), BlockCounts { all: 5 << 8, free: 4 << 8, ..Default::default() });
+        assert_eq!(with(1 << 20, 90 << 20), BlockCounts { all: 7 << 8, free: 6 << 8, ..Default::default() });
     }
 }

@@ -1,5 +1,6 @@
 //! The state that all operations of a mount share. Also converts entries to what the kernel gets.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,6 +61,8 @@ pub(crate) struct Tree {
     pub(super) distrusting: PerGroup<tokio::sync::Mutex<()>>,
     /// Whether `close` returns before the data is saved.
     pub(crate) closes_fast: bool,
+    /// `None` for the usual place.
+    pub(crate) unsaved_directory: Option<PathBuf>,
 }
 
 /// What a directory passes on to its entries.
@@ -104,6 +107,7 @@ impl Tree {
             space: PerGroup::default(),
             tops: VolumeTops::default(),
             rights,
+            unsaved_directory: options.unsaved_directory.clone(),
             claims: Claims::default(),
             kernel_names: KernelNames::default(),
             pins: Pins::default(),

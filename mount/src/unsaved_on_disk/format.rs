@@ -122,10 +122,11 @@ impl KeptChanges {
 }
 
 /// The local directory for changes of a cluster; `None` if this user has no place for them.
-pub(crate) fn directory_for_cluster(cluster: ClusterId) -> Option<PathBuf> {
-    let all = match rustix::process::geteuid().is_root() {
-        true => PathBuf::from(OF_ROOT),
-        false => PathBuf::from(std::env::var_os("HOME")?).join(OF_USERS),
+pub(crate) fn directory_for_cluster(cluster: ClusterId, chosen: Option<&Path>) -> Option<PathBuf> {
+    let all = match chosen {
+        Some(chosen) => chosen.to_owned(),
+        None if rustix::process::geteuid().is_root() => PathBuf::from(OF_ROOT),
+        None => PathBuf::from(std::env::var_os("HOME")?).join(OF_USERS),
     };
     Some(all.join(cluster.to_string()))
 }

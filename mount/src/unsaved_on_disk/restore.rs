@@ -35,10 +35,15 @@ enum RestoreOutcome {
 }
 
 /// Stores the changes that earlier mounts of this cluster have kept on this machine for the same user.
-pub(crate) async fn store_and_remove_kept_changes(fs: &Gfs, rights: &Rights, groups: &Groups) {
-    let Some(of_cluster) = format::directory_for_cluster(fs.cluster_id()) else { return };
+pub(crate) async fn store_and_remove_kept_changes(
+    fs: &Gfs,
+    rights: &Rights,
+    groups: &Groups,
+    chosen: Option<&Path>,
+) {
+    let Some(of_cluster) = format::directory_for_cluster(fs.cluster_id(), chosen) else { return };
     let of_user = format::directory_for_user(&of_cluster, rights.restricted_name());
-    if of_user != of_cluster {
+    if of_user != of_cluster && !rights.is_confined() {
         // Older releases keep all changes here. Root may have mounted for many users.
         let is_root = rustix::process::geteuid().is_root();
         store_directory(fs, groups, of_cluster, |about| !is_root || rights.is_user(about.owner.unwrap_or(0)))

@@ -118,6 +118,7 @@ async fn other_user(
     let found = context.fs.admin().list_users().await?.into_iter().find(|known| known.name == user);
     let found = found.ok_or_else(|| Failure::new(format!("{user} was removed meanwhile.")))?;
     let seen = format!("{} {} {} {:?} {}", found.kind.name(), found.uid, found.gid, found.groups, found.root);
+    let seen = found.directory.map_or(seen.clone(), |path| format!("{seen} {path}"));
     if fields.has("asked") && fields.text("seen") != seen {
         return Err(Failure::new(format!("{user} has got other rights meanwhile. Look at the users again.")));
     }

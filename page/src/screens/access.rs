@@ -82,7 +82,7 @@ fn user_row(user: &User, is_viewer: bool) -> Markup {
     html! {
         tr {
             td.grow.cut { span.row { (Icon::User) (name(&user.name)) } @if is_viewer { span.tag.beside { "you" } } }
-            td { span.tag.accent[user.kind == UserKind::Admin] { (user.kind.name()) @if user.root { ", also for root" } } }
+            td { span.tag.accent[user.kind == UserKind::Admin] { (user.kind.name()) @if user.root { ", also for root" } @if let Some(path) = &user.directory { ", only in " (name(path)) } } }
             td.number.wide { (user.uid) }
             td.number.wide { (user.gid) }
             td.extra.muted { span.short { (groups.join(", ")) } }

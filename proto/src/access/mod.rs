@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use ring::hmac;
 
-use crate::id::ServerId;
+use crate::id::{EntryId, ServerId};
 use crate::{Error, pb};
 
 pub use crate::credential::{Credential, Fingerprint, Role, ServerIdentity};
@@ -84,6 +84,8 @@ pub enum UserKind {
     Gateway,
     /// Reads the state of the cluster and metrics, but no files.
     Monitor,
+    /// Makes backups, and reads the state of the cluster, but no files.
+    Backup,
 }
 
 impl From<pb::UserKind> for UserKind {
@@ -94,6 +96,7 @@ impl From<pb::UserKind> for UserKind {
             pb::UserKind::Host => Self::Host,
             pb::UserKind::Gateway => Self::Gateway,
             pb::UserKind::Monitor => Self::Monitor,
+            pb::UserKind::Backup => Self::Backup,
         }
     }
 }
@@ -105,8 +108,37 @@ impl From<UserKind> for pb::UserKind {
             UserKind::Host => Self::Host,
             UserKind::Gateway => Self::Gateway,
             UserKind::Monitor => Self::Monitor,
+            UserKind::Backup => Self::Backup,
         }
     }
+}
+
+/// The one directory that a token reaches, as long as it has this path (decision 0062).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Confinement {
+    /// Without symbolic links.
+    pub path: String,
+    pub directory: EntryId,
+}
+
+impl Confinement {
+    /// The names on the way from the root to the directory.
+    pub fn names(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.path.split('/').filter(|name| !name.is_empty())
+    }
+    /// Whether a path is that of the directory, or lies below it.
+    pub fn covers(&self, path: &str) -> bool {
+        is_within(path, &self.path)
+    }
+    /// Whether a path is covered, or lies on the way to the directory.
+    pub fn overlaps(&self, path: &str) -> bool {
+        self.covers(path) || is_within(&self.path, path)
+    }
+}
+
+fn is_within(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory.trim_end_matches('/'))
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The holder of a token.
@@ -121,18 +153,31 @@ pub struct User {
     pub groups: Vec<u32>,
     /// Whether a host token may also act for root and the other ids below 1000.
     pub root: bool,
+    pub confinement: Option<Arc<Confinement>>,
+}
+
+impl User {
+    /// Whether releases before cluster version 13 don't know what limits this user.
+    pub fn has_newer_limits(&self) -> bool {
+        self.confinement.is_some() || self.kind == UserKind::Backup
+    }
 }
 
 impl From<pb::UserRecord> for User {
     fn from(record: pb::UserRecord) -> Self {
         let kind = record.kind().into();
-        let pb::UserRecord { id, name, uid, gid, groups, root, .. } = record;
-        Self { id, name, kind, uid, gid, groups, root }
+        let pb::UserRecord { id, name, uid, gid, groups, root, confinement, .. } = record;
+        let confinement = confinement.map(|pb::Confinement { path, directory }| {
+            Arc::new(Confinement { path, directory: EntryId::from_raw(directory) })
+        });
+        Self { id, name, kind, uid, gid, groups, root, confinement }
     }
 }
 impl From<User> for pb::UserRecord {
-    fn from(User { id, name, kind, uid, gid, groups, root }: User) -> Self {
-        Self { id, name, kind: pb::UserKind::from(kind).into(), uid, gid, groups, root }
+    fn from(User { id, name, kind, uid, gid, groups, root, confinement }: User) -> Self {
+        let confinement =
+            confinement.map(|to| pb::Confinement { path: to.path.clone(), directory: to.directory.raw() });
+        Self { id, name, kind: pb::UserKind::from(kind).into(), uid, gid, groups, root, confinement }
     }
 }
 

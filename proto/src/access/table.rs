@@ -13,7 +13,9 @@ pub enum Allowed {
     Members,
     /// All tokens.
     Tokens,
-    /// All tokens but those of monitors. Owners and modes decide the rest.
+    /// All tokens that are not confined to a directory: the answers name mounts, volumes and buckets.
+    Unconfined,
+    /// All tokens but those of monitors and for backups. Owners and modes decide the rest.
     FileUsers,
     /// Administrators and monitors.
     Monitors,
@@ -37,13 +39,12 @@ impl Method {
             }
             Self::MasterClusterStatus
             | Self::MasterClusterDetails
-            | Self::MasterDiskFree
             | Self::ChecksStatus
             | Self::InsightOverview
             | Self::InsightTraffic
             | Self::InsightFindingChanges
-            | Self::TrailsTell
-            | Self::ServersList => Allowed::Tokens,
+            | Self::ServersList => Allowed::Unconfined,
+            Self::MasterDiskFree | Self::TrailsTell => Allowed::Tokens,
             Self::TrailsCalls => Allowed::Monitors,
             Self::MasterOpenSession
             | Self::MasterRenewSession
@@ -187,6 +188,11 @@ impl Method {
         matches!(self.allowed(), Allowed::Everybody | Allowed::Masters | Allowed::Chunkservers)
     }
 
+    /// Whether a token for backups may make this call of administrators.
+    fn is_for_backups(self) -> bool {
+        matches!(self, Self::MastersBackup | Self::ChecksNoteBackup)
+    }
+
     pub fn check(self, caller: &Caller, mode: Mode) -> Result<()> {
         let allowed = self.allowed();
         let may = match caller {
@@ -196,9 +202,11 @@ impl Method {
             // A master counts as an administrator: it holds the certificate authority's key anyway.
             Caller::Server(server) if server.role == Role::Master => allowed != Allowed::Chunkservers,
             Caller::Server(_) => matches!(allowed, Allowed::Members | Allowed::Chunkservers),
+            Caller::User(user) if user.kind == UserKind::Backup && self.is_for_backups() => true,
             Caller::User(user) => match allowed {
                 Allowed::Everybody | Allowed::Members | Allowed::Tokens => true,
-                Allowed::FileUsers => user.kind != UserKind::Monitor,
+                Allowed::Unconfined => user.confinement.is_none(),
+                Allowed::FileUsers => !matches!(user.kind, UserKind::Monitor | UserKind::Backup),
                 Allowed::Admins | Allowed::KeyHolders => user.kind == UserKind::Admin,
                 Allowed::Monitors => matches!(user.kind, UserKind::Monitor | UserKind::Admin),
                 Allowed::Gateways => matches!(user.kind, UserKind::Gateway | UserKind::Admin),
@@ -208,6 +216,7 @@ impl Method {
         let who = match allowed {
             _ if may => return Ok(()),
             Allowed::Everybody | Allowed::Members | Allowed::Tokens => "it needs a token",
+            Allowed::Unconfined => "it needs a token that is not confined to a directory",
             Allowed::FileUsers => "it needs a token that may use files",
             Allowed::Admins | Allowed::KeyHolders => "it needs the token of an administrator",
             Allowed::Monitors => "it needs the token of an administrator or a monitor",

@@ -231,7 +231,16 @@ fn each_kind_of_caller_may_make_only_its_calls() {
         calls.iter().map(|call| if call.check(&caller, mode).is_ok() { 'x' } else { '-' }).collect()
     };
     let user = |kind| {
-        let user = User { id: 1, name: "al".into(), kind, uid: 1000, gid: 1000, groups: vec![], root: false };
+        let user = User {
+            id: 1,
+            name: "al".into(),
+            kind,
+            uid: 1000,
+            gid: 1000,
+            groups: vec![],
+            root: false,
+            confinement: None,
+        };
         Caller::User(user.into())
     };
     let (uuid, key) = (Uuid::from_bytes([1; 16]), Fingerprint([0; 32]));
@@ -239,6 +248,7 @@ fn each_kind_of_caller_may_make_only_its_calls() {
         (Caller::Stranger, "--------"),
         (Caller::Invited(Role::Master), "--------"),
         (user(UserKind::Monitor), "xx------"),
+        (user(UserKind::Backup), "xx------"),
         (user(UserKind::User), "xxx-----"),
         (user(UserKind::Host), "xxx-----"),
         (user(UserKind::Gateway), "xxx--x--"),
@@ -249,6 +259,14 @@ fn each_kind_of_caller_may_make_only_its_calls() {
         assert_eq!(allowed(caller.clone(), Mode::Closed), expected, "{caller}");
     }
     assert_eq!(allowed(Caller::Stranger, Mode::Prepared), "xxxx--xx");
+}
+
+#[test]
+fn confinement_covers_whole_names_only() {
+    let to = Confinement { path: "/a/b".to_owned(), directory: EntryId::from_raw(7) };
+    let paths = ["/", "/a", "/a/b", "/a/b/c", "/a/bc", "/ab", "/b", ""];
+    assert_eq!(paths.map(|path| to.covers(path)), [false, false, true, true, false, false, false, false]);
+    assert_eq!(paths.map(|path| to.overlaps(path))[..7], [true, true, true, true, false, false, false]);
 }
 
 /// A server without services.

@@ -61,7 +61,12 @@ async fn add_user(admin: &mut Access, name: &str, kind: pb::UserKind) -> Token {
         gid: 1000,
         ..Default::default()
     };
-    let request = pb::PutUserRequest { user: Some(user), token_hash: token.hash().to_bytes(), replace: true };
+    let request = pb::PutUserRequest {
+        user: Some(user),
+        token_hash: token.hash().to_bytes(),
+        replace: true,
+        ..Default::default()
+    };
     token.with_contact(&admin.put_user(request).await.unwrap().into_inner().contact.unwrap())
 }
 
@@ -101,6 +106,7 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
         ("host", pb::UserKind::Host),
         ("gateway", pb::UserKind::Gateway),
         ("monitor", pb::UserKind::Monitor),
+        ("backup", pb::UserKind::Backup),
         ("removed", pb::UserKind::Admin),
         ("replaced", pb::UserKind::Admin),
     ] {
@@ -110,13 +116,24 @@ async fn each_rpc_is_open_only_to_the_callers_of_its_row() {
     admin.remove_user(pb::RemoveUserRequest { name: "removed".to_owned() }).await.unwrap();
     let gateway = add_user(&mut admin, "second-gateway", pb::UserKind::Gateway).await;
     let user = add_user(&mut admin, "second-user", pb::UserKind::User).await;
+    let confined = Token::generate().unwrap();
+    let confinement = Some(pb::Confinement { path: "/a".to_owned(), directory: 9 });
+    let confined_user =
+        Some(pb::UserRecord { name: "confined".to_owned(), confinement, ..Default::default() });
+    let request =
+        pb::PutUserRequest { confined_user, token_hash: confined.hash().to_bytes(), ..Default::default() };
+    let confined =
+        confined.with_contact(&admin.put_user(request).await.unwrap().into_inner().contact.unwrap());
     let invitation = Invitation::generate().unwrap();
     let request = pb::InviteRequest { master: true, secret_hash: invitation.hash().to_bytes() };
     let contact = admin.invite(request).await.unwrap().into_inner().contact.unwrap();
     let invitation = invitation.with_contact(&contact);
     let invited = Token::parse(&invitation.to_text().replace("gfs-invitation-", "gfs-token-")).unwrap();
     callers.extend([
-        ("gateway-for-admin", net_of_token(gateway, Some("admin"))),
+        ("confined", net_of_token(confined, None)),
+        ("gateway-for-admin", net_of_token(gateway.clone(), Some("admin"))),
+        ("gateway-for-confined", net_of_token(gateway.clone(), Some("confined"))),
+        ("gateway-for-backup", net_of_token(gateway, Some("backup"))),
         ("user-for-admin", net_of_token(user, Some("admin"))),
         ("invited", net_of_token(invited, None)),
         ("guessed", net_of_token(Token::generate().unwrap().with_contact(&contact), None)),

@@ -12,6 +12,7 @@ mod attributes;
 mod balance;
 mod command_line;
 mod conditions;
+mod confined_tokens;
 mod copies;
 mod diagnosis;
 mod disks;

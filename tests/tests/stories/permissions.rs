@@ -57,7 +57,7 @@ impl Homes {
 }
 
 /// Returns the file with the new user's token.
-fn add_user(cluster: &Cluster, arguments: &[&str]) -> PathBuf {
+pub(crate) fn add_user(cluster: &Cluster, arguments: &[&str]) -> PathBuf {
     let added = cluster.run_gfs(&[&["user", "add"], arguments].concat()).unwrap();
     let file = cluster.directory().join(format!("{}.token", arguments[0]));
     fs::write(&file, printed(&added)).unwrap();

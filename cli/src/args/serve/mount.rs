@@ -1,6 +1,7 @@
 //! The arguments of `gfs mount`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::Args;
 
@@ -51,8 +52,12 @@ pub(crate) struct Mount {
     /// Serve /metrics and /healthz on this address, as in 127.0.0.1:9101
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) metrics: Option<String>,
+    /// Where this mount keeps changes that it can't save when it ends, and looks for those of earlier mounts [default:
+    /// /var/lib/gfs/unsaved, for plain users ~/.local/state/gfs/unsaved]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) unsaved_directory: Option<PathBuf>,
     /// Options of mount: ro, allow_other, fast_close, local_locks, replace, memory=SIZE, timeout=TIME, token_file=FILE,
-    /// metrics=HOST:PORT, noexec, suid, dev, noatime, ..
+    /// metrics=HOST:PORT, unsaved_directory=DIR, noexec, suid, dev, noatime, ..
     #[arg(short, value_name = "OPTION,..", value_delimiter = ',')]
     pub(crate) options: Vec<String>,
     /// Return as soon as the cluster is mounted, as `mount` expects

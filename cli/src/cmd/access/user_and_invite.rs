@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::args::{self, Invite, InvitedRole, Plain, TopSettings, UserAdd, UserRemove};
 use crate::connection::session::{Session, run_connected};
 use crate::exit::{self, failed_with, usage_error};
+use crate::files::remote_path::normalize_path;
 
 pub(crate) async fn run(top: &TopSettings, args: args::User) -> Result<()> {
     match args {
@@ -72,6 +73,7 @@ fn wanted_kind(args: &UserAdd) -> Option<UserKind> {
         (args.host, UserKind::Host),
         (args.gateway, UserKind::Gateway),
         (args.monitor, UserKind::Monitor),
+        (args.backup, UserKind::Backup),
         (args.uid.is_some(), UserKind::User),
     ];
     kinds.into_iter().find_map(|(is_given, kind)| is_given.then_some(kind))
@@ -79,6 +81,21 @@ fn wanted_kind(args: &UserAdd) -> Option<UserKind> {
 
 /// Builds the user to store. If it replaces an `old` one of the same kind, it keeps what no flag changes.
 fn describe_user(args: &UserAdd, old: Option<User>) -> Result<User> {
+    let kept = old.as_ref().and_then(|old| old.directory.clone()).filter(|_| !args.no_directory);
+    let mut user = describe_kind_and_ids(args, old)?;
+    user.directory = args.directory.as_deref().map(normalize_path).or(kept);
+    if let Some(path) =
+        user.directory.as_ref().filter(|_| !matches!(user.kind, UserKind::User | UserKind::Host))
+    {
+        let (path, kind) = (escape_controls(path), user.kind.name());
+        return Err(usage_error(format!(
+            "a token of the kind {kind} can't be confined to {path}: make a plain user or a host, or add --no-directory"
+        )));
+    }
+    Ok(user)
+}
+
+fn describe_kind_and_ids(args: &UserAdd, old: Option<User>) -> Result<User> {
     let Some(mut user) = old.filter(|old| wanted_kind(args).is_none_or(|kind| kind == old.kind)) else {
         return describe_new_user(args);
     };
@@ -158,12 +175,17 @@ async fn remove(session: &Session, args: &UserRemove) -> Result<()> {
 pub(crate) fn as_json(user: &User) -> Value {
     json!({
         "user": user.name, "kind": user.kind.name(), "uid": user.uid, "gid": user.gid, "groups": user.groups,
-        "root": user.root,
+        "root": user.root, "directory": user.directory,
     })
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the name of the other kinds says all")]
 pub(crate) fn describe_rights(user: &User) -> String {
+    let only = user.directory.as_ref().map(|path| format!("; only in {}", escape_controls(path)));
+    describe_kind(user) + &only.unwrap_or_default()
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the name of the other kinds says all")]
+fn describe_kind(user: &User) -> String {
     match user.kind {
         UserKind::User => {
             let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
@@ -174,6 +196,7 @@ pub(crate) fn describe_rights(user: &User) -> String {
         UserKind::Admin => "administrator".to_owned(),
         UserKind::Host if user.root => "host for all its users, root too".to_owned(),
         UserKind::Host => "host for its users from uid 1000 on".to_owned(),
+        UserKind::Backup => "only for backups".to_owned(),
         other => other.name().to_owned(),
     }
 }
@@ -232,6 +255,21 @@ mod tests {
         ] {
             assert_eq!(after(first, flags), new_user(&format!("root {same_as}")).unwrap(), "{flags}");
         }
+    }
+
+    #[test]
+    fn only_its_own_flag_ends_a_confinement() {
+        let after = |flags: &str| {
+            let old = new_user("web --host --root --directory /sites/web/").ok();
+            user_after(&format!("web --replace{flags}"), old).map(|user| user.directory)
+        };
+        for flags in ["", " --host", " --uid 7"] {
+            assert_eq!(after(flags).unwrap().as_deref(), Some("/sites/web"), "{flags}");
+        }
+        assert_eq!(after(" --directory /b").unwrap().as_deref(), Some("/b"));
+        assert_eq!(after(" --no-directory").unwrap(), None);
+        assert!(after(" --admin").unwrap_err().to_string().contains("--no-directory"));
+        assert!(new_user("a --backup --directory /b").is_err());
     }
 
     #[test]

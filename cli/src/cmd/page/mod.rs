@@ -59,7 +59,8 @@ pub(crate) async fn run(session: &Session, args: &args::Page) -> Result<()> {
 /// The settings of a page without TLS that acts through this connection.
 pub(super) async fn local_config(fs: &Gfs, address: String) -> Result<Config> {
     let identity = fs.identity().await?;
-    let is_wall = identity.user.as_ref().is_some_and(|user| user.kind == UserKind::Monitor);
+    let is_wall =
+        identity.user.as_ref().is_some_and(|user| matches!(user.kind, UserKind::Monitor | UserKind::Backup));
     let shell = Arc::new(Commands::new(fs));
     Ok(Config { fs: fs.clone(), shell, identity, address, buckets: "/".to_owned(), is_wall, tls: None })
 }

@@ -451,7 +451,16 @@ fn access_change(pick: &mut Pick<'_, '_>) -> crate::state::schema::access::Acces
         7 => AccessChange::DropOldAuthority { pass_root },
         8 | 9 => {
             let kind = if pick.coin() { UserKind::User } else { UserKind::Monitor };
-            let user = User { id: 0, name, kind, uid: 1000, gid: 1000, groups: Vec::new(), root: false };
+            let user = User {
+                id: 0,
+                name,
+                kind,
+                uid: 1000,
+                gid: 1000,
+                groups: Vec::new(),
+                root: false,
+                confinement: None,
+            };
             AccessChange::PutUser { user, token: hash, replace: pick.coin() }
         }
         10 => AccessChange::RemoveUser { name },
@@ -472,6 +481,6 @@ fn open_user_session(pick: &mut Pick<'_, '_>) -> Command {
         2 => (ActorKind::Host {}, 0),
         _ => (ActorKind::HostWithRoot {}, 0),
     };
-    let actor = Actor { token, kind, uid, gid: uid, groups: vec![1] };
+    let actor = Actor { token, kind, uid, gid: uid, groups: vec![1], confinement: None };
     Command::OpenUserSession { nonce: [pick.dice.byte() & 7; 16], actor }
 }

@@ -68,6 +68,15 @@ pub(super) fn change_volume(pick: &mut Pick<'_, '_>) -> Command {
 fn user(pick: &mut Pick<'_, '_>) -> UserRow {
     let kind = if pick.coin() { UserKind::Monitor } else { UserKind::User };
     let name = format!("u{}", pick.dice.below(3));
-    let user = User { id: pick.dice.below(9), name, kind, uid: 1, gid: 1, groups: Vec::new(), root: false };
+    let user = User {
+        id: pick.dice.below(9),
+        name,
+        kind,
+        uid: 1,
+        gid: 1,
+        groups: Vec::new(),
+        root: false,
+        confinement: None,
+    };
     UserRow { user, token: Fingerprint([pick.dice.byte() & 3; 32]) }
 }

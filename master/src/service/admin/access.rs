@@ -7,20 +7,22 @@ use gfs_proto::access::{
     Authenticator, Call, CallNotes, Caller, Credential, Fingerprint, Gate, Mode, Role, ServerIdentity,
     Subject, User, UserKind, current_call, parse_https_names, proof_path, server_pass_key,
 };
-use gfs_proto::id::{ServerId, Uuid};
+use gfs_proto::id::{EntryId, ServerId, Uuid};
 use gfs_proto::net::Origin;
-use gfs_proto::volume::Group;
+use gfs_proto::volume::{Group, VolumeState};
 use gfs_proto::{Error, Result, pb};
 use std::sync::Arc;
 use tonic::{Request, Response};
 
 use crate::access::policy_of;
 use crate::service::audit::note_change;
+use crate::service::messages::convert::parse_path;
 use crate::service::{Answer, Service, to_millis};
 use crate::state::Command;
 use crate::state::admin::access::{self, INVITATION_LIFETIME};
-use crate::state::lookup::read;
+use crate::state::lookup::{path_permissions, read};
 use crate::state::schema::access::{AccessChange, AccessRefusal, AccessSettings, KeyProof};
+use crate::state::schema::command::CONFINEMENT_LEVEL;
 
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of groups of a user. It is limited because each of the user's sessions stores the list.
@@ -113,9 +115,16 @@ impl pb::access_server::Access for Service {
 
     async fn put_user(&self, request: Request<pb::PutUserRequest>) -> Answer<pb::PutUserReply> {
         self.require_keys(Method::AccessPutUser).await?;
-        let pb::PutUserRequest { user, token_hash, replace } = request.into_inner();
-        let change =
-            AccessChange::PutUser { user: parse_user(user)?, token: parse_hash(&token_hash)?, replace };
+        let pb::PutUserRequest { user, token_hash, replace, confined_user, knows_confinements } =
+            request.into_inner();
+        let user = parse_user(confined_user.or(user))?;
+        if replace && !knows_confinements {
+            self.check_has_no_newer_limits(&user.name)?;
+        }
+        if user.has_newer_limits() {
+            self.check_volumes_know_confinements()?;
+        }
+        let change = AccessChange::PutUser { user, token: parse_hash(&token_hash)?, replace };
         let rev = self.change_access(change).await?;
         // The token is meant to work everywhere at once. But a silent volume must not keep anybody from logging in.
         if let Err(error) = self.update_all_volumes().await {
@@ -234,6 +243,39 @@ impl Service {
             ));
         }
         Ok(settings)
+    }
+
+    /// An older program that replaces such a user would give it a token without these limits.
+    fn check_has_no_newer_limits(&self, name: &str) -> Result<()> {
+        if access::user(&self.node.view(), name)?.is_some_and(|old| old.user.has_newer_limits()) {
+            return Err(Error::bad_argument(format!(
+                "{name} is confined to a directory or to backups, which this program does not know: use gfs 0.7.0 or later"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Volumes copy all users. One that can't read a user takes no more updates, and soon stops serving.
+    fn check_volumes_know_confinements(&self) -> Result<()> {
+        for answer in
+            self.volume_answers()?.into_iter().filter(|answer| answer.volume.state != VolumeState::Leaving)
+        {
+            let path = answer.volume.path;
+            match answer.overview.map_or(0, |overview| overview.version) {
+                CONFINEMENT_LEVEL.. => {}
+                0 => {
+                    let why = "its cluster version is unknown: see `gfs volume list`".to_owned();
+                    return Err(Error::VolumeUnavailable { volume: path.to_string(), why });
+                }
+                version => {
+                    let what = format!(
+                        "such a token needs cluster version {CONFINEMENT_LEVEL}, and the volume {path} has {version}: upgrade its masters"
+                    );
+                    return Err(Error::NotUpgraded { what });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Commits a change of access, and waits until it is in effect on this master.
@@ -378,6 +420,20 @@ fn parse_user(record: Option<pb::UserRecord>) -> Result<User> {
     }
     if user.root && user.kind != UserKind::Host {
         return Err(Error::bad_argument("--root needs --host: only the token of a host can act as root"));
+    }
+    if let Some(to) = &user.confinement {
+        if !matches!(user.kind, UserKind::User | UserKind::Host) {
+            return Err(Error::bad_argument("only a plain user or a host can be confined to a directory"));
+        }
+        if parse_path(&to.path)?
+            .names()
+            .next()
+            .is_none_or(|first| path_permissions::is_reserved(EntryId::ROOT, first))
+        {
+            return Err(Error::bad_argument(
+                "a token can't be confined to / or to /.gfs: name another directory",
+            ));
+        }
     }
     Ok(user)
 }

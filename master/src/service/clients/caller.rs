@@ -47,11 +47,12 @@ fn calling_actor() -> Option<Actor> {
     let Caller::User(user) = current_call().caller else { return None };
     let kind = match user.kind {
         UserKind::Admin | UserKind::Gateway => return None,
-        UserKind::User | UserKind::Monitor => ActorKind::User {},
+        UserKind::User | UserKind::Monitor | UserKind::Backup => ActorKind::User {},
         UserKind::Host if user.root => ActorKind::HostWithRoot {},
         UserKind::Host => ActorKind::Host {},
     };
-    Some(Actor { token: user.id, kind, uid: user.uid, gid: user.gid, groups: user.groups.clone() })
+    let (confinement, groups) = (user.confinement.clone(), user.groups.clone());
+    Some(Actor { token: user.id, confinement, kind, uid: user.uid, gid: user.gid, groups })
 }
 
 /// The command that opens a session for the caller. No version check is needed: if a cluster has users, its masters

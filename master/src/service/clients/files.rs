@@ -254,8 +254,12 @@ impl pb::files_server::Files for Service {
                 read::cluster_level(view)? >= ATTRIBUTES_LEVEL && read::uncounted_entries(view)?.is_none();
             let ancestors = path_walk::directories_down_to(view, entry.id)?;
             let allowance = match entry.is_directory() {
-                true => (inherited_replication(view, &ancestors)?, quota::bytes_left(view, &ancestors)?),
-                false => (entry.replication, None),
+                true => (
+                    inherited_replication(view, &ancestors)?,
+                    quota::bytes_left(view, &ancestors)?,
+                    quota::entries_left(view, &ancestors)?,
+                ),
+                false => (entry.replication, None, None),
             };
             let trash = quota::trash_sums(view, entry.id)?;
             let trash_ms =
@@ -280,6 +284,7 @@ impl pb::files_server::Files for Service {
             rev,
             replication: allowance.0,
             bytes_left: allowance.1,
+            entries_left: allowance.2,
             trash_entries: trash.entries(),
             trash_bytes: trash.bytes,
             volumes: below.iter().map(|row| row.group.number()).collect(),

@@ -13,8 +13,10 @@ use crate::service::Service;
 use crate::service::messages::refusal::Refusal;
 use crate::service::messages::{attributes, convert};
 use crate::state::lookup::permissions::{self, DataUse};
-use crate::state::lookup::{path_walk, read};
+use crate::state::lookup::{confinement, path_walk, read};
 use crate::state::metadata::extended_attributes::EXTENDED_BYTES_MAX;
+use crate::state::namespace::append_lock;
+use crate::state::{Address, Overlay};
 
 /// Larger answers are left out of a group, so that all of them fit into one message.
 const GROUPED_BYTES_MAX: usize = 16 * 1024;
@@ -41,6 +43,15 @@ impl Service {
         let count = request.chunks.min(LOCATE_MAX) as usize;
         let names = attributes::check_extended_names(&request.extended)?;
         let look = |view: &ReadView| {
+            // A writer waits for the lock of its file, which lies outside of a confined token's directory.
+            if confinement::of(view).is_some() && append_lock::is_own_lock(view, &at) {
+                let (view_of_all, at) =
+                    (Overlay::new(view).acting_for(None), Address { follow: false, ..at.clone() });
+                return Ok((
+                    attributes::describe_entry(view, &path_walk::look_up(&view_of_all, &at)?)?,
+                    Vec::new(),
+                ));
+            }
             let entry = path_walk::look_up(view, &at)?;
             let chunks = if count > 0
                 && entry.is_file()

@@ -21,9 +21,10 @@ use crate::service::messages::refusal::Refusal;
 use crate::service::{Answer, CommittedCommand, Service, to_millis};
 use crate::state::lookup::permissions::{self, DataUse};
 use crate::state::lookup::volumes::volume_list;
-use crate::state::lookup::{path_permissions, read};
+use crate::state::lookup::{confinement, path_permissions, read};
 use crate::state::metadata::quota;
 use crate::state::schema::address::Address;
+use crate::state::schema::reply::Denial;
 use crate::state::{Applied, Chunk, Command};
 
 /// Default and maximum number of entries on a page.
@@ -188,6 +189,9 @@ impl pb::master_server::Master for Service {
         let after = request.after.map(|at| (UnixMs::from_raw(at.collect_ms), EntryId::from_raw(at.id)));
         let clock = &self.environment.clock;
         let page = |view: &ReadView| {
+            if confinement::of(view).is_some_and(|to| !to.overlaps(below.as_str())) {
+                return Err(Denial::Outside {}.refuse(&below));
+            }
             read::restorable_entries(view, clock.wall(), &below, after, page_limit(request.limit))
         };
         let (page, rev) = self.read_state(request.freshness, page).await?;

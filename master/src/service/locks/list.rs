@@ -8,7 +8,7 @@ use gfs_proto::locks::{LockKind, LockRange, LockTarget};
 use gfs_proto::{Result, pb};
 
 use crate::service::{Service, to_millis};
-use crate::state::lookup::{locks, read};
+use crate::state::lookup::{confinement, locks, path_permissions, read};
 use crate::state::schema::command::LOCKS_LEVEL;
 use crate::state::schema::locks::HolderInfo;
 use crate::state::{Rejected, View};
@@ -81,6 +81,12 @@ impl Service {
 fn visible_path(view: &dyn View, file: EntryId) -> Result<Option<String>, Rejected> {
     if view.actor().is_some() && locks::check_may_lock(view, weakest(file), LockMode::Shared).is_err() {
         return Ok(None);
+    }
+    if confinement::of(view).is_some() {
+        // The file may have another name outside.
+        let entry = path_permissions::entry_by_id(view, file)?;
+        let directory = entry.parent().map(|parent| read::path_of(view, parent)).transpose()?.flatten();
+        return Ok(Some(directory.map(|path| format!("{path}/{}", entry.name())).unwrap_or_default()));
     }
     match read::path_of(view, file) {
         Err(Rejected::NoSuchEntry { .. }) => Ok(Some(String::new())),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gfs_proto::access::{Caller, current_call};
 use gfs_proto::id::{ClusterId, MasterId};
 use gfs_proto::leader::{Master, REQUEST_TIMEOUT};
 use gfs_proto::path::FilePath;
@@ -37,7 +38,14 @@ impl Service {
         drop(tokio::time::timeout(CATCH_UP_PATIENCE, self.catch_up_with_leader()).await);
         let list = volume_list(&self.node.view())?;
         let unlisted = self.unlisted_volumes()?.iter().map(pb::Volume::from).collect();
-        Ok(pb::ListVolumesReply { serial: list.serial, volumes: to_messages(&list), unlisted })
+        let mut reply = pb::ListVolumesReply { serial: list.serial, volumes: to_messages(&list), unlisted };
+        if let Caller::User(user) = current_call().caller
+            && let Some(to) = &user.confinement
+        {
+            reply.volumes.retain(|volume| to.overlaps(&volume.path));
+            reply.unlisted.clear();
+        }
+        Ok(reply)
     }
 
     /// The list for chunkservers.

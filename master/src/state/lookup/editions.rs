@@ -4,7 +4,7 @@ use gfs_proto::id::{ChunkIndex, EntryId};
 use gfs_proto::time::UnixMs;
 use gfs_proto::versions::{VersionId, VersionRule, is_hidden_name};
 
-use crate::state::lookup::{path_permissions, path_walk, read};
+use crate::state::lookup::{confinement, path_permissions, path_walk, read};
 use crate::state::schema::actor::{READ, SEARCH};
 use crate::state::schema::address::Address;
 use crate::state::schema::attributes::FormerDirectory;
@@ -61,6 +61,7 @@ impl VersionPath {
         if reached == count {
             reached = count.checked_sub(1).ok_or_else(is_directory)?;
             ancestors.pop();
+            confinement::check_has_top(view, &ancestors, at)?;
         }
         let rest = at.path.names().skip(reached).collect::<Vec<_>>().join("/");
         let directory = ancestors.last().ok_or_else(is_directory)?.id;
@@ -209,10 +210,14 @@ pub(crate) fn may_see(
 ) -> Result<bool, Rejected> {
     let Some(actor) = view.actor() else { return Ok(true) };
     let is_listed = |depth| listed_from.is_some_and(|first| depth >= first);
-    if !actor.may(top, if is_listed(0) { READ | SEARCH } else { SEARCH }) {
+    let mut above = 0;
+    if path_permissions::is_outside(view, top.id)? {
+        let Some(count) = confinement::count_above_top(view, &edition.directories)? else { return Ok(false) };
+        above = count;
+    } else if !actor.may(top, if is_listed(0) { READ | SEARCH } else { SEARCH }) {
         return Ok(false);
     }
-    for (former, depth) in edition.directories.iter().zip(1..) {
+    for (former, depth) in edition.directories.iter().zip(1..).skip(above) {
         let directory = present_or_former(view, former)?;
         if !actor.could_search(&directory) || (is_listed(depth) && !actor.could_list(&directory)) {
             return Ok(false);
@@ -228,6 +233,11 @@ pub(crate) fn may_see(
         }
         Some(_) | None => Ok(true),
     }
+}
+
+/// Whether the caller has the rights of the owner of a directory with versions. A confined actor has none above its own.
+pub(crate) fn acts_as_owner(view: &dyn View, top: &Entry) -> Result<bool, Rejected> {
+    Ok(view.actor().is_none_or(|actor| actor.owns(top)) && !path_permissions::is_outside(view, top.id)?)
 }
 
 /// Whether the directories of an edition show it to everybody. Only those from the depth `from` on count, and none of

@@ -7,7 +7,7 @@ use std::time::Duration;
 use gfs_proto::id::EntryId;
 use gfs_proto::time::UnixMs;
 
-use crate::state::lookup::read;
+use crate::state::lookup::{confinement, read};
 use crate::state::schema::attributes::FormerDirectory;
 use crate::state::schema::codec::decode;
 use crate::state::schema::events::{
@@ -102,7 +102,8 @@ pub(crate) fn page(view: &dyn View, queue: &EventQueue, after: EventPosition) ->
     }
     let mut page = EventPage { events: Vec::new(), next: after, has_gap: false };
     let end = queue.end.number.min(after.number.saturating_add(PAGE_EVENTS_MAX));
-    let mut sight = Sight { view, present: BTreeMap::new() };
+    let mut sight =
+        Sight { view, present: BTreeMap::new(), ignores_above: confinement::is_top(view, queue.directory) };
     let mut bytes = 0;
     while page.next.number < end && bytes < PAGE_BYTES_MAX {
         let (from, until) = (event_key(queue.id, page.next.number), event_key(queue.id, end));
@@ -128,6 +129,8 @@ struct Sight<'a> {
     view: &'a dyn View,
     /// Whether it may list each directory today. One that is gone counts as it was.
     present: BTreeMap<EntryId, bool>,
+    /// Whether the directories above the watched one don't count. In an event they have no id.
+    ignores_above: bool,
 }
 
 impl Sight<'_> {
@@ -149,6 +152,9 @@ impl Sight<'_> {
     fn sees(&mut self, name: &EventName) -> Result<bool, Rejected> {
         let Some(actor) = self.view.actor() else { return Ok(true) };
         for former in &name.directories {
+            if self.ignores_above && former.id == EntryId::default() {
+                continue;
+            }
             let may_list_now = match self.present.entry(former.id) {
                 Occupied(known) => *known.get(),
                 Vacant(unknown) => {

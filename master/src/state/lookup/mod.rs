@@ -3,6 +3,7 @@
 //! May use: `schema`.
 
 pub(crate) mod checksum;
+pub(crate) mod confinement;
 pub(crate) mod edition_list;
 pub(crate) mod editions;
 pub(crate) mod events;

@@ -1,10 +1,11 @@
 //! Which entries an actor can reach. For a path, each directory is checked from the top down. For an entry id, the
 //! directories above the entry are checked, so that a guessed id can't bypass a private directory.
 
+use gfs_proto::access::Confinement;
 use gfs_proto::id::EntryId;
 
 use crate::state::lookup::read;
-use crate::state::lookup::{editions, holders};
+use crate::state::lookup::{confinement, editions, holders};
 use crate::state::schema::actor::{Actor, SEARCH, STICKY};
 use crate::state::schema::command::USER_TRASH_LEVEL;
 use crate::state::schema::editions::EditionKey;
@@ -51,7 +52,9 @@ pub(crate) fn entry_by_id(view: &dyn View, id: EntryId) -> Result<Entry, Rejecte
     let entry = read::entry(view, id)?;
     let Some(actor) = view.actor() else { return Ok(entry) };
     let mut best = match &entry.place {
+        Place::Root {} if actor.confinement.is_some() => Reach::Outside,
         Place::Root {} => Reach::Open,
+        Place::In { .. } if confinement::is_top(view, id) => reach_of_top(view)?,
         Place::Trash { .. } => reach_of_deleted(view, &entry)?,
         Place::In { parent, name } => reach_of_name(view, actor, *parent, name)?,
         Place::Edition { at } => reach_of_edition(view, actor, at)?,
@@ -94,12 +97,17 @@ pub(crate) fn may_use_deleted(
     if !actor.owns(entry) || top.is_none_or(|top| is_reserved(EntryId::ROOT, top)) {
         return Ok(false);
     }
+    let Some(above) = confinement::count_above_top(view, &entry.more.deleted_from)? else { return Ok(false) };
+    // The record would show a path outside, if the directory has come from there.
+    if actor.confinement.as_ref().is_some_and(|to| !to.covers(&trashed.path)) {
+        return Ok(false);
+    }
     if entry.more.deleted_from.is_empty() {
         return Ok(
             read::cluster_level(view)? < USER_TRASH_LEVEL || may_search_above(view, actor, &trashed.path)?
         );
     }
-    for former in &entry.more.deleted_from {
+    for former in entry.more.deleted_from.iter().skip(above) {
         let present: Option<Entry> = read::row(view, Table::Entry, &format::entry_key(former.id))?;
         if !present.map_or_else(|| actor.could_search(former), |directory| actor.may(&directory, SEARCH)) {
             return Ok(false);
@@ -131,6 +139,8 @@ enum Reach {
     Closed,
     /// The entry is in the trash, and the actor may not use it there.
     Deleted,
+    /// The actor is confined to another directory.
+    Outside,
 }
 
 impl Reach {
@@ -139,12 +149,16 @@ impl Reach {
             Self::Open => Ok(()),
             Self::Closed => Err(Denial::Search {}.refuse(entry)),
             Self::Deleted => Err(Rejected::NoSuchEntry { entry }),
+            Self::Outside => Err(Denial::Outside {}.refuse(entry)),
         }
     }
 }
 
 fn reach_of_deleted(view: &dyn View, entry: &Entry) -> Result<Reach, Rejected> {
     let Place::Trash { collect_at } = entry.place else { return Ok(Reach::Closed) };
+    if confinement::count_above_top(view, &entry.more.deleted_from)?.is_none() {
+        return Ok(Reach::Outside);
+    }
     let trashed = read::row(view, Table::Trash, &format::trash_key(collect_at, entry.id))?;
     let trashed: TrashRecord = trashed.ok_or(Rejected::Damaged {})?;
     Ok(if may_use_deleted(view, &trashed, entry)? { Reach::Open } else { Reach::Deleted })
@@ -154,17 +168,37 @@ fn reach_of_edition(view: &dyn View, actor: &Actor, at: &EditionKey) -> Result<R
     let top = read::entry(view, at.top).map_err(|_| Rejected::Damaged {})?;
     let edition = read::row(view, Table::Entry, &at.row_key())?.ok_or(Rejected::Damaged {})?;
     let below_top = if editions::may_see(view, &top, &edition, None)? { Reach::Open } else { Reach::Deleted };
-    Ok(reach_of_name(view, actor, at.top, "")?.max(below_top))
+    let of_top = reach_of_name(view, actor, at.top, "")?;
+    // The versions may be kept above the directory of a confined actor.
+    Ok(if of_top == Reach::Outside && below_top == Reach::Open { Reach::Open } else { of_top.max(below_top) })
+}
+
+/// Whether the view's actor is confined to a directory that neither is this one, nor lies above it.
+pub(crate) fn is_outside(view: &dyn View, directory: EntryId) -> Result<bool, Rejected> {
+    let Some(actor) = view.actor().filter(|actor| actor.confinement.is_some()) else { return Ok(false) };
+    Ok(reach_of_name(view, actor, directory, "")? == Reach::Outside)
+}
+
+fn reach_of_top(view: &dyn View) -> Result<Reach, Rejected> {
+    let is_in_place = confinement::of(view).map_or(Ok(true), |to| confinement::is_in_place(view, to))?;
+    Ok(if is_in_place { Reach::Open } else { Reach::Outside })
 }
 
 fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str) -> Result<Reach, Rejected> {
-    if is_reserved(directory, name) {
+    if is_reserved(directory, name) && actor.confinement.is_none() {
         return Ok(Reach::Closed);
     }
     let cache = view.search_cache();
     let epoch = if cache.is_some() { directory_epoch(view)? } else { 0 };
     if cache.is_some_and(|cache| cache.contains(actor.token, directory, epoch)) {
         return Ok(Reach::Open);
+    }
+    if let Some(to) = &actor.confinement {
+        let (reach, is_live) = climb_to_top(view, actor, to, directory)?;
+        if let Some(cache) = cache.filter(|_| reach == Reach::Open && is_live) {
+            cache.insert(actor.token, directory, epoch);
+        }
+        return Ok(reach);
     }
     let mut at = directory;
     for _ in 0..read::CLIMB_MAX {
@@ -185,4 +219,36 @@ fn reach_of_name(view: &dyn View, actor: &Actor, directory: EntryId, name: &str)
         }
     }
     Ok(Reach::Closed)
+}
+
+/// The reach of a confined actor, for which the modes above its directory don't count. Also tells whether the directory
+/// lies outside of the trash.
+// Guard id_escapes: ids can be guessed.
+fn climb_to_top(
+    view: &dyn View,
+    actor: &Actor,
+    to: &Confinement,
+    directory: EntryId,
+) -> Result<(Reach, bool), Rejected> {
+    let (mut at, mut reach) = (directory, Reach::Open);
+    for _ in 0..read::CLIMB_MAX {
+        let above = read::entry(view, at).map_err(|_| Rejected::Damaged {})?;
+        if !actor.may(&above, SEARCH) {
+            reach = Reach::Closed;
+        }
+        match &above.place {
+            _ if at == to.directory => return Ok((reach.max(reach_of_top(view)?), true)),
+            Place::In { parent, .. } => at = *parent,
+            Place::Trash { .. } => {
+                let deleted = reach_of_deleted(view, &above)?;
+                // As for other actors, a hold does not open a directory that the actor may not search.
+                return Ok((
+                    if deleted == Reach::Outside || reach == Reach::Open { deleted } else { reach },
+                    false,
+                ));
+            }
+            Place::Root {} | Place::Edition { .. } => break,
+        }
+    }
+    Ok((Reach::Outside, false))
 }

@@ -1,11 +1,11 @@
 //! Finds the entry at a path, and follows symbolic links as POSIX does. If the view has an actor, checks that it
-//! may search each directory on the way.
+//! may search each directory on the way, and that a confined actor goes straight to its directory and stays there.
 
 use gfs_proto::id::EntryId;
 use gfs_proto::path::FilePath;
 
 use crate::state::lookup::path_permissions;
-use crate::state::lookup::{editions, read, volumes};
+use crate::state::lookup::{confinement, editions, read, volumes};
 use crate::state::schema::address::Address;
 use crate::state::schema::format::{self, Entry, EntryKind, Place, TrashRecord};
 use crate::state::schema::reply::{Denial, Rejected};
@@ -30,6 +30,8 @@ enum WalkError {
     /// The state can't be read.
     Damaged,
 }
+
+const OUTSIDE: WalkError = WalkError::Denied(Denial::Outside {});
 
 impl WalkError {
     /// Adds the names that were left when the walk reached another group.
@@ -91,11 +93,45 @@ struct PathWalk<'a> {
 
 impl<'a> PathWalk<'a> {
     fn starting_at(view: &'a dyn View, start: EntryId) -> Result<Self, Rejected> {
-        let first = match path_permissions::entry_by_id(view, start) {
+        // A confined actor passes the root, but can't reach it by its id.
+        let find = if start == EntryId::ROOT { read::entry } else { path_permissions::entry_by_id };
+        let first = match find(view, start) {
             Err(Rejected::NoSuchEntry { .. }) if start == EntryId::ROOT => Err(Rejected::NotBootstrapped {}),
             found => found,
         };
         Ok(Self { view, ancestors: vec![first?], links: 0, names: 0 })
+    }
+
+    /// While a confined actor is above its directory: the only name that it may follow.
+    fn name_toward_top(&self) -> Option<&'a str> {
+        let to = confinement::of(self.view)?;
+        self.ancestors.first().filter(|first| first.id == EntryId::ROOT)?;
+        to.names().nth(self.ancestors.len() - 1)
+    }
+
+    /// Refuses to end above the directory of a confined actor.
+    fn check_is_inside(&self) -> Result<(), WalkError> {
+        self.name_toward_top().map_or(Ok(()), |_| Err(OUTSIDE))
+    }
+
+    /// Takes a confined actor one step toward its directory, whatever the modes are.
+    // Guard path_escapes: only directories count, and the last one must be the actor's own.
+    fn step_toward_top(&mut self, name: &str) -> Result<(), WalkError> {
+        let here = self.ancestors.last().ok_or(WalkError::Damaged)?;
+        let Some(id) = read::child_id(self.view, here.id, name)? else {
+            return Err(if here.is_stand_in() {
+                leave_at(self.view, here).with_rest([name].into_iter())
+            } else {
+                OUTSIDE
+            });
+        };
+        let entry = read::entry(self.view, id)?;
+        let is_last = confinement::of(self.view).is_some_and(|to| to.names().count() == self.ancestors.len());
+        if !entry.is_directory() || is_last != confinement::is_top(self.view, id) {
+            return Err(OUTSIDE);
+        }
+        self.ancestors.push(entry);
+        Ok(())
     }
 
     /// Follows these names. After an error, `ancestors` ends at the last directory that was reached.
@@ -109,6 +145,16 @@ impl<'a> PathWalk<'a> {
             self.names += 1;
             if self.names > NAMES_MAX {
                 return Err(WalkError::Links);
+            }
+            if let Some(only) = self.name_toward_top() {
+                match name {
+                    "" | "." => {}
+                    _ if name == only => self
+                        .step_toward_top(name)
+                        .map_err(|error| error.with_rest(names.by_ref().map(|(_, name)| name)))?,
+                    _ => return Err(OUTSIDE),
+                }
+                continue;
             }
             let here = self.ancestors.last().ok_or(WalkError::Damaged)?;
             if !here.is_directory() {
@@ -171,6 +217,9 @@ impl<'a> PathWalk<'a> {
 
     /// Goes to the parent directory. The root is its own parent.
     fn go_to_parent(&mut self) -> Result<(), WalkError> {
+        if self.ancestors.last().is_some_and(|here| confinement::is_top(self.view, here.id)) {
+            return Err(OUTSIDE);
+        }
         if self.ancestors.len() > 1 {
             self.ancestors.pop();
             return Ok(());
@@ -189,7 +238,9 @@ impl<'a> PathWalk<'a> {
 /// a file has several names, the returned entry has the name in this path.
 fn resolve(view: &dyn View, at: &Address) -> Result<Vec<Entry>, Rejected> {
     let mut walk = PathWalk::starting_at(view, at.start_directory())?;
-    walk.follow_names(at.path.names(), at.follow).map_err(|error| error.to_refusal(at, &at.path))?;
+    walk.follow_names(at.path.names(), at.follow)
+        .and_then(|()| walk.check_is_inside())
+        .map_err(|error| error.to_refusal(at, &at.path))?;
     Ok(walk.ancestors)
 }
 
@@ -203,7 +254,15 @@ pub(crate) fn resolve_directory(
 ) -> Result<Vec<Entry>, Rejected> {
     let refuse = |error: WalkError| error.with_rest(std::iter::once(name)).to_refusal(at, directory);
     let mut walk = PathWalk::starting_at(view, at.start_directory())?;
-    walk.follow_names(directory.names(), true).map_err(refuse)?;
+    // A confined actor is told the path that it has asked for, not a part of it.
+    let refuse_whole = |error| {
+        if matches!(error, WalkError::Denied(Denial::Outside {})) {
+            Denial::Outside {}.refuse(at)
+        } else {
+            refuse(error)
+        }
+    };
+    walk.follow_names(directory.names(), true).and_then(|()| walk.check_is_inside()).map_err(refuse_whole)?;
     if let Some(stand_in) = walk.ancestors.last().filter(|last| last.is_stand_in()) {
         let named = read::child_id(view, stand_in.id, name)?.map(|id| read::entry(view, id)).transpose()?;
         if named.is_none_or(|named| named.is_stand_in()) {
@@ -225,6 +284,7 @@ pub(crate) fn resolve_existing_prefix(
         Err(WalkError::NotFound(count)) => count.saturating_sub(1),
         Err(error) => return Err(error.to_refusal(at, &at.path)),
     };
+    walk.check_is_inside().map_err(|error| error.to_refusal(at, &at.path))?;
     volumes::check_is_here(view, walk.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
     Ok((walk.ancestors, reached))
 }
@@ -256,6 +316,7 @@ pub(crate) fn resolve_existing_directories(
             Err(error) => return Err(error.with_rest(names).to_refusal(at, &at.path)),
         }
     }
+    walk.check_is_inside().map_err(|error| error.to_refusal(at, &at.path))?;
     volumes::check_is_here(view, walk.ancestors.last().ok_or(Rejected::Damaged {})?, at)?;
     Ok((walk.ancestors, reached))
 }

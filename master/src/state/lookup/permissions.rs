@@ -6,6 +6,7 @@ use std::fmt::Display;
 
 use gfs_proto::id::EntryId;
 
+use crate::state::lookup::confinement;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::read;
 use crate::state::schema::actor::{
@@ -274,6 +275,9 @@ pub(crate) fn allowed_changes<'a>(
 ) -> Result<Cow<'a, Changes>, Rejected> {
     let Some(actor) = view.actor() else { return Ok(Cow::Borrowed(changes)) };
     check_not_reserved(view, changes, &what)?;
+    if changes.trash_ms.is_some() && confinement::is_top(view, entry.id) {
+        return Err(Denial::Reserved {}.refuse(what));
+    }
     for (name, _) in &changes.extended {
         check_set_extended(view, entry, name, &what)?;
     }
@@ -362,6 +366,10 @@ pub(crate) fn check_set_extended(
         // The mode of a link or special file doesn't say who may set its attributes, so only root may.
         !is_reserved_attribute(actor, name) && (entry.is_file() || entry.is_directory() || actor.has_root())
     })?;
+    // Administrators keep notes about the directory of a token there.
+    if name.starts_with("trusted.") && confinement::is_top(view, entry.id) {
+        return Err(Denial::Reserved {}.refuse(what));
+    }
     let is_sticky = entry.is_directory() && entry.mode() & STICKY != 0;
     require(view, &what, Denial::Owner {}, |actor| !is_sticky || actor.owns(entry))?;
     require(view, what, Denial::Write {}, |actor| actor.may(entry, WRITE))

@@ -236,3 +236,14 @@ pub(crate) fn bytes_left(view: &dyn View, ancestors: &[Entry]) -> Result<Option<
     }
     Ok(left)
 }
+
+/// Like [`bytes_left`], for entries.
+pub(crate) fn entries_left(view: &dyn View, ancestors: &[Entry]) -> Result<Option<u64>, Rejected> {
+    let mut left: Option<u64> = None;
+    for limited in ancestors.iter().filter(|directory| directory.more.entries_max > 0) {
+        let used = read::directory_sums(view, limited.id)?.plus(trash_of_caller(view, limited.id)?);
+        let free = limited.more.entries_max.saturating_sub(used.entries());
+        left = Some(left.map_or(free, |left| left.min(free)));
+    }
+    Ok(left)
+}

@@ -26,18 +26,20 @@ pub(crate) fn locked_file(name: &str) -> Option<EntryId> {
     (name == format!("{UNFINISHED_PREFIX}{id:016x}")).then(|| EntryId::from_raw(id))
 }
 
+/// Whether this is the address of the lock of a file that the view's actor may write.
+pub(crate) fn is_own_lock(view: &dyn View, at: &Address) -> bool {
+    let file = at.path.as_str().strip_prefix('/').and_then(locked_file);
+    file.is_some_and(|file| {
+        directory_of_locks(view).is_ok_and(|directory| at.start_directory() == directory)
+            && read::cluster_level(view).is_ok_and(|level| level >= BORDER_LOCKS_LEVEL)
+            && permissions::file_for(view, file, DataUse::Write).is_ok()
+    })
+}
+
 /// Whether the command only makes or removes the lock of a file that the view's actor may write.
 pub(crate) fn is_use_of_own_lock(view: &dyn View, command: &Command) -> bool {
-    let is_own_lock = |at: &Address| {
-        let file = at.path.as_str().strip_prefix('/').and_then(locked_file);
-        file.is_some_and(|file| {
-            directory_of_locks(view).is_ok_and(|directory| at.start_directory() == directory)
-                && read::cluster_level(view).is_ok_and(|level| level >= BORDER_LOCKS_LEVEL)
-                && permissions::file_for(view, file, DataUse::Write).is_ok()
-        })
-    };
     if let Command::Make { at, kind: EntryKind::File {}, parents: false, changes } = command {
-        return is_own_lock(at) && *changes == Changes::default();
+        return is_own_lock(view, at) && *changes == Changes::default();
     }
-    matches!(command, Command::Remove { at, recursive: false, forever: true, .. } if is_own_lock(at))
+    matches!(command, Command::Remove { at, recursive: false, forever: true, .. } if is_own_lock(view, at))
 }

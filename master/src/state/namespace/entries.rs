@@ -16,7 +16,7 @@ use crate::state::events::note;
 use crate::state::lookup::path_permissions;
 use crate::state::lookup::permissions;
 use crate::state::lookup::read;
-use crate::state::lookup::{editions, frozen, path_walk, volumes};
+use crate::state::lookup::{confinement, editions, frozen, path_walk, volumes};
 use crate::state::metadata::directory_sums;
 use crate::state::metadata::extended_attributes;
 use crate::state::metadata::quota;
@@ -28,7 +28,7 @@ use crate::state::schema::address::Address;
 use crate::state::schema::attributes::{Attributes, Changes, Condition};
 use crate::state::schema::command::KindFilter;
 use crate::state::schema::format::{Entry, EntryKind, Place};
-use crate::state::schema::reply::{Applied, Limit, Rejected};
+use crate::state::schema::reply::{Applied, Denial, Limit, Rejected};
 use crate::state::schema::table::View;
 
 /// Longest target of a symbolic link in bytes, as on Linux.
@@ -71,6 +71,9 @@ impl NameSlot {
 
     /// Finds the directory and name of an entry that is addressed by its id alone.
     fn of_entry_id(view: &dyn View, id: EntryId) -> Result<Self, Rejected> {
+        if confinement::of(view).is_some() {
+            path_permissions::entry_by_id(view, id)?;
+        }
         let entry = read::entry(view, id)?;
         if !entry.is_stub() {
             volumes::check_is_here(view, &entry, &Address::of_id(id))?;
@@ -106,7 +109,15 @@ impl NameSlot {
         if at.path.is_root() {
             return Err(Rejected::AlreadyExists { path: at.path.clone() });
         }
-        let slot = Self::find(change, at)?;
+        let slot = match Self::find(change, at) {
+            // Programs make their directory, and go on if it exists.
+            Err(Rejected::Denied { why: Denial::Outside {}, .. })
+                if path_walk::look_up(change.view(), at).is_ok() =>
+            {
+                return Err(Rejected::AlreadyExists { path: at.path.clone() });
+            }
+            found => found?,
+        };
         match slot.entry {
             Some(_) => Err(Rejected::AlreadyExists { path: at.path.clone() }),
             None => Ok(slot),

@@ -222,9 +222,10 @@ pub(crate) fn retain(
             read::entry(view, marker.file.ok_or_else(|| refusal(VersionRule::IsMarker, at))?)?
         }
     };
-    permissions::require(view, at, Denial::Owner {}, |actor| actor.owns(&file) || actor.owns(top))?;
+    let owns_top = editions::acts_as_owner(view, top)?;
+    permissions::require(view, at, Denial::Owner {}, |actor| actor.owns(&file) || owns_top)?;
     let ends_hold = file.more.legal_hold == Some(true) && wanted.legal_hold == Some(false);
-    permissions::require(view, at, Denial::Versions {}, |actor| !ends_hold || actor.owns(top))?;
+    permissions::require(view, at, Denial::Versions {}, |_| !ends_hold || owns_top)?;
     frozen::check_not_frozen(view, file.id)?;
     if let Some(new) = wanted.retention {
         let grows = new

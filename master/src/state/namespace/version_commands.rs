@@ -121,7 +121,8 @@ pub(crate) fn remove_version(
     let view = change.view();
     let path = VersionPath::find(view, at)?;
     let name = path.require_name(at)?;
-    permissions::require(view, at, Denial::Versions {}, |actor| actor.owns(name.top))?;
+    let is_owner = editions::acts_as_owner(view, name.top)?;
+    permissions::require(view, at, Denial::Versions {}, |_| is_owner)?;
     let version = path.version(view, Some(id), at)?;
     let (file, is_latest) = match &version {
         Version::Current(file) => (Some(file.clone()), true),

@@ -1,7 +1,9 @@
 //! The rows, changes and refusals of access control. `admin/access.rs` applies the changes.
 
+use std::sync::Arc;
+
 use gfs_proto::access::certificate::{Authority, PrivateKey};
-use gfs_proto::access::{Fingerprint, Mode, User, UserKind};
+use gfs_proto::access::{Confinement, Fingerprint, Mode, User, UserKind};
 use gfs_proto::id::{LogIndex, Uuid};
 use gfs_proto::time::UnixMs;
 
@@ -52,8 +54,27 @@ impl Encodable for Authority {
     }
 }
 /// The kinds of users. A kind is stored as its position in this list, counted from 1.
-const KINDS: [UserKind; 5] =
-    [UserKind::User, UserKind::Admin, UserKind::Host, UserKind::Gateway, UserKind::Monitor];
+const KINDS: [UserKind; 6] =
+    [UserKind::User, UserKind::Admin, UserKind::Host, UserKind::Gateway, UserKind::Monitor, UserKind::Backup];
+/// Stands before the kind of a confined user or actor, and is followed by the confinement. No kind has this number, so
+/// an older master can't read such a row, and never takes it for that of a user without a confinement.
+const CONFINED: u8 = 0x80;
+
+pub(crate) fn encode_confinement(confinement: Option<&Confinement>, out: &mut Vec<u8>) {
+    if let Some(Confinement { path, directory }) = confinement {
+        out.push(CONFINED);
+        path.encode_into(out);
+        directory.encode_into(out);
+    }
+}
+
+/// Reads a confinement if the bytes begin with one. The outer `None` means that they are malformed.
+pub(crate) fn decode_confinement(bytes: &mut &[u8]) -> Option<Option<Arc<Confinement>>> {
+    let Some(rest) = bytes.strip_prefix(&[CONFINED]) else { return Some(None) };
+    *bytes = rest;
+    let (path, directory) = Encodable::decode_from(bytes)?;
+    Some(Some(Arc::new(Confinement { path, directory })))
+}
 
 impl Encodable for UserKind {
     fn encode_into(&self, out: &mut Vec<u8>) {
@@ -67,6 +88,7 @@ impl Encodable for User {
     fn encode_into(&self, out: &mut Vec<u8>) {
         self.id.encode_into(out);
         self.name.encode_into(out);
+        encode_confinement(self.confinement.as_deref(), out);
         self.kind.encode_into(out);
         (self.uid, self.gid).encode_into(out);
         self.groups.encode_into(out);
@@ -76,6 +98,7 @@ impl Encodable for User {
         Some(Self {
             id: Encodable::decode_from(bytes)?,
             name: Encodable::decode_from(bytes)?,
+            confinement: decode_confinement(bytes)?,
             kind: Encodable::decode_from(bytes)?,
             uid: Encodable::decode_from(bytes)?,
             gid: Encodable::decode_from(bytes)?,
@@ -278,7 +301,8 @@ impl std::fmt::Display for AccessChange {
                     f,
                     "give a token to {:?}: {:?}, uid {}, gid {}",
                     user.name, user.kind, user.uid, user.gid
-                )
+                )?;
+                user.confinement.as_ref().map_or(Ok(()), |to| write!(f, ", confined to {:?}", to.path))
             }
             Self::RemoveUser { name } => write!(f, "remove the user {name:?}"),
             Self::Invite { for_masters: true, .. } => f.write_str("invite masters"),

@@ -1,10 +1,14 @@
 //! The user for whom a command or a lookup runs, and what the mode of one entry allows this user
 //! (docs/use/permissions.md). Administrators have no actor: nothing is checked for them.
 
+use std::sync::Arc;
+
+use gfs_proto::access::Confinement;
 use gfs_proto::id::EntryId;
 
+use crate::state::schema::access::{decode_confinement, encode_confinement};
 use crate::state::schema::attributes::FormerDirectory;
-use crate::state::schema::codec::{record, sparse, tagged};
+use crate::state::schema::codec::{Encodable, sparse, tagged};
 use crate::state::schema::format::Entry;
 
 pub(crate) const READ: u32 = 0o4;
@@ -20,16 +24,36 @@ const HOST_ID_MIN: u32 = 1000;
 /// Owner and group of a host's new entries, if the host names an id that it may not act as.
 const NOBODY: u32 = 65_534;
 
-record! {
-    /// A user whose rights follow from owners and modes.
-    pub struct Actor {
-        /// Id of the user's token. Two actors with the same id are equal.
-        token: u64,
-        kind: ActorKind,
-        uid: u32,
-        gid: u32,
-        /// Supplementary groups of a user. For a host: the system groups that it may also act as.
-        groups: Vec<u32>,
+/// A user whose rights follow from owners and modes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Actor {
+    /// Id of the user's token. Two actors with the same id are equal.
+    pub token: u64,
+    pub confinement: Option<Arc<Confinement>>,
+    pub kind: ActorKind,
+    pub uid: u32,
+    pub gid: u32,
+    /// Supplementary groups of a user. For a host: the system groups that it may also act as.
+    pub groups: Vec<u32>,
+}
+
+impl Encodable for Actor {
+    fn encode_into(&self, out: &mut Vec<u8>) {
+        self.token.encode_into(out);
+        encode_confinement(self.confinement.as_deref(), out);
+        self.kind.encode_into(out);
+        (self.uid, self.gid).encode_into(out);
+        self.groups.encode_into(out);
+    }
+    fn decode_from(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            token: Encodable::decode_from(bytes)?,
+            confinement: decode_confinement(bytes)?,
+            kind: Encodable::decode_from(bytes)?,
+            uid: Encodable::decode_from(bytes)?,
+            gid: Encodable::decode_from(bytes)?,
+            groups: Encodable::decode_from(bytes)?,
+        })
     }
 }
 

@@ -43,12 +43,14 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 10: tags 87 to 92. While deletions are stopped, the commands that delete for good are refused
 /// - 11: tags 93 to 95. The end of a session that has locks changes their rows
 /// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
-/// - 13: tags 101 to 119. Directories can have versions, object locks and events
+/// - 13: tags 101 to 119. Directories can have versions, object locks and events. Tokens can be confined, or only for backups
 pub const LEVEL: u32 = 13;
 /// From this level on, a directory can keep old versions, and have an object lock.
 pub const VERSIONS_LEVEL: u32 = 13;
 /// From this level on, changes below a directory can leave events.
 pub const EVENTS_LEVEL: u32 = 13;
+/// From this level on, a token can be confined to a directory, or to backups.
+pub const CONFINEMENT_LEVEL: u32 = 13;
 /// From this level on, a cluster can have volumes.
 pub const VOLUMES_LEVEL: u32 = 12;
 /// From this level on, sessions can lock files.

@@ -475,6 +475,7 @@ tagged! {
         14 TrashTime {}
         15 AboveVolume {}
         20 Versions {}
+        21 Outside {}
     }
 }
 
@@ -504,6 +505,7 @@ impl fmt::Display for Denial {
             Self::Reserved {} => "only an administrator may do this",
             Self::TrashTime {} => "under a quota, only an administrator may lengthen the time in the trash",
             Self::Versions {} => "only the owner of the directory that has the versions may do this",
+            Self::Outside {} => "this token reaches only what is in the directory that `gfs whoami` names",
             Self::AboveVolume {} => {
                 "a directory above a volume gives x to everybody: protect the volume's own directory"
             }

@@ -28,8 +28,16 @@ fn prepare() -> AccessChange {
 }
 fn put_user(token: u8, replace: bool) -> AccessChange {
     let name = "al".to_owned();
-    let user =
-        User { id: 0, name, kind: UserKind::Monitor, uid: 1000, gid: 100, groups: vec![5], root: false };
+    let user = User {
+        id: 0,
+        name,
+        kind: UserKind::Monitor,
+        uid: 1000,
+        gid: 100,
+        groups: vec![5],
+        root: false,
+        confinement: None,
+    };
     AccessChange::PutUser { user, token: hash(token), replace }
 }
 fn note_key(uuid: Uuid, key: u8, proof: KeyProof) -> AccessChange {

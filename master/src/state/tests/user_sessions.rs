@@ -16,7 +16,14 @@ use crate::state::{
 };
 
 pub(super) fn user(uid: u32, groups: &[u32]) -> Actor {
-    Actor { token: uid.into(), kind: ActorKind::User {}, uid, gid: uid, groups: groups.to_vec() }
+    Actor {
+        token: uid.into(),
+        kind: ActorKind::User {},
+        uid,
+        gid: uid,
+        groups: groups.to_vec(),
+        confinement: None,
+    }
 }
 
 pub(super) struct Users {

@@ -107,6 +107,9 @@ impl MountRequest {
         for (_, option) in flags.iter().filter(|(is_given, _)| *is_given) {
             self.add_option(option)?;
         }
+        if let Some(directory) = &args.unsaved_directory {
+            self.keep_unsaved_in(directory)?;
+        }
         args.memory.map_or(Ok(()), |bytes| self.limit_memory(bytes))
     }
 
@@ -130,16 +133,29 @@ impl MountRequest {
             Some(("timeout", time)) => self.timeout = Some(parse_duration(time).map_err(usage_error)?),
             Some(("token_file" | "token-file", path)) => self.token_file = Some(path.into()),
             Some(("metrics", address)) => self.metrics = Some(address.to_owned()),
+            Some(("unsaved_directory", path)) => return self.keep_unsaved_in(Path::new(path)),
             None if option == "remount" => self.is_remount = true,
             _ if IGNORED.contains(&option)
                 || IGNORED_BEGINNINGS.iter().any(|beginning| option.starts_with(beginning)) => {}
             _ => {
                 return Err(usage_error(format!(
                     "-o {option}: there is no such option; known are allow_other, fast_close, local_locks, memory=SIZE, \
-                     timeout=TIME, token_file=FILE, metrics=HOST:PORT and those that `man mount` lists for all file systems"
+                     timeout=TIME, token_file=FILE, metrics=HOST:PORT, unsaved_directory=DIR and those that \
+                     `man mount` lists for all file systems"
                 )));
             }
         }
+        Ok(())
+    }
+    fn keep_unsaved_in(&mut self, directory: &Path) -> Result<()> {
+        // The mount leaves its working directory.
+        if !directory.is_absolute() {
+            let shown = directory.display();
+            return Err(usage_error(format!(
+                "{shown}: give the directory for unsaved changes as an absolute path"
+            )));
+        }
+        self.options = std::mem::take(&mut self.options).unsaved_directory(directory);
         Ok(())
     }
     fn limit_memory(&mut self, bytes: u64) -> Result<()> {
@@ -210,6 +226,15 @@ mod tests {
     fn token_file_can_be_given_as_an_option() {
         let file = wanted("gfs mount /mnt -o ro,token_file=/etc/t").unwrap().token_file;
         assert_eq!(file, Some("/etc/t".into()));
+    }
+
+    #[test]
+    fn directory_for_unsaved_changes_must_be_absolute() {
+        for way in ["--unsaved-directory ", "-o unsaved_directory="] {
+            let options = wanted(&format!("gfs mount /mnt {way}/u")).unwrap().options;
+            assert_eq!(options, MountOptions::new().name("/").unsaved_directory("/u"));
+            assert!(wanted(&format!("gfs mount /mnt {way}u")).is_err());
+        }
     }
 
     #[test]

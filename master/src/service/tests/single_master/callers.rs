@@ -21,7 +21,16 @@ const BOB: u32 = 2002;
 const LISTED: Uuid = Uuid::from_bytes([1; 16]);
 
 fn holder(kind: UserKind, uid: u32) -> User {
-    User { id: uid.into(), name: format!("u{uid}"), kind, uid, gid: uid, groups: Vec::new(), root: false }
+    User {
+        id: uid.into(),
+        name: format!("u{uid}"),
+        kind,
+        uid,
+        gid: uid,
+        groups: Vec::new(),
+        root: false,
+        confinement: None,
+    }
 }
 fn user(uid: u32) -> Caller {
     Caller::User(holder(UserKind::User, uid).into())
@@ -278,7 +287,7 @@ async fn calls_that_were_admitted_before_the_keys_are_checked_again() {
     let alone = Alone::with_keys(false).await;
     let (service, hash) = (&alone.service, || vec![1; 32].into());
     let user = Some(holder(UserKind::Admin, 1).into());
-    let put = pb::PutUserRequest { user, token_hash: hash(), replace: true };
+    let put = pb::PutUserRequest { user, token_hash: hash(), replace: true, ..Default::default() };
     let answers = [
         service.put_user(Request::new(put)).await.err(),
         service.remove_user(Request::new(pb::RemoveUserRequest { name: "u1".into() })).await.err(),

@@ -3,10 +3,13 @@
 use gfs_proto::id::ClientId;
 
 use super::{
-    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, COPIES_LEVEL, Command, EVENTS_LEVEL,
-    GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VERSIONS_LEVEL, VOLUMES_LEVEL,
+    ACCESS_LEVEL, ATTRIBUTES_LEVEL, CHECKS_LEVEL, CLAIMS_LEVEL, CONFINEMENT_LEVEL, COPIES_LEVEL, Command,
+    EVENTS_LEVEL, GROUPS_LEVEL, KEY_CHANGES_LEVEL, LEVEL, LOCKS_LEVEL, MOVE_IF_LEVEL, VERSIONS_LEVEL,
+    VOLUMES_LEVEL,
 };
+use crate::state::schema::access::AccessChange;
 use crate::state::schema::attributes::Condition;
+use crate::state::schema::volumes::RootNews;
 
 impl Command {
     /// Whether the command lets a client grow the state. Such commands are refused while the masters' disks are nearly
@@ -136,6 +139,13 @@ impl Command {
         }
     }
 
+    fn has_confinement_or_backup_user(&self) -> bool {
+        matches!(self, Self::OpenUserSession { actor, .. } if actor.confinement.is_some())
+            || matches!(self, Self::ChangeAccess { change: AccessChange::PutUser { user, .. } } if user.has_newer_limits())
+            || matches!(self, Self::FollowRoot { news: RootNews::Users { users, .. }, .. }
+                if users.iter().any(|row| row.user.has_newer_limits()))
+    }
+
     /// The lowest level at which the command may be proposed.
     pub fn required_level(&self) -> u32 {
         if let Self::Make { changes, .. }
@@ -154,6 +164,7 @@ impl Command {
             return VERSIONS_LEVEL;
         }
         match self.tag() {
+            82 | 85 | 99 if self.has_confinement_or_backup_user() => CONFINEMENT_LEVEL,
             0..=25 => 0,
             26..=49 => 1,
             50..=70 => ATTRIBUTES_LEVEL,

@@ -38,7 +38,7 @@ fn homes() -> (Users, Actor, Actor) {
     (users, user(ALICE, &[]), user(BOB, &[]))
 }
 fn host(kind: ActorKind) -> Actor {
-    Actor { token: kind.tag().into(), kind, uid: 0, gid: 0, groups: vec![100] }
+    Actor { token: kind.tag().into(), kind, uid: 0, gid: 0, groups: vec![100], confinement: None }
 }
 fn names(view: &dyn View, directory: &Address) -> Result<Vec<String>, Rejected> {
     let page = read::list_entries(view, directory, NameFilter::default(), 100)?;

@@ -58,6 +58,7 @@ fn news() -> [RootNews; 4] {
         gid: 2,
         groups: vec![],
         root: false,
+        confinement: None,
     };
     let server = Server {
         server: ServerId::from_raw(1),

@@ -22,6 +22,7 @@ fn user(name: &str, token: u8, kind: UserKind) -> UserRow {
         gid: 5,
         groups: vec![],
         root: false,
+        confinement: None,
     };
     UserRow { user, token: Fingerprint([token; 32]) }
 }
