@@ -9,8 +9,12 @@ from frame.pods import Pod
 from frame.releases import Release
 
 GIB = 1 << 30
-# Lists all below /mnt with kind, mode, owner, number of links and target, and the checksums of the files.
-DESCRIBE_TREE = "cd /mnt; find . -printf '%p %y %m %U:%G %l\\n' | sort; find . -type f -print0 | sort -z | xargs -0r sha256sum"
+# More entries than one command of the masters copies.
+MAKE_TREE = """cd /mnt; cp /usr/bin/bash .; ln -s bash link; mkdir -m 750 many
+    cd many; seq 600 | xargs touch; sync /mnt"""
+# Lists all below /mnt with kind, mode, owner and target, and the checksums of the files.
+DESCRIBE_TREE = """cd /mnt; find . -printf '%p %y %m %U:%G %l\\n' | sort
+    find . -type f -print0 | sort -z | xargs -0r sha256sum"""
 
 
 @dataclass(frozen=True)

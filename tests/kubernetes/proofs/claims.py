@@ -1,9 +1,10 @@
-"""A claim gets a directory of its own, which can be enlarged and cloned, and which no other claim reaches or deletes."""
+"""A claim gets a directory that can be enlarged and cloned, and that no other claim reaches or deletes."""
 
 from frame import Namespace, Release, apply, get, kubectl, stays, until
 from frame.claims import (
     DESCRIBE_TREE,
     GIB,
+    MAKE_TREE,
     WHOLE,
     Claim,
     add_class,
@@ -92,10 +93,7 @@ def test_claim_reaches_no_other_claim(shared: Release, namespace: Namespace) -> 
 def test_clone_equals_its_source_and_outlives_it(shared: Release, namespace: Namespace) -> None:
     source = Claim.make(namespace, "source", "2Gi")
     pod = source.start_pod()
-    # More entries than one command of the masters copies.
-    pod.sh(
-        "cd /mnt; cp /usr/bin/bash .; mkdir -m 750 many; ln -s bash link; cd many; seq 600 | xargs touch; sync /mnt"
-    )
+    pod.sh(MAKE_TREE)
     tree = pod.sh(DESCRIBE_TREE)
     Claim.make(namespace, "small", dataSource=clone_of(source)).wait_for_event("at least 2Gi")
     kept, dropped = (

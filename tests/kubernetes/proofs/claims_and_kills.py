@@ -1,7 +1,7 @@
-"""Wherever the controller is killed, each claim ends with one directory and one token, and a deleted one with none.
+"""Wherever the controller is killed, each claim gets one directory and one token, and a deleted one none.
 
-A kubelet waits longer and longer before it restarts a container. So the proofs stop the controller of the only master,
-and run others in its container. Their `gfs` is a script that kills its caller at a chosen command.
+A kubelet waits ever longer before it restarts a container. So the proofs stop the controller of the only
+master, and run others in its container. Their `gfs` is a script that kills its caller at a chosen command.
 """
 
 import os
@@ -23,7 +23,7 @@ code=$?
 exit $code
 """
 KILLED = 128 + signal.SIGKILL
-# Each point is a pattern, with the name of the volume or snapshot for {}. The points "before" follow a call of Kubernetes.
+# Patterns, with the name of the volume or snapshot for {}. Those with "before" follow a call of Kubernetes.
 MAKING = [
     "after mkdir .*{}",
     "after chmod .*{}",

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from frame import Namespace, Release, get, kubectl
-from frame.claims import DESCRIBE_TREE, GIB, WHOLE, Claim, driver_of, size_in_df, wait_for_traces
+from frame.claims import DESCRIBE_TREE, GIB, MAKE_TREE, WHOLE, Claim, driver_of, size_in_df, wait_for_traces
 from frame.snapshots import Snapshot, snapshot_resources
 
 
@@ -25,9 +25,7 @@ def test_chart_makes_a_class_once_kubernetes_has_snapshots(shared: Release) -> N
 def test_restore_equals_its_source_whatever_is_deleted(shared: Release, namespace: Namespace) -> None:
     source = Claim.make(namespace, "source", "2Gi")
     pod = source.start_pod()
-    pod.sh(
-        "cd /mnt; cp /usr/bin/bash .; mkdir -m 750 many; ln -s bash link; cd many; seq 600 | xargs touch; sync /mnt"
-    )
+    pod.sh(MAKE_TREE)
     tree, began = pod.sh(DESCRIBE_TREE), time.time_ns()
     snapshot, dropped = Snapshot.take(source, "monday"), Snapshot.take(source, "dropped")
     status, handle = snapshot.wait(), dropped.wait()["snapshotHandle"]
