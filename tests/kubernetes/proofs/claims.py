@@ -243,3 +243,20 @@ def test_missing_directory_is_not_replaced_by_an_empty_one(shared: Release, name
     stays("the directory is missing", lambda: "volumes" not in traces(shared)[claim.volume], 5)
     shared.gfs("undelete", home)
     wait_for_traces(shared, {claim.volume: WHOLE})
+
+
+def test_two_releases_serve_only_their_own_claims(
+    shared: Release, namespace: Namespace, other_namespace: Namespace
+) -> None:
+    small = {"master": {"count": 1}, "chunkserver": {"count": 1}, "cluster": {"replication": 1}}
+    second = other_namespace.install(small | {"gateway": {"count": 0}, "storageClass": {"name": "second"}})
+    here, there = Claim.make(namespace, "here"), Claim.make(namespace, "there", storageClassName="second")
+    pod = namespace.start_pod("both", claims={"/here": "here", "/there": "there"})
+    pod.sh("echo here >/here/file; echo there >/there/file")
+    pod.delete()
+    wait_for_traces(shared, {here.volume: WHOLE, there.volume: {"persistentvolume"}})
+    wait_for_traces(second, {there.volume: WHOLE, here.volume: {"persistentvolume"}})
+    Claim.make(namespace, "across", dataSource=clone_of(there)).wait_for_event("of this gfs")
+    there.delete()
+    wait_for_traces(second, {there.volume: set()})
+    assert shared.gfs("cat", f"{here.data}/file") == "here\n"

@@ -120,9 +120,13 @@ def test_claim_deleted_half_way_leaves_nothing(
         claims.append(Claim.make(namespace, "again"))
         controller.run_another_until(point, claims[-1].volume)
         claims[-1].delete()
+    source = Claim.make(namespace, "source")
+    claims.append(Claim.make(namespace, "again", dataSource=clone_of(source)))
+    controller.run_another_until("after snapshot .*{}", claims[-1].volume)
+    claims[-1].delete()
     last = Claim.make(namespace, "again")
     controller.send(signal.SIGCONT)
-    wait_for_traces(shared, {claim.volume: set() for claim in claims} | {last.volume: WHOLE})
+    wait_for_traces(shared, {claim.volume: set() for claim in claims} | {source.volume: WHOLE, last.volume: WHOLE})
 
 
 def test_each_snapshot_gets_one_directory(

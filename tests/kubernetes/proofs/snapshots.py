@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from frame import Namespace, Release, get, kubectl
+from frame import Namespace, Release, get, kubectl, until
 from frame.claims import DESCRIBE_TREE, GIB, MAKE_TREE, WHOLE, Claim, driver_of, size_in_df, wait_for_traces
 from frame.snapshots import Snapshot, snapshot_resources
 
@@ -59,6 +59,9 @@ def test_retained_snapshot_is_found_again(
     source.start_pod().sh("echo kept >/mnt/file")
     snapshot = Snapshot.take(source, "kept", "Retain")
     handle = snapshot.wait()["snapshotHandle"]
+    # The snapshot keeps its size, so a restore may be smaller than the source is by now.
+    source.resize("2Gi")
+    until("the source is larger", lambda: source.status()["capacity"]["storage"] == "2Gi")
     Claim.make(other_namespace, "stranger", dataSource=snapshot.as_source()).wait_for_event("does not exist")
     snapshot.delete()
     source.delete()
