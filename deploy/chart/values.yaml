@@ -46,6 +46,8 @@ chunkserver:
     storageClass: ""
   # With false, several may share a node, and fail together.
   onePerNode: true
+  # The label of nodes that names their rack. A node without it is a rack of its own.
+  rackLabel: topology.kubernetes.io/zone
   resources:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}
@@ -64,6 +66,15 @@ storageClass:
   # replication, trash and max-entries.
   parameters: {}
   mountOptions: []
+
+# Drains of nodes, and upgrades.
+care:
+  # Replicas that each chunk keeps while a chunkserver is stopped. Without a value: 2, or cluster.replication - 1 if that is less.
+  keepReplicas: null
+  # How long nothing is copied for a chunkserver that a drain or an upgrade has stopped.
+  maintenanceMinutes: 30
+  # How long `helm rollback` works after an upgrade to a new cluster version.
+  holdVersionHours: 24
 
 gateway:
   # 0 for no S3.

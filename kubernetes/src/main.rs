@@ -3,6 +3,7 @@
 //! It links no other crate of gfs: it runs the commands of `gfs` that an operator would type.
 
 mod claims;
+mod care;
 mod controller;
 mod credentials;
 mod csi;
@@ -47,6 +48,8 @@ enum Command {
     Csi(csi::Args),
     /// Run the mounts of a node for its driver
     Mounter(mounter::Args),
+    /// Wait until all servers are ready, and as the values of the chart want them
+    Wait(care::wait::Args),
 }
 
 #[tokio::main(worker_threads = 2)]
@@ -66,6 +69,7 @@ async fn main() -> ExitCode {
 async fn run(command: Command) -> Result<()> {
     match command {
         Command::Controller(args) => until_stopped(controller::run(args)).await.unwrap_or(Ok(())),
+        Command::Wait(args) => until_stopped(care::wait::run(args)).await.unwrap_or(Err(Error::Stopped)),
         // After a success the kubelet would start the server.
         Command::Prepare(args) => until_stopped(prepare::run(args)).await.unwrap_or(Err(Error::Stopped)),
         // These two have work to do after SIGTERM.

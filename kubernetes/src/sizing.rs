@@ -14,7 +14,7 @@ use crate::release::{Release, Role};
 use crate::wanted::Wanted;
 
 /// The annotation of a StatefulSet that has got its first number.
-const SIZED: &str = "gfs/sized";
+pub(crate) const SIZED: &str = "gfs/sized";
 
 pub(crate) async fn size_new_stateful_sets(client: &Client, release: &Release) -> Result<()> {
     let sets = release.api::<StatefulSet>(client);

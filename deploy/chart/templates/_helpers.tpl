@@ -115,9 +115,14 @@ spec:
     - {name: gfs, port: {{ eq (last .) "master" | ternary 7000 7100 }}}
 {{- end }}
 
-{{/* The controller sets `replicas`, and deletes outdated pods when no file is endangered. */}}
+{{/* The controller sets `replicas`, and evicts outdated pods when no file is endangered. It also enlarges the claims:
+     their template can't change, so it keeps its first size. */}}
 {{- define "gfs.statefulSet" -}}
 {{- $disk := (get (first .).Values (last .)).disk -}}
+{{- $size := $disk.size -}}
+{{- with lookup "apps/v1" "StatefulSet" (first .).Release.Namespace (printf "%s-%s" (first .).Release.Name (last .)) -}}
+{{- $size = (first .spec.volumeClaimTemplates).spec.resources.requests.storage -}}
+{{- end -}}
 serviceName: {{ (first .).Release.Name }}-{{ last . }}
 podManagementPolicy: Parallel
 updateStrategy: {type: OnDelete}
@@ -132,5 +137,5 @@ volumeClaimTemplates:
       {{- with $disk.storageClass }}
       storageClassName: {{ . | quote }}
       {{- end }}
-      resources: {requests: {storage: {{ $disk.size }}}}
+      resources: {requests: {storage: {{ $size | quote }}}}
 {{- end }}

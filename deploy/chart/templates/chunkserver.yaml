@@ -25,7 +25,7 @@ spec:
           {{- include "gfs.image" . | nindent 10 }}
           {{- include "gfs.restrictedContainer" . | nindent 10 }}
           command: [gfs-kube]
-          args: [prepare, chunkserver]
+          args: [prepare, chunkserver, {{ printf "--rack-label=%s" .Values.chunkserver.rackLabel | quote }}]
           env: {{- include "gfs.env" . | nindent 12 }}
           resources: {{ toJson .Values.chunkserver.resources }}
           terminationMessagePolicy: FallbackToLogsOnError
@@ -42,7 +42,7 @@ spec:
             - --listen=0.0.0.0:7100
             - --advertise=$(GFS_POD).{{ .Release.Name }}-chunkserver.{{ include "gfs.domain" . }}:7100
             - --invited=/secrets/invitation/invitation
-            - --rack=$(GFS_NODE)
+            - --config=/tmp/chunkserver.toml
             {{- range .Values.chunkserver.extraArgs }}
             - {{ . | quote }}
             {{- end }}

@@ -17,6 +17,10 @@ data:
   masterDiskSize: {{ .Values.master.disk.size | quote }}
   chunkserverDiskSize: {{ .Values.chunkserver.disk.size | quote }}
   driver: "{{ if .Values.volumes.enabled }}{{ include "gfs.driverName" . }}{{ end }}"
+  {{- $keep := .Values.care.keepReplicas }}
+  keepReplicas: {{ kindIs "invalid" $keep | ternary (min 2 (sub .Values.cluster.replication 1)) $keep | int | quote }}
+  maintenanceMinutes: {{ .Values.care.maintenanceMinutes | int | quote }}
+  holdVersionHours: {{ .Values.care.holdVersionHours | int | quote }}
   s3Url: "{{ if .Values.gateway.count }}{{ include "gfs.s3Url" . }}{{ end }}"
   s3Root: {{ .Values.gateway.root | quote }}
   buckets: {{ join " " .Values.gateway.buckets | quote }}

@@ -2,6 +2,7 @@
 //! an error, which would make the master's pod unready.
 //!
 //! May use: `claims`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
+//! May use: `care`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
 
 mod leadership;
 mod topics;
@@ -52,6 +53,7 @@ fn start_topics(topics: &mut Topics) {
     topics.start::<credentials::S3>();
     topics.start::<claims::Claims>();
     topics.start::<mounter::Mounters>();
+    topics.start::<crate::care::Care>();
 }
 
 pub(crate) async fn run(args: Args) -> Result<()> {

@@ -4,6 +4,7 @@
 
 mod first_master;
 mod first_start;
+mod rack;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,10 +30,12 @@ pub(crate) enum Args {
         #[command(flatten)]
         new_cluster: first_master::NewCluster,
     },
-    /// Report the disk
+    /// Report the disk, and find the rack
     Chunkserver {
         #[command(flatten)]
         server: Server,
+        #[command(flatten)]
+        rack: rack::Rack,
     },
     /// Wait until the controller has written a token
     Token {
@@ -57,7 +60,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     let work = async {
         match &args {
             Args::Master { server, new_cluster } => prepare_master(server, new_cluster).await,
-            Args::Chunkserver { server } => prepare_chunkserver(server).await,
+            Args::Chunkserver { server, rack } => prepare_chunkserver(server, rack).await,
             Args::Token { file } => wait_for_token(file).await,
         }
     };
@@ -74,7 +77,8 @@ async fn prepare_master(server: &Server, new_cluster: &first_master::NewCluster)
     report(&disk).await
 }
 
-async fn prepare_chunkserver(server: &Server) -> Result<()> {
+async fn prepare_chunkserver(server: &Server, rack: &rack::Rack) -> Result<()> {
+    rack.write().await?;
     report(&Disk::new(server.disk.clone(), Role::Chunkserver)).await
 }
 

@@ -1,0 +1,17 @@
+//! Looks after the servers of a running cluster: disruption budgets, maintenance, upgrades, the cluster version, the
+//! number of servers and the size of their disks.
+//!
+//! `objects` and `status` observe, `plan` decides, and `steps` acts.
+//!
+//! May use: `error`, `gfs`, `pods`, `release`, `sizing`, `topic`, `wanted`.
+
+mod objects;
+mod plan;
+mod size;
+mod status;
+mod steps;
+mod stop_checks;
+mod tick;
+pub(crate) mod wait;
+
+pub(crate) use self::tick::Care;
