@@ -1,0 +1,80 @@
+"""Nodes are drained only when no file is endangered."""
+
+import pytest
+
+from frame import Namespace, Release, get, nodes, stays, until
+from frame.care import (
+    SMALL_CHUNKS,
+    budget,
+    check_stored,
+    chunkservers,
+    expect_event,
+    status,
+    store,
+    two_replicas_left,
+)
+
+
+@pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    return shared_namespace.install(SMALL_CHUNKS)
+
+
+def until_budgets_are_open(release: Release) -> None:
+    until("the budgets are open", lambda: budget(release, "master") == budget(release, "chunkserver") == 1)
+
+
+def test_racks_are_the_zones_of_the_nodes(shared: Release) -> None:
+    servers = chunkservers(shared)
+    for pod in shared.pods("chunkserver"):
+        node = get("node", pod.node().name)
+        assert node
+        assert servers[pod.name]["rack"] == node["metadata"]["labels"]["topology.kubernetes.io/zone"]
+
+
+def test_empty_cluster_lets_one_node_be_drained(shared: Release) -> None:
+    assert status(shared)["chunks"] == 0
+    first, second = shared.pods("chunkserver")[:2]
+    node = first.node()
+    node.drain()
+    expect_event(shared, "Budget", "writes need 2 chunkservers")
+    assert "disruption budget" in shared.namespace.evict(second.name).err
+    node.uncordon()
+    until_budgets_are_open(shared)
+
+
+def test_drained_node_causes_no_copies_and_holds_up_the_next(shared: Release) -> None:
+    store(shared, 8)
+    until_budgets_are_open(shared)
+    first, second = shared.pods("chunkserver")[:2]
+    node = first.node()
+    node.drain()
+    expect_event(shared, "Budget", "chunks lack replicas")
+    assert chunkservers(shared)[first.name]["maintenance_ms"]
+    assert "disruption budget" in shared.namespace.evict(second.name).err
+    node.uncordon()
+    until("the maintenance has ended", lambda: chunkservers(shared)[first.name]["maintenance_ms"] is None)
+    until_budgets_are_open(shared)
+
+
+def test_each_node_is_drained_without_a_failed_call(shared: Release) -> None:
+    store(shared, 8)
+    before = [pod.uid() for pod in shared.pods("master") + shared.pods("chunkserver")]
+    with shared.load(), two_replicas_left(shared):
+        # Only the budgets keep the next drain from coming too early.
+        for node in nodes():
+            node.drain()
+            node.uncordon()
+        shared.wait()
+    after = [pod.uid() for pod in shared.pods("master") + shared.pods("chunkserver")]
+    assert not set(before) & set(after)
+    check_stored(shared)
+
+
+def test_file_with_two_replicas_blocks_until_allowed(shared: Release) -> None:
+    shared.client().sh("gfs put --replication 2 /etc/passwd /only-twice")
+    expect_event(shared, "Budget", '"/only-twice"')
+    until("the budget is closed", lambda: budget(shared, "chunkserver") == 0)
+    stays("the budget is closed", lambda: budget(shared, "chunkserver") == 0, 10)
+    shared.upgrade({"care": {"keepReplicas": 1}})
+    until_budgets_are_open(shared)

@@ -1,0 +1,76 @@
+"""The controller replaces outdated pods in order, and keeps a way back."""
+
+import pytest
+
+from frame import IMAGE, IMAGE_OLD, Namespace, Release, has_old_image, image_values, stays, until
+from frame.care import SMALL_CHUNKS, check_stored, expect_event, settle, status, store, two_replicas_left
+
+
+def releases(release: Release) -> set[str]:
+    cluster = status(release)
+    return {server["release"] for server in cluster["masters"] + cluster["chunkservers"]}
+
+
+def servers_by_age(release: Release) -> list[str]:
+    selector = "app.kubernetes.io/component in (master,chunkserver)"
+    pods = [pod["metadata"] for pod in release.namespace.items("pods", selector)]
+    return [pod["name"] for pod in sorted(pods, key=lambda pod: pod["creationTimestamp"])]
+
+
+def uids(release: Release) -> set[str]:
+    return {pod.uid() for pod in release.pods("master") + release.pods("chunkserver")}
+
+
+@pytest.mark.skipif(not has_old_image(), reason="it needs an earlier release")
+def test_upgrade_and_rollback_fail_no_call(namespace: Namespace) -> None:
+    release = namespace.install(image_values(IMAGE_OLD) | SMALL_CHUNKS)
+    store(release, 8)
+    old_release, old_version = releases(release), status(release)["version"]
+
+    with release.load(), two_replicas_left(release):
+        release.upgrade(image_values(IMAGE), wait=False)
+        settle(release)
+        assert not releases(release) & old_release
+        assert ["master" in name for name in servers_by_age(release)] == [True] * 3 + [False] * 3
+        expect_event(release, "ClusterVersionWaits", "it rises to")
+        assert status(release)["version"] == old_version < status(release)["version_known"]
+
+        release.rollback(wait=False)
+        settle(release)
+        assert releases(release) == old_release
+        assert status(release)["version"] == old_version
+
+        release.upgrade(image_values(IMAGE) | {"care": {"holdVersionHours": 0}}, wait=False)
+        settle(release)
+        until("the version has risen", lambda: status(release)["version"] > old_version)
+        until("the new version is held", lambda: status(release)["version_held"])
+    check_stored(release)
+
+    # Too late: the first master can't start, and the others are left alone.
+    before = uids(release)
+    with release.load():
+        release.upgrade(image_values(IMAGE_OLD), wait=False)
+        expect_event(release, "UpgradeWaits", "CrashLoopBackOff")
+        assert len(before - uids(release)) == 1
+        release.upgrade(image_values(IMAGE), wait=False)
+        settle(release)
+    check_stored(release)
+
+
+def test_missing_image_costs_one_pod_until_the_rollback(release: Release) -> None:
+    before = uids(release)
+    with release.load():
+        release.upgrade({"image": {"tag": "missing"}}, wait=False)
+        expect_event(release, "UpgradeWaits", "ErrImageNeverPull")
+        stays("one pod is replaced", lambda: len(before - uids(release)) == 1, 20)
+        release.rollback(wait=False)
+        settle(release)
+    assert len(before - uids(release)) == 1
+
+
+def test_rollout_restart_begins_with_the_followers(release: Release) -> None:
+    before, leader = uids(release), release.leader().name
+    release.namespace.kubectl("rollout", "restart", "statefulset/gfs-master")
+    settle(release)
+    assert servers_by_age(release)[-1] == leader
+    assert len(before - uids(release)) == 3
