@@ -2,8 +2,8 @@
 //!
 //! It links no other crate of gfs: it runs the commands of `gfs` that an operator would type.
 
-mod claims;
 mod care;
+mod claims;
 mod controller;
 mod credentials;
 mod csi;

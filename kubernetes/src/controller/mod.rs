@@ -1,8 +1,7 @@
 //! `gfs-kube controller` runs beside each master, and runs the topics while that master leads. It never ends because of
 //! an error, which would make the master's pod unready.
 //!
-//! May use: `claims`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
-//! May use: `care`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
+//! May use: `care`, `claims`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
 
 mod leadership;
 mod topics;
@@ -20,7 +19,7 @@ use crate::events::Events;
 use crate::gfs::Gfs;
 use crate::release::{self, Release, Role};
 use crate::topic::Context;
-use crate::{claims, credentials, mounter, sizing};
+use crate::{care, claims, credentials, mounter, sizing};
 
 /// The controllers of all masters log in under this name, so that a new leader's login ends the token of the former.
 const USER: &str = "gfs-kube";
@@ -53,7 +52,7 @@ fn start_topics(topics: &mut Topics) {
     topics.start::<credentials::S3>();
     topics.start::<claims::Claims>();
     topics.start::<mounter::Mounters>();
-    topics.start::<crate::care::Care>();
+    topics.start::<care::Care>();
 }
 
 pub(crate) async fn run(args: Args) -> Result<()> {

@@ -9,8 +9,8 @@ from frame.releases import Release
 
 # Replacing six pods one after the other takes two minutes on an idle machine.
 SETTLE_SECONDS = 900
-# Small chunks, so that a little data is spread over all chunkservers.
-SMALL_CHUNKS = {"cluster": {"chunkSize": "1MiB"}}
+# Small chunks spread a little data over all chunkservers. No proof here needs the driver.
+VALUES: Json = {"cluster": {"chunkSize": "1MiB"}, "volumes": {"enabled": False}}
 # It ends by itself after an hour.
 WATCH = """
 rm -f /tmp/watch-*

@@ -4,7 +4,7 @@ import pytest
 
 from frame import Namespace, Release, get, nodes, stays, until
 from frame.care import (
-    SMALL_CHUNKS,
+    VALUES,
     budget,
     check_stored,
     chunkservers,
@@ -17,7 +17,7 @@ from frame.care import (
 
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
-    return shared_namespace.install(SMALL_CHUNKS)
+    return shared_namespace.install(VALUES)
 
 
 def until_budgets_are_open(release: Release) -> None:

@@ -3,13 +3,13 @@
 import pytest
 
 from frame import Namespace, Release, stays, until
-from frame.care import SMALL_CHUNKS, budget, check_stored, chunkservers, expect_event, settle, status, store
+from frame.care import VALUES, budget, check_stored, chunkservers, expect_event, settle, status, store
 
 
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Release:
     roles = {"master": {"onePerNode": False}, "chunkserver": {"count": 4, "onePerNode": False}}
-    release = shared_namespace.install(SMALL_CHUNKS | roles)
+    release = shared_namespace.install(VALUES | roles)
     store(release, 48)
     return release
 

@@ -3,7 +3,12 @@
 import pytest
 
 from frame import IMAGE, IMAGE_OLD, Namespace, Release, has_old_image, image_values, stays, until
-from frame.care import SMALL_CHUNKS, check_stored, expect_event, settle, status, store, two_replicas_left
+from frame.care import VALUES, check_stored, expect_event, settle, status, store, two_replicas_left
+
+
+@pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    return shared_namespace.install(VALUES)
 
 
 def releases(release: Release) -> set[str]:
@@ -23,7 +28,7 @@ def uids(release: Release) -> set[str]:
 
 @pytest.mark.skipif(not has_old_image(), reason="it needs an earlier release")
 def test_upgrade_and_rollback_fail_no_call(namespace: Namespace) -> None:
-    release = namespace.install(image_values(IMAGE_OLD) | SMALL_CHUNKS)
+    release = namespace.install(image_values(IMAGE_OLD) | VALUES)
     store(release, 8)
     old_release, old_version = releases(release), status(release)["version"]
 
@@ -57,20 +62,20 @@ def test_upgrade_and_rollback_fail_no_call(namespace: Namespace) -> None:
     check_stored(release)
 
 
-def test_missing_image_costs_one_pod_until_the_rollback(release: Release) -> None:
-    before = uids(release)
-    with release.load():
-        release.upgrade({"image": {"tag": "missing"}}, wait=False)
-        expect_event(release, "UpgradeWaits", "ErrImageNeverPull")
-        stays("one pod is replaced", lambda: len(before - uids(release)) == 1, 20)
-        release.rollback(wait=False)
-        settle(release)
-    assert len(before - uids(release)) == 1
+def test_missing_image_costs_one_pod_until_the_rollback(shared: Release) -> None:
+    before = uids(shared)
+    with shared.load():
+        shared.upgrade({"image": {"tag": "missing"}}, wait=False)
+        expect_event(shared, "UpgradeWaits", "ErrImageNeverPull")
+        stays("one pod is replaced", lambda: len(before - uids(shared)) == 1, 20)
+        shared.rollback(wait=False)
+        settle(shared)
+    assert len(before - uids(shared)) == 1
 
 
-def test_rollout_restart_begins_with_the_followers(release: Release) -> None:
-    before, leader = uids(release), release.leader().name
-    release.namespace.kubectl("rollout", "restart", "statefulset/gfs-master")
-    settle(release)
-    assert servers_by_age(release)[-1] == leader
-    assert len(before - uids(release)) == 3
+def test_rollout_restart_begins_with_the_followers(shared: Release) -> None:
+    before, leader = uids(shared), shared.leader().name
+    shared.namespace.kubectl("rollout", "restart", "statefulset/gfs-master")
+    settle(shared)
+    assert servers_by_age(shared)[-1] == leader
+    assert len(before - uids(shared)) == 3
