@@ -43,6 +43,19 @@ async fn neighbours() -> (Cluster, PathBuf) {
     (cluster, token)
 }
 
+/// A new volume reaches the newest cluster version only after some seconds, and until then such tokens are refused.
+async fn add_volumes(cluster: &mut Cluster, paths: &[&str]) {
+    for path in paths {
+        cluster.add_volume(path, 1).await.unwrap();
+    }
+    let takes_them = async || {
+        let added = cluster.run_gfs(&["user", "add", "first", "--backup", "--replace"])?;
+        anyhow::ensure!(added.status.success(), "{added:?}");
+        Ok(())
+    };
+    eventually("the volumes have the newest version", PATIENCE, takes_them).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn shell_works_in_the_directory_and_nowhere_else() {
     let (cluster, token) = neighbours().await;
@@ -135,8 +148,7 @@ async fn mounts_share_a_directory_with_its_quota_and_locks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn confinement_holds_in_volumes() {
     let (mut cluster, above) = neighbours().await;
-    cluster.add_volume("/k2/v", 1).await.unwrap();
-    cluster.add_volume("/hidden", 1).await.unwrap();
+    add_volumes(&mut cluster, &["/k2/v", "/hidden"]).await;
     as_admin(&cluster, "gfs mkdir /k2/v/own /k2/v/other; gfs touch /k2/v/other/f /hidden/f /k2/f");
     let inside = add_user(&cluster, &["inside", "--host", "--root", "--directory", "/k2/v/own"]);
     let at_top = add_user(&cluster, &["top", "--host", "--root", "--directory", "/k2/v"]);
@@ -164,7 +176,7 @@ async fn confinement_holds_in_volumes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_for_backups_makes_them_and_nothing_else() {
     let (mut cluster, _) = neighbours().await;
-    cluster.add_volume("/v", 1).await.unwrap();
+    add_volumes(&mut cluster, &["/v"]).await;
     let token = add_user(&cluster, &["nightly", "--backup"]);
     let text =
         "gfs backup all.backup --encrypt-to \"$(gfs backup-key backup.key)\"; test -s all.backup.volume-1";
