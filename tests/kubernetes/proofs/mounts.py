@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from frame import IMAGE, Json, Node, Pod, Release, run, stays, until
+from frame import IMAGE, Json, Node, Pod, Release, nodes, run, stays, until
 from frame.volumes import Answer, Message, Volume, call_driver, driver_of, pod_on
 
 FOLLOWS = {"mountPropagation": "HostToContainer"}
@@ -24,14 +24,12 @@ def without_pods_of_volumes(shared: Release) -> Iterator[None]:
     names = [pod.name for pod in shared.namespace.pods() if pod.name.startswith("hand-")]
     if names:
         shared.namespace.kubectl("delete", "pods", *names, "--ignore-not-found", "--grace-period=1")
-    for node in ("node1", "node2", "node3"):
-        until(f"{node} has no mount", lambda node=node: not mounts_of(shared, node))  # type: ignore[misc]
+    until("no node has a mount", lambda: not mounts_of(shared))
 
 
-def mounts_of(release: Release, node: str) -> list[str]:
-    return [
-        line for line in Node(node).mounts() if " fuse.gfs " in line and f".{release.namespace.name}." in line
-    ]
+def mounts_of(release: Release) -> list[str]:
+    lines = [line for node in nodes() for line in node.mounts()]
+    return [line for line in lines if " fuse.gfs " in line and f".{release.namespace.name}." in line]
 
 
 def reads(pod: Pod, path: str) -> str:
@@ -44,6 +42,16 @@ def metrics(release: Release, node: str) -> str:
     return run(
         "curl", "--silent", "--fail", f"http://{pod_on(release, 'mounter', node).ip()}:9101/metrics"
     ).out
+
+
+def in_background(pod: Pod, script: str) -> None:
+    """The script's exit code goes to /tmp/code, and its output to /tmp/out."""
+    pod.sh(f"rm -f /tmp/code; (set +e; (set -e; {script}); echo $? >/tmp/code) >/tmp/out 2>&1 &")
+
+
+def wait_for_success(pod: Pod) -> None:
+    until("the script has ended", lambda: reads(pod, "/tmp/code").isdigit())
+    assert reads(pod, "/tmp/code") == "0", reads(pod, "/tmp/out")
 
 
 def kill_mount(volume: Volume, node: str) -> None:
@@ -63,14 +71,11 @@ def kill_driver(release: Release, node: str) -> None:
 def writing(pod: Pod) -> Iterator[None]:
     """The pod writes meanwhile, through a descriptor that stays open and to new files. Nothing may fail."""
     loop = "exec 3>/mnt/log; for ((n = 1; n < 9000; n++)); do echo $n >&3; sync /mnt/log; echo $n >/mnt/last"
-    pod.sh(
-        f"(set +e; (set -e; {loop}; [ ! -e /tmp/stop ] || break; sleep 0.2; done); echo $? >/tmp/code) >/tmp/out 2>&1 &"
-    )
+    in_background(pod, f"{loop}; [ ! -e /tmp/stop ] || break; sleep 0.2; done")
     until("the pod writes", lambda: reads(pod, "/mnt/last").isdigit())
     yield
     pod.sh("touch /tmp/stop")
-    until("the writer has ended", lambda: reads(pod, "/tmp/code").isdigit())
-    assert reads(pod, "/tmp/code") == "0", reads(pod, "/tmp/out")
+    wait_for_success(pod)
     pod.sh("seq $(cat /mnt/last) | cmp - /mnt/log")
 
 
@@ -99,18 +104,17 @@ def test_pods_on_two_nodes_share_files_and_locks(shared: Release) -> None:
     other.sh("cmp /usr/bin/bash /mnt/program")
     assert other.sh("df --output=size -B1 /mnt | tail -1").strip() == str(1 << 30)
 
-    one.sh(
-        "flock /mnt/lock sh -c 'touch /tmp/held; until [ -e /tmp/free ]; do sleep 0.1; done' >/dev/null 2>&1 &"
-    )
+    in_background(one, "flock /mnt/lock sh -c 'touch /tmp/held; until [ -e /tmp/free ]; do sleep 0.1; done'")
     until("the lock is held", lambda: reads(one, "/tmp/held") == "")
     assert other.run("flock", "--nonblock", "/mnt/lock", "true", check=False).code == 1
     # A killed program stops waiting, because the mount sees the processes of pods.
     assert other.run("timeout", "2", "flock", "/mnt/lock", "true", check=False, seconds=60).code == 124
     one.sh("touch /tmp/free")
+    wait_for_success(one)
     count = "for n in $(seq 30); do flock /mnt/lock sh -c 'echo $(($(cat /mnt/count) + 1)) >/mnt/count'; done"
-    one.sh(f"({count}; touch /tmp/done) >/dev/null 2>&1 &")
+    in_background(one, count)
     other.sh(count)
-    until("both have counted", lambda: reads(one, "/tmp/done") == "")
+    wait_for_success(one)
     assert reads(other, "/mnt/count") == "60"
 
     page = metrics(shared, "node1")
@@ -285,16 +289,18 @@ def test_next_mounter_resumes_the_mounts_of_a_killed_one(shared: Release) -> Non
     volume = Volume.create(shared)
     pod = volume.start_pod("follows", "node2", mount=FOLLOWS)
     pod.sh("echo whole >/mnt/file")
-    for end in (Pod.kill, Pod.delete):
-        (before,) = volume.processes("node2")
-        end(pod_on(shared, "mounter", "node2"))
-        until("the old mount has ended", lambda before=before: not Path(f"/proc/{before}/exe").exists())  # type: ignore[misc]
-        until("the pod reads again", lambda: reads(pod, "/mnt/file") == "whole")
+    mounter, first = pod_on(shared, "mounter", "node2"), volume.processes("node2")
+    mounter.kill()
+    until("the mounter has restarted", lambda: mounter.restarts() > 0)
+    until("the pod reads again", lambda: reads(pod, "/mnt/file") == "whole")
     assert len(volume.processes("node2")) == 1
+    assert volume.processes("node2") != first
+    mounter.delete()
+    until("the pod reads from the next mounter", lambda: reads(pod, "/mnt/file") == "whole")
 
 
 def test_silent_cluster_keeps_mounts_and_unsaved_changes(shared: Release) -> None:
-    """A pod with a dead mount can end, too. Others' users find such pods stuck."""
+    """Meanwhile a pod with a dead mount can end, too."""
     staying, leaving, dead = (
         Volume.create(shared),
         Volume.create(shared, "fast_close", "timeout=10s"),
@@ -304,12 +310,10 @@ def test_silent_cluster_keeps_mounts_and_unsaved_changes(shared: Release) -> Non
     pod.sh("echo whole >/mnt/file")
     writer.sh("echo first >/mnt/file; sync /mnt/file")
     before = staying.processes("node1")
-    writer.sh(
-        "(exec 3>>/mnt/file; until [ -e /tmp/go ]; do sleep 0.1; done; echo last >&3; touch /tmp/done) >/dev/null 2>&1 &"
-    )
+    in_background(writer, "exec 3>>/mnt/file; until [ -e /tmp/go ]; do sleep 0.1; done; echo last >&3")
     with frozen(shared, "chunkserver"):
         writer.sh("touch /tmp/go")
-        until("the file is written", lambda: reads(writer, "/tmp/done") == "")
+        wait_for_success(writer)
         writer.delete()
         until(
             "the changes are on the node",
