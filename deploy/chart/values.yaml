@@ -8,6 +8,43 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
+backup:
+  # You must choose: the public key that `gfs backup-key FILE` prints, or "none".
+  key: ""
+  schedule: "17 * * * *"
+  # How long backups are kept.
+  days: 3
+  # From this age of the last backup on, the cluster warns.
+  lateAfter: 3h
+  disk:
+    size: 10Gi
+    # Empty for that of the masters. Prefer one whose disks outlive their node.
+    storageClass: ""
+    # The name of a claim of yours, instead of a new one.
+    claim: ""
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  podAnnotations: {}
+
+# Counts only while the disks of all masters are empty.
+restore:
+  # A file on the disk of backups, or "newest".
+  file: ""
+  # A Secret with the private key in `key`.
+  keySecret: ""
+
+# Needs the Prometheus Operator.
+monitoring:
+  enabled: false
+  # Those by which your Prometheus selects monitors and rules.
+  labels: {}
+  interval: 15s
+  # A name of the gateways' --tls-names. Without a certificate they refuse Prometheus, and are left out.
+  gatewayName: ""
+
 clusterDomain: cluster.local
 
 # Added to what the security level "restricted" demands.

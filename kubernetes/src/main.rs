@@ -3,6 +3,7 @@
 //! It links no other crate of gfs: it runs the commands of `gfs` that an operator would type.
 
 mod care;
+mod backups;
 mod claims;
 mod controller;
 mod credentials;
@@ -41,6 +42,8 @@ struct Arguments {
 enum Command {
     /// Look after the cluster while the master in this pod leads
     Controller(controller::Args),
+    /// Send encrypted backups to the master that restores the cluster
+    OfferBackups(backups::OfferArgs),
     /// Get a pod ready for its server; the first master makes the cluster
     #[command(subcommand)]
     Prepare(prepare::Args),
@@ -70,6 +73,7 @@ async fn run(command: Command) -> Result<()> {
     match command {
         Command::Controller(args) => until_stopped(controller::run(args)).await.unwrap_or(Ok(())),
         Command::Wait(args) => until_stopped(care::wait::run(args)).await.unwrap_or(Err(Error::Stopped)),
+        Command::OfferBackups(args) => until_stopped(backups::offer(args)).await.unwrap_or(Ok(())),
         // After a success the kubelet would start the server.
         Command::Prepare(args) => until_stopped(prepare::run(args)).await.unwrap_or(Err(Error::Stopped)),
         // These two have work to do after SIGTERM.

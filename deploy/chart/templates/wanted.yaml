@@ -21,6 +21,10 @@ data:
   keepReplicas: {{ kindIs "invalid" $keep | ternary (min 2 (sub .Values.cluster.replication 1)) $keep | int | quote }}
   maintenanceMinutes: {{ .Values.care.maintenanceMinutes | int | quote }}
   holdVersionHours: {{ .Values.care.holdVersionHours | int | quote }}
+  backupPeriod: {{ eq .Values.backup.key "none" | ternary "" .Values.backup.lateAfter | quote }}
+  restoreFile: {{ .Values.restore.file | quote }}
+  restoreKeySecret: {{ .Values.restore.keySecret | quote }}
+  restoreAddress: {{ .Release.Name }}-restore.{{ include "gfs.domain" . }}:7200
   s3Url: "{{ if .Values.gateway.count }}{{ include "gfs.s3Url" . }}{{ end }}"
   s3Root: {{ .Values.gateway.root | quote }}
   buckets: {{ join " " .Values.gateway.buckets | quote }}

@@ -1,7 +1,7 @@
 //! `gfs-kube controller` runs beside each master, and runs the topics while that master leads. It never ends because of
 //! an error, which would make the master's pod unready.
 //!
-//! May use: `care`, `claims`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
+//! May use: `backups`, `care`, `claims`, `credentials`, `disk`, `error`, `events`, `gfs`, `mounter`, `release`, `sizing`, `topic`.
 
 mod leadership;
 mod topics;
@@ -19,7 +19,7 @@ use crate::events::Events;
 use crate::gfs::Gfs;
 use crate::release::{self, Release, Role};
 use crate::topic::Context;
-use crate::{care, claims, credentials, mounter, sizing};
+use crate::{backups, care, claims, credentials, mounter, sizing};
 
 /// The controllers of all masters log in under this name, so that a new leader's login ends the token of the former.
 const USER: &str = "gfs-kube";
@@ -46,6 +46,7 @@ pub(crate) struct Args {
 }
 
 fn start_topics(topics: &mut Topics) {
+    topics.start::<backups::BackupPeriod>();
     topics.start::<credentials::Invitations>();
     topics.start::<credentials::Tokens>();
     topics.start::<credentials::Renewal>();

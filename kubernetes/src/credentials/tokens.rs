@@ -29,7 +29,7 @@ const ACCOUNTS: [Account; 4] = [
     Account { kind: "gateway", mounted_by: Some("gateway") },
     Account { kind: "admin", mounted_by: Some("master") },
     Account { kind: "monitor", mounted_by: None },
-    Account { kind: "backup", mounted_by: None },
+    Account { kind: "backup", mounted_by: Some("backup") },
 ];
 
 #[derive(Deserialize)]

@@ -1,7 +1,7 @@
 //! Master 0 with an empty disk: looks at the other disks, and makes or restores the cluster if that is right.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -10,6 +10,7 @@ use kube::{Client, Resource, ResourceExt};
 use tokio::time::sleep;
 
 use super::first_start::{Evidence, Report, Step, Witness, next_step};
+use super::restore::Restore;
 use crate::disk::{Content, Disk};
 use crate::error::{Error, Result};
 use crate::events::Events;
@@ -18,20 +19,14 @@ use crate::release::{self, Release, Role};
 use crate::{pods, secrets, sizing};
 
 const POLL: Duration = Duration::from_secs(1);
-/// A backup of many millions of files takes minutes.
-const RESTORE_TIME_MAX: Duration = Duration::from_secs(3000);
+/// The pause after a restore that has failed. Each attempt copies the whole backup.
+const RESTORE_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args)]
 pub(crate) struct NewCluster {
     /// Address at which other servers reach this master
     #[arg(long, value_name = "ADDR")]
     advertise: String,
-    /// If all masters' disks are empty, restore this backup, or the newest in this directory
-    #[arg(long, value_name = "PATH")]
-    restore: Option<PathBuf>,
-    /// File with the private key of the backup
-    #[arg(long, value_name = "FILE", requires = "restore")]
-    restore_key: Option<String>,
     /// Flags for `gfs master create`
     #[arg(last = true)]
     create_flags: Vec<String>,
@@ -43,21 +38,46 @@ pub(super) async fn start(release: &Release, pod: &str, disk: &Disk, new: &NewCl
     let events = Events::new(client.clone(), pod);
     let masters =
         release.api::<StatefulSet>(&client).get(&release.stateful_set(Role::Master)).await?.object_ref(&());
+    let gfs = Gfs::new("gfs".into());
     loop {
-        match observe(&client, release, new).await.map(|evidence| next_step(&evidence)) {
+        let mut restore = None;
+        let observed = async {
+            restore = Restore::wanted(&client, release).await?;
+            observe(&client, release, restore.is_some()).await
+        };
+        match observed.await.map(|evidence| next_step(&evidence)) {
             Ok(Step::Join) => {
                 let text = format!("{pod} has an empty disk, and joins the cluster of the other masters");
                 events.normal(&masters, "Joining", text).await;
                 return Ok(());
             }
-            Ok(step @ (Step::Create | Step::Restore)) => {
-                let made = make_first_master(&Gfs::new("gfs".into()), disk, new).await;
-                let reason = if step == Step::Create { "Created" } else { "Restored" };
+            Ok(Step::Create) => {
+                let made = make_first_master(disk, async |data| create(&gfs, new, data).await).await;
                 match &made {
-                    Ok(text) => events.normal(&masters, reason, text).await,
-                    Err(error) => events.warning(&masters, &format!("Not{reason}"), error.to_string()).await,
+                    Ok(()) => {
+                        events
+                            .normal(&masters, "Created", "made a new cluster, because all disks are empty")
+                            .await
+                    }
+                    Err(error) => events.warning(&masters, "NotCreated", error.to_string()).await,
                 }
-                return made.map(drop);
+                return made;
+            }
+            Ok(Step::Restore) => {
+                let Some(restore) = restore else { continue };
+                let run = async |data: &Path| restore.run(&client, release, &gfs, &new.advertise, data).await;
+                match make_first_master(disk, run).await {
+                    Ok(name) => {
+                        let text = format!(
+                            "restored the cluster from {name}. Backups pause until restore.file is empty again"
+                        );
+                        events.normal(&masters, "Restored", text).await;
+                        return Ok(());
+                    }
+                    // The operator can correct the values, the Secret or the file meanwhile.
+                    Err(error) => events.warning(&masters, "NotRestored", error.to_string()).await,
+                }
+                sleep(RESTORE_PAUSE).await;
             }
             Ok(Step::Await(other)) => {
                 let text = format!(
@@ -81,14 +101,14 @@ pub(super) async fn start(release: &Release, pod: &str, disk: &Disk, new: &NewCl
     }
 }
 
-async fn observe(client: &Client, release: &Release, new: &NewCluster) -> Result<Evidence> {
+async fn observe(client: &Client, release: &Release, wants_restore: bool) -> Result<Evidence> {
     sizing::size_new_stateful_sets(client, release).await?;
     let secret = release.object(secrets::CLUSTER);
     Ok(Evidence {
         masters: witnesses(client, release, Role::Master).await?.into_iter().skip(1).collect(),
         chunkservers: witnesses(client, release, Role::Chunkserver).await?,
         cluster_secret: secrets::read(client, release, &secret).await?.map(|_| secret),
-        wants_restore: new.restore.is_some(),
+        wants_restore,
     })
 }
 
@@ -117,28 +137,20 @@ fn report_of(pod: &Pod) -> Report {
     }
 }
 
-/// Works beside the master's directory and renames the result, so that a kill leaves no half of a master. Returns a
-/// text for the Event.
-async fn make_first_master(gfs: &Gfs, disk: &Disk, new: &NewCluster) -> Result<String> {
+async fn create(gfs: &Gfs, new: &NewCluster, data: &Path) -> Result<()> {
+    let (data, listen) = (data.to_string_lossy(), format!("0.0.0.0:{}", Role::Master.port()));
+    let mut words = vec!["master", "create", "--closed", "--data", &data, "--listen", &listen];
+    words.extend(["--advertise", &new.advertise]);
+    words.extend(new.create_flags.iter().map(String::as_str));
+    Ok(gfs.run(&words).await?)
+}
+
+/// Lets `make` work beside the master's directory, and renames the result, so that a kill leaves no half of a master.
+async fn make_first_master<T>(disk: &Disk, make: impl AsyncFnOnce(&Path) -> Result<T>) -> Result<T> {
     let directory = disk.directory();
     let unfinished = directory.with_extension("unfinished");
     remove_directory(&unfinished)?;
-    let data = unfinished.to_string_lossy();
-    let text = if let Some(path) = &new.restore {
-        let backup = newest_backup(path)?;
-        let backup = backup.to_string_lossy();
-        let mut words = vec!["restore", &backup, "--closed", "--data", &data, "--listen", &new.advertise];
-        words.extend(new.restore_key.iter().flat_map(|key| ["--key", key]));
-        gfs.with_time_limit(RESTORE_TIME_MAX).run(&words).await?;
-        format!("restored the cluster from {backup}")
-    } else {
-        let listen = format!("0.0.0.0:{}", Role::Master.port());
-        let mut words = vec!["master", "create", "--closed", "--data", &data, "--listen", &listen];
-        words.extend(["--advertise", &new.advertise]);
-        words.extend(new.create_flags.iter().map(String::as_str));
-        gfs.run(&words).await?;
-        "made a new cluster, because all disks are empty".to_owned()
-    };
+    let made = make(&unfinished).await?;
     // A master that has tried to join has left a directory without data.
     if disk.content()? == Content::Empty {
         remove_directory(&directory)?;
@@ -146,7 +158,7 @@ async fn make_first_master(gfs: &Gfs, disk: &Disk, new: &NewCluster) -> Result<S
     std::fs::rename(&unfinished, &directory)
         .and_then(|()| std::fs::File::open(directory.join(".."))?.sync_all())
         .map_err(Error::io(format!("make {}", directory.display())))?;
-    Ok(text)
+    Ok(made)
 }
 
 fn remove_directory(directory: &Path) -> Result<()> {
@@ -158,36 +170,14 @@ fn remove_directory(directory: &Path) -> Result<()> {
     }
 }
 
-/// The names of `gfs-keep-backups` sort by date.
-fn newest_backup(path: &Path) -> Result<PathBuf> {
-    if !path.is_dir() {
-        return Ok(path.to_owned());
-    }
-    let files = std::fs::read_dir(path)
-        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>())
-        .map_err(Error::io(format!("list {}", path.display())))?;
-    files.into_iter().filter(|file| file.extension().is_some_and(|end| end == "backup")).max().ok_or_else(
-        || {
-            Error::unusable(
-                format!("{} has no file *.backup", path.display()),
-                "name the claim that has the backups",
-            )
-        },
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::gfs::testing::scripted;
 
-    fn new_cluster() -> NewCluster {
-        NewCluster {
-            advertise: "m:7000".to_owned(),
-            restore: None,
-            restore_key: None,
-            create_flags: Vec::new(),
-        }
+    async fn create_with(gfs: &Gfs, disk: &Disk) -> Result<()> {
+        let new = NewCluster { advertise: "m:7000".to_owned(), create_flags: Vec::new() };
+        make_first_master(disk, async |data| create(gfs, &new, data).await).await
     }
 
     #[tokio::test]
@@ -195,10 +185,10 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let disk = Disk::new(top.path().to_owned(), Role::Master);
         let broken = scripted(top.path(), r#"mkdir -p "$5/log"; exit 1"#);
-        assert!(make_first_master(&broken, &disk, &new_cluster()).await.is_err());
+        assert!(create_with(&broken, &disk).await.is_err());
         assert_eq!(disk.content().unwrap(), Content::Empty);
         let working = scripted(top.path(), r#"mkdir "$5" && mkdir "$5/log""#);
-        make_first_master(&working, &disk, &new_cluster()).await.unwrap();
+        create_with(&working, &disk).await.unwrap();
         assert_eq!(disk.content().unwrap(), Content::Used);
     }
 
@@ -207,19 +197,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let disk = Disk::new(top.path().to_owned(), Role::Master);
         std::fs::create_dir_all(disk.directory().join("state")).unwrap();
-        assert!(
-            make_first_master(&scripted(top.path(), r#"mkdir "$5""#), &disk, &new_cluster()).await.is_err()
-        );
+        assert!(create_with(&scripted(top.path(), r#"mkdir "$5""#), &disk).await.is_err());
         assert!(disk.directory().join("state").exists());
-    }
-
-    #[test]
-    fn newest_backup_of_the_root_group_is_chosen() {
-        let top = tempfile::tempdir().unwrap();
-        assert!(newest_backup(top.path()).is_err());
-        for name in ["gfs-1.backup", "gfs-2.backup", "gfs-2.backup.volume-1", "gfs-3.backup.part"] {
-            std::fs::write(top.path().join(name), "").unwrap();
-        }
-        assert_eq!(newest_backup(top.path()).unwrap(), top.path().join("gfs-2.backup"));
     }
 }

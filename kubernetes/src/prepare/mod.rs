@@ -1,10 +1,11 @@
 //! `gfs-kube prepare`, the init container of servers and gateways.
 //!
-//! May use: `disk`, `error`, `events`, `gfs`, `pods`, `release`, `secrets`, `sizing`.
+//! May use: `backups`, `disk`, `error`, `events`, `gfs`, `pods`, `release`, `secrets`, `sizing`, `wanted`.
 
 mod first_master;
 mod first_start;
 mod rack;
+mod restore;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -138,10 +138,12 @@ def send(node: Path, images: list[Json]) -> None:
     files["oci-layout"] = file_of(store(b'{"imageLayoutVersion": "1.0.0"}'))
     files["index.json"] = file_of(store(json.dumps({"schemaVersion": 2, "manifests": images}).encode()))
     command = [*ctr, "images", "import", "-"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as importer:
-        with tarfile.open(fileobj=importer.stdin, mode="w|", bufsize=1 << 16) as archive:
-            for name, file in files.items():
-                archive.add(file, name)
+    with (
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as importer,
+        tarfile.open(fileobj=importer.stdin, mode="w|", bufsize=1 << 16) as archive,
+    ):
+        for name, file in files.items():
+            archive.add(file, name)
     if importer.returncode:
         sys.exit(f"error: {node.name} can't import the images: see {RUN}/log")
 

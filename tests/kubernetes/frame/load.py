@@ -9,7 +9,9 @@ from frame.pods import Pod
 LOOP = r"""
 cd "/tmp/$0"
 call() {
-    if said=$("$@" 2>&1); then echo >>calls; else echo "$(date +%T) $*: ${said//$'\n'/ }" >>failures; false; fi
+    said=$("$@" 2>&1) && echo >>calls && return
+    echo "$(date +%T) $*: ${said//$'\n'/ }" >>failures
+    return 1
 }
 append() { echo "$1" | gfs append --records "/$0/log"; }
 put() { gfs put --force sample "/$0/file-$1"; }

@@ -70,7 +70,7 @@ class Release:
                 "statefulsets,deployments,daemonsets,pods,configmaps", self._selector()
             )
             pods = [one for one in objects if one["kind"] == "Pod"]
-            counts = next(
+            counts: Json = next(
                 (one["data"] for one in objects if one["metadata"]["name"] == f"{self.name}-wanted"), {}
             )
             for owner in (

@@ -52,7 +52,7 @@ def test_default_command_runs_under_the_restricted_level(namespace: Namespace) -
     until("S3 answers", lambda: pod.run("gfs", "health"))
     assert pod.sh("id -u; id -g").split() == ["999", "999"]
     assert pod.sh("echo kept | gfs put - /file >/dev/null; gfs cat /file") == "kept\n"
-    pod.sh("gfs user add alice | gfs login; test -s ~/.config/gfs/token")
+    pod.sh("gfs user add alice --uid 1000 | gfs login; test -s ~/.config/gfs/token")
     assert "alice" in pod.sh("gfs whoami")
     pod.sh("gfs-kube --version; fusermount3 --version; test -x /usr/sbin/mount.gfs")
 
