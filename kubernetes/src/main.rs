@@ -2,8 +2,8 @@
 //!
 //! It links no other crate of gfs: it runs the commands of `gfs` that an operator would type.
 
-mod care;
 mod backups;
+mod care;
 mod claims;
 mod controller;
 mod credentials;
