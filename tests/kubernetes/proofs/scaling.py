@@ -39,7 +39,9 @@ def test_from_4_to_3_to_5_while_the_leader_is_killed(shared: Release) -> None:
         shared.gfs("cluster", "set", "--repair-rate", "100MB")
         settle(shared)
         assert last not in chunkservers(shared)
-        assert claims(shared, "chunkserver").items() == before.items() - {(f"data-{last}", before[f"data-{last}"])}
+        assert claims(shared, "chunkserver").items() == before.items() - {
+            (f"data-{last}", before[f"data-{last}"])
+        }
         check_stored(shared)
 
         scale(shared, "chunkserver", 5)
@@ -89,7 +91,9 @@ def test_chunkserver_that_has_lost_its_disk_is_replaced(shared: Release) -> None
     name = "gfs-chunkserver-0"
     former, count = chunkservers(shared)[name]["server"], len(chunkservers(shared))
     with shared.load():
-        shared.namespace.kubectl("delete", "--wait=false", f"persistentvolumeclaim/data-{name}", f"pod/{name}")
+        shared.namespace.kubectl(
+            "delete", "--wait=false", f"persistentvolumeclaim/data-{name}", f"pod/{name}"
+        )
         expect_event(shared, "LostDisk", f"s{former}, the former disk of {name}")
     servers = status(shared)["chunkservers"]
     assert [server["alive"] for server in servers] == [True] * count
@@ -104,7 +108,9 @@ def test_masters_go_from_3_to_5_to_1_to_3(shared: Release) -> None:
     with shared.load():
         scale(shared, "master", 5)
         until("five masters vote", lambda: len(voters()) == 5)
-        last = next(master for master in status(shared)["masters"] if master["address"].startswith("gfs-master-4."))
+        last = next(
+            master for master in status(shared)["masters"] if master["address"].startswith("gfs-master-4.")
+        )
         until("the last master leads", lambda: shared.gfs("master", "transfer-leader", f"m{last['id']}"))
         scale(shared, "master", 1)
         assert len(status(shared)["masters"]) == 1

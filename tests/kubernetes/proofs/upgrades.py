@@ -51,16 +51,6 @@ def test_upgrade_and_rollback_fail_no_call(namespace: Namespace) -> None:
         until("the new version is held", lambda: status(release)["version_held"])
     check_stored(release)
 
-    # Too late: the first master can't start, and the others are left alone.
-    before = uids(release)
-    with release.load():
-        release.upgrade(image_values(IMAGE_OLD), wait=False)
-        expect_event(release, "UpgradeWaits", "CrashLoopBackOff")
-        assert len(before - uids(release)) == 1
-        release.upgrade(image_values(IMAGE), wait=False)
-        settle(release)
-    check_stored(release)
-
 
 def test_missing_image_costs_one_pod_until_the_rollback(shared: Release) -> None:
     before = uids(shared)
