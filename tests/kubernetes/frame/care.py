@@ -70,7 +70,7 @@ def check_stored(release: Release) -> None:
 
 @contextlib.contextmanager
 def two_replicas_left(release: Release) -> Iterator[None]:
-    """Runs `gfs fsck` each second meanwhile. It must see chunks that lack one replica, but none that lacks two."""
+    """Runs `gfs fsck` each second. It must see chunks that lack one replica, but none that lacks two."""
     client = release.client()
     client.run("tee", "/tmp/watch", input=WATCH)
     client.sh("setsid bash /tmp/watch </dev/null &>/dev/null &")
