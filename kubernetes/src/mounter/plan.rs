@@ -4,8 +4,12 @@ use std::time::Duration;
 
 /// A mount ends within 90 s after SIGTERM. One that takes this long is frozen.
 const STOP_TIME_MAX: Duration = Duration::from_secs(300);
-/// The time for storing the changes that an earlier mount has left. They once fitted into its memory.
-pub(super) const STORE_TIME_MAX: Duration = Duration::from_secs(600);
+/// A mount tries only once to store the changes that an earlier one has left, so another takes its place after this
+/// time. The changes once fitted into a mount's memory.
+pub(super) const STORE_TIME_MAX: Duration = Duration::from_secs(90);
+/// After so many of these mounts, an hour, the changes are left to the volume's next pod: they may be damaged, or exceed
+/// the quota. Attempts that reach no master don't count.
+pub(super) const STORE_ATTEMPTS_MAX: u32 = 40;
 /// The pause after a mount has ended by itself. It doubles with each further one that ends soon.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
-use super::plan::{self, Observed, PAUSE_MAX, Purpose, Running, STORE_TIME_MAX, Step};
+use super::plan::{self, Observed, PAUSE_MAX, Purpose, Running, STORE_ATTEMPTS_MAX, Step};
 use super::process::{Ended, Process};
 use super::unsaved;
 use crate::node::directories::{Directories, if_present, replace_file};
@@ -45,7 +45,7 @@ pub(super) struct Volume {
     pub(super) is_wanted: bool,
     /// Whether pods may have the volume. If not, a failed mount is left to the kubelet to repeat.
     may_be_used: bool,
-    has_given_up_storing: bool,
+    store_attempts_left: u32,
     attempt: Option<Attempt>,
     failures: u32,
     pause_ends: Instant,
@@ -64,7 +64,7 @@ impl Volume {
             mount: Mount::default(),
             is_wanted: false,
             may_be_used: false,
-            has_given_up_storing: false,
+            store_attempts_left: STORE_ATTEMPTS_MAX,
             attempt: None,
             failures: 0,
             pause_ends: Instant::now(),
@@ -113,7 +113,7 @@ impl Volume {
         replace_file(&self.file(TOKEN), token.as_bytes())?;
         self.mount = mount;
         self.may_be_used &= self.is_wanted;
-        self.has_given_up_storing = false;
+        self.store_attempts_left = STORE_ATTEMPTS_MAX;
         self.failure = None;
         self.pause_ends = Instant::now();
         self.record(true)
@@ -160,7 +160,7 @@ impl Volume {
                 stopping: attempt.stopped.map(|stopped| stopped.elapsed()),
             }),
             must_store: !self.is_wanted
-                && !self.has_given_up_storing
+                && self.store_attempts_left > 0
                 && unsaved::count_files(&self.unsaved()) > 0,
             is_pausing: Instant::now() < self.pause_ends,
         }
@@ -169,8 +169,9 @@ impl Volume {
     fn note_end(&mut self, attempt: &Attempt, ended: Ended) -> io::Result<()> {
         let age = attempt.began.elapsed();
         if attempt.purpose == Purpose::Store {
-            self.has_given_up_storing =
-                age > STORE_TIME_MAX || ended.code.is_some_and(|code| REFUSALS.contains(&code));
+            let is_refused = ended.code.is_some_and(|code| REFUSALS.contains(&code));
+            let left = self.store_attempts_left.saturating_sub(attempt.process.has_mounted().into());
+            self.store_attempts_left = if is_refused { 0 } else { left };
         }
         if attempt.stopped.is_some() {
             tracing::info!(volume = %self.id, code = ended.code, "unmounted");
