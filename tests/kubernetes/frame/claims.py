@@ -9,6 +9,14 @@ from frame.pods import Pod
 from frame.releases import Release
 
 GIB = 1 << 30
+# The values of the smallest release that has volumes.
+SMALL = {
+    "master": {"count": 1},
+    "chunkserver": {"count": 1},
+    "cluster": {"replication": 1},
+    "gateway": {"count": 0},
+    "volumes": {"enabled": True},
+}
 # More entries than one command of the masters copies.
 MAKE_TREE = """cd /mnt; cp /usr/bin/bash .; ln -s bash link; mkdir -m 750 many
     cd many; seq 600 | xargs touch; sync /mnt"""

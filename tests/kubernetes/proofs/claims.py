@@ -1,10 +1,13 @@
 """A claim gets a directory that can be enlarged and cloned, and that no other claim reaches or deletes."""
 
+import pytest
+
 from frame import Namespace, Release, apply, get, kubectl, stays, until
 from frame.claims import (
     DESCRIBE_TREE,
     GIB,
     MAKE_TREE,
+    SMALL,
     WHOLE,
     Claim,
     add_class,
@@ -16,6 +19,11 @@ from frame.claims import (
 
 NOT_FOUND = 3
 NOT_ALLOWED = 7
+
+
+@pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    return shared_namespace.install(SMALL)
 
 
 def test_pods_share_a_claim_and_see_it_grow(shared: Release, namespace: Namespace) -> None:
@@ -248,8 +256,7 @@ def test_missing_directory_is_not_replaced_by_an_empty_one(shared: Release, name
 def test_two_releases_serve_only_their_own_claims(
     shared: Release, namespace: Namespace, other_namespace: Namespace
 ) -> None:
-    small = {"master": {"count": 1}, "chunkserver": {"count": 1}, "cluster": {"replication": 1}}
-    second = other_namespace.install(small | {"gateway": {"count": 0}, "storageClass": {"name": "second"}})
+    second = other_namespace.install(SMALL | {"storageClass": {"name": "second"}})
     here, there = Claim.make(namespace, "here"), Claim.make(namespace, "there", storageClassName="second")
     pod = namespace.start_pod("both", claims={"/here": "here", "/there": "there"})
     pod.sh("echo here >/here/file; echo there >/there/file")

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import pytest
 
 from frame import Namespace, Pod, Release, until
-from frame.claims import GIB, WHOLE, Claim, clone_of, wait_for_traces
+from frame.claims import GIB, SMALL, WHOLE, Claim, clone_of, wait_for_traces
 from frame.snapshots import Snapshot, snapshot_resources
 
 KILLING_GFS = """#!/bin/bash
@@ -64,7 +64,7 @@ class Controller:
 @pytest.fixture(scope="module")
 def shared(shared_namespace: Namespace) -> Iterator[Release]:
     with snapshot_resources():
-        yield shared_namespace.install({"master": {"count": 1}, "gateway": {"count": 0}})
+        yield shared_namespace.install(SMALL)
 
 
 @pytest.fixture
@@ -126,7 +126,9 @@ def test_claim_deleted_half_way_leaves_nothing(
     claims[-1].delete()
     last = Claim.make(namespace, "again")
     controller.send(signal.SIGCONT)
-    wait_for_traces(shared, {claim.volume: set() for claim in claims} | {source.volume: WHOLE, last.volume: WHOLE})
+    wait_for_traces(
+        shared, {claim.volume: set() for claim in claims} | {source.volume: WHOLE, last.volume: WHOLE}
+    )
 
 
 def test_each_snapshot_gets_one_directory(

@@ -6,8 +6,23 @@ from collections.abc import Iterator
 import pytest
 
 from frame import Namespace, Release, get, kubectl, until
-from frame.claims import DESCRIBE_TREE, GIB, MAKE_TREE, WHOLE, Claim, driver_of, size_in_df, wait_for_traces
+from frame.claims import (
+    DESCRIBE_TREE,
+    GIB,
+    MAKE_TREE,
+    SMALL,
+    WHOLE,
+    Claim,
+    driver_of,
+    size_in_df,
+    wait_for_traces,
+)
 from frame.snapshots import Snapshot, snapshot_resources
+
+
+@pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    return shared_namespace.install(SMALL)
 
 
 @pytest.fixture(scope="module", autouse=True)
