@@ -3,9 +3,17 @@
 import os
 import signal
 
-from frame import Release, until
+import pytest
+
+from frame import Namespace, Release, until
 
 TOKENS = ("admin", "gateway", "monitor", "backup")
+
+
+@pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    """Without the driver, which these proofs don't need."""
+    return shared_namespace.install({"volumes": {"enabled": False}})
 
 
 def works(release: Release, secret: str) -> bool:

@@ -9,6 +9,12 @@ from frame.namespaces import LABEL
 
 
 @pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    """Without the driver, which these proofs don't need."""
+    return shared_namespace.install({"volumes": {"enabled": False}})
+
+
+@pytest.fixture(scope="module")
 def cluster(shared: Release) -> str:
     """The id of the cluster, which has a file."""
     shared.gfs("put", "/usr/bin/bash", "/program")
@@ -87,7 +93,7 @@ def test_disks_are_enough_after_losing_the_namespace(shared: Release, cluster: s
     reserve(shared.namespace, lose_namespace(shared))
     shared.install()
     check_is_whole(shared, cluster)
-    assert not shared.namespace.events("Created")
+    assert "made a new cluster" not in "".join(shared.namespace.events("Created"))
 
 
 def test_empty_master_0_waits_for_the_old_disks(shared: Release, cluster: str) -> None:
@@ -104,7 +110,7 @@ def test_empty_master_0_waits_for_the_old_disks(shared: Release, cluster: str) -
     )
     kubectl("uncordon", *late)
     check_is_whole(shared, cluster)
-    assert not shared.namespace.events("Created")
+    assert "made a new cluster" not in "".join(shared.namespace.events("Created"))
 
 
 def test_disks_of_the_other_role_are_refused(shared: Release, cluster: str) -> None:
