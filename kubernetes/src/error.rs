@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::gfs::{Exit, GfsError};
+use crate::gfs::GfsError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -44,11 +44,6 @@ impl Error {
 
     pub(crate) fn unusable(problem: impl Into<String>, step: impl Into<String>) -> Self {
         Self::Unusable { problem: problem.into(), step: step.into() }
-    }
-
-    /// How a command of `gfs` has ended, if that is the error.
-    pub(crate) fn exit(&self) -> Option<Exit> {
-        if let Self::Gfs(error) = self { error.exit() } else { None }
     }
 
     /// Whether an object of Kubernetes exists already, or has changed since it was read.

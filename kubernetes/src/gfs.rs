@@ -125,18 +125,13 @@ impl Output {
 #[derive(Clone, Debug)]
 pub(crate) struct Gfs {
     program: PathBuf,
-    masters: Option<String>,
     token_file: Option<PathBuf>,
     time_limit: Duration,
 }
 
 impl Gfs {
     pub(crate) fn new(program: PathBuf) -> Self {
-        Self { program, masters: None, token_file: None, time_limit: TIME_LIMIT }
-    }
-
-    pub(crate) fn with_masters(&self, masters: &str) -> Self {
-        Self { masters: Some(masters.to_owned()), ..self.clone() }
+        Self { program, token_file: None, time_limit: TIME_LIMIT }
     }
 
     pub(crate) fn with_token_file(&self, file: &Path) -> Self {
@@ -179,7 +174,6 @@ impl Gfs {
         let mut child = Command::new(&self.program)
             .args(["--json", "--timeout", &format!("{}ms", self.time_limit.as_millis() / 2)])
             .args(words)
-            .envs(self.masters.iter().map(|masters| ("GFS_MASTERS", masters)))
             .envs(self.token_file.iter().map(|file| ("GFS_TOKEN_FILE", file)))
             .env_remove("RUST_LOG")
             .stdin(Stdio::piped())
@@ -243,9 +237,9 @@ mod tests {
     #[tokio::test]
     async fn lines_are_parsed_and_settings_arrive() {
         let directory = tempfile::tempdir().unwrap();
-        let gfs = scripted(directory.path(), r#"printf '"%s"\n' "$2" "$GFS_MASTERS" "$GFS_TOKEN_FILE""#);
-        let gfs = gfs.with_masters("m:1").with_token_file(Path::new("/t"));
-        assert_eq!(gfs.all::<String>(&["ls", "/a b"]).await.unwrap(), ["/a b", "m:1", "/t"]);
+        let gfs = scripted(directory.path(), r#"printf '"%s"\n' "$2" "$GFS_TOKEN_FILE""#);
+        let gfs = gfs.with_token_file(Path::new("/t"));
+        assert_eq!(gfs.all::<String>(&["ls", "/a b"]).await.unwrap(), ["/a b", "/t"]);
         assert_eq!(gfs.one::<String>(&["ls"]).await.unwrap(), "/t");
     }
 
