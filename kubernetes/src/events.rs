@@ -53,7 +53,7 @@ impl Events {
     async fn send(&self, kind: &str, object: &ObjectReference, reason: &str, mut text: String) {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         let name = name_of_event(object, reason);
-        let Some(sent) = self.history.lock().admit(&name, &text, Instant::now()) else { return };
+        let Some(sent) = self.history.lock().note_if_due(&name, &text, Instant::now()) else { return };
         tracing::info!(reason, object = object.name.as_deref(), "{text}");
         let event = Event {
             metadata: ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() },
@@ -103,7 +103,7 @@ struct History(BTreeMap<String, Sent>);
 
 impl History {
     /// Notes the Event as sent, unless it is too early for it.
-    fn admit(&mut self, name: &str, text: &str, now: Instant) -> Option<Sent> {
+    fn note_if_due(&mut self, name: &str, text: &str, now: Instant) -> Option<Sent> {
         let last = self.0.get(name);
         if let Some(last) = last {
             let pause = if last.text.as_deref() == Some(text) { REPEAT_AFTER } else { CHANGE_AFTER };
@@ -141,7 +141,7 @@ mod tests {
     fn sent_of(text: impl Fn(u64) -> String) -> usize {
         let (mut history, start) = (History::default(), Instant::now());
         (0..600)
-            .filter_map(|second| history.admit("a", &text(second), start + Duration::from_secs(second)))
+            .filter_map(|second| history.note_if_due("a", &text(second), start + Duration::from_secs(second)))
             .count()
     }
 
@@ -154,9 +154,9 @@ mod tests {
     #[test]
     fn event_that_was_lost_is_sent_again_soon() {
         let (mut history, start) = (History::default(), Instant::now());
-        history.admit("a", "waiting", start).unwrap();
+        history.note_if_due("a", "waiting", start).unwrap();
         history.note_failure("a");
-        assert_eq!(history.admit("a", "waiting", start + CHANGE_AFTER).unwrap().count, 2);
+        assert_eq!(history.note_if_due("a", "waiting", start + CHANGE_AFTER).unwrap().count, 2);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod mounter;
 mod node;
 mod pods;
 mod prepare;
+mod quantity;
 mod release;
 mod secrets;
 mod sizing;

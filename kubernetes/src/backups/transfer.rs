@@ -94,7 +94,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     let names = std::fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>, _>>())
         .map_err(Error::io(format!("list {}", directory.display())))?;
-    let name = choose(names.iter().filter_map(|name| name.to_str()), wanted).ok_or_else(|| {
+    let name = find_backup(names.iter().filter_map(|name| name.to_str()), wanted).ok_or_else(|| {
         let which = if wanted == NEWEST { "gfs-*.backup" } else { wanted };
         Error::unusable(
             format!("the disk of backups has no file {which}"),
@@ -114,7 +114,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
     Ok(Backup { name: name.to_owned(), bytes, file })
 }
 
-/// Only a name of the directory can be chosen, so no path leads out of it.
+/// Finds the wanted backup among the directory's file names. A path such as `../file` matches none of them.
 fn choose<'a>(names: impl Iterator<Item = &'a str>, wanted: &str) -> Option<&'a str> {
     let is_dated = |name: &str| {
         let date = name.strip_prefix("gfs-").and_then(|rest| rest.strip_suffix(".backup"));
@@ -165,9 +165,9 @@ mod tests {
     fn newest_is_the_last_whole_backup_of_the_root_group() {
         let names =
             ["gfs-1.backup", "gfs-2.backup", "gfs-2.backup.volume-1", "gfs-3.backup.part", "gfs-x.backup"];
-        assert_eq!(choose(names.into_iter(), NEWEST), Some("gfs-2.backup"));
-        assert_eq!(choose(names.into_iter(), "gfs-x.backup"), Some("gfs-x.backup"));
-        assert_eq!(choose(["lost+found"].into_iter(), NEWEST), None);
+        assert_eq!(find_backup(names.into_iter(), NEWEST), Some("gfs-2.backup"));
+        assert_eq!(find_backup(names.into_iter(), "gfs-x.backup"), Some("gfs-x.backup"));
+        assert_eq!(find_backup(["lost+found"].into_iter(), NEWEST), None);
     }
 
     #[tokio::test]

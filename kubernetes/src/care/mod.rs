@@ -3,11 +3,10 @@
 //!
 //! `objects` and `status` observe, `plan` decides, and `steps` acts.
 //!
-//! May use: `error`, `gfs`, `pods`, `release`, `sizing`, `topic`, `wanted`.
+//! May use: `error`, `gfs`, `pods`, `quantity`, `release`, `sizing`, `topic`, `wanted`.
 
 mod objects;
 mod plan;
-mod size;
 mod status;
 mod steps;
 mod stop_checks;

@@ -10,9 +10,9 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ListParams;
 use kube::{Client, Resource, ResourceExt};
 
-use super::size::Size;
 use crate::error::{Error, Result};
 use crate::pods;
+use crate::quantity::Size;
 use crate::release::{Release, Role};
 use crate::sizing::SIZED;
 use crate::wanted::Wanted;

@@ -8,8 +8,9 @@ use super::layout::Name;
 use super::manifests::{FINALIZER, SAVED, VolumeManifest, saved_snapshot};
 use super::objects::{CONTENT_FINALIZER, Content, Link, Metadata};
 use super::plan::{NewVolume, Notice, Obstacle, Step, Work};
-use super::{directories, size, tokens};
+use super::{directories, tokens};
 use crate::error::Result;
+use crate::quantity;
 use crate::topic::Context;
 
 /// What is worth an Event after a step.
@@ -90,7 +91,7 @@ async fn provision(context: &Context, new: &NewVolume) -> Result<Option<News>> {
     give_token(context, name).await?;
     news(
         "ProvisioningSucceeded",
-        format!("made {} with {}", name.finished().data(), size::show(manifest.bytes)),
+        format!("made {} with {}", name.finished().data(), quantity::show(manifest.bytes)),
     )
 }
 
@@ -106,14 +107,14 @@ async fn give_token(context: &Context, name: &Name) -> Result<Option<News>> {
 /// The claim comes last: its size says that there is work.
 async fn enlarge(context: &Context, name: &Name, claim: &Link, bytes: u64) -> Result<Option<News>> {
     directories::set(&context.gfs, &name.finished(), &[format!("max-bytes={bytes}")]).await?;
-    let capacity = json!({"capacity": {"storage": size::show(bytes)}});
+    let capacity = json!({"capacity": {"storage": quantity::show(bytes)}});
     Collection::volumes(&context.client)
         .patch(name.as_str(), Patch::Merge(json!({"spec": capacity})))
         .await?;
     let claims =
         Collection::core(&context.client, &format!("namespaces/{}/persistentvolumeclaims", claim.namespace));
     claims.patch_status(&claim.name, json!({"metadata": {"uid": claim.uid}, "status": capacity})).await?;
-    news("VolumeResizeSuccessful", format!("the volume has {}", size::show(bytes)))
+    news("VolumeResizeSuccessful", format!("the volume has {}", quantity::show(bytes)))
 }
 
 async fn save_manifest(context: &Context, manifest: &VolumeManifest) -> Result<()> {

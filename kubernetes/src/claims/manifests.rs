@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::layout::Name;
 use super::objects::{Content, Link, SNAPSHOT_API, Volume};
-use super::size;
+use crate::quantity;
 
 /// Keeps a PersistentVolume until its reclaim policy is carried out, even if it is deleted before its claim.
 pub(super) const FINALIZER: &str = "gfs/volume";
@@ -47,7 +47,7 @@ impl VolumeManifest {
     /// The value of [`SAVED`]. The manifest is saved again when it changes.
     pub(super) fn summary(&self) -> String {
         let state = if self.is_released { " released" } else { "" };
-        format!("{}/{} {}{state}", self.claim.namespace, self.claim.name, size::show(self.bytes))
+        format!("{}/{} {}{state}", self.claim.namespace, self.claim.name, quantity::show(self.bytes))
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -62,7 +62,7 @@ impl VolumeManifest {
             },
             "spec": {
                 "accessModes": self.access_modes,
-                "capacity": {"storage": size::show(self.bytes)},
+                "capacity": {"storage": quantity::show(self.bytes)},
                 "mountOptions": self.mount_options,
                 "persistentVolumeReclaimPolicy": self.reclaim_policy,
                 "storageClassName": self.class,

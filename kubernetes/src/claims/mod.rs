@@ -3,7 +3,7 @@
 //!
 //! `observe` reads, `plan` decides, and `act` carries the steps out.
 //!
-//! May use: `credentials`, `error`, `gfs`, `secrets`, `topic`.
+//! May use: `credentials`, `error`, `gfs`, `quantity`, `secrets`, `topic`.
 
 mod act;
 mod api;
@@ -13,7 +13,6 @@ mod manifests;
 mod objects;
 mod observe;
 mod plan;
-mod size;
 mod tokens;
 mod world;
 
@@ -73,7 +72,7 @@ impl Topic for Claims {
         let audit = self.audit_if_due(context).await?;
         let mut plan = plan::plan(&Box::pin(observe::world(context, driver, audit)).await?);
         let mut steps = Vec::new();
-        for work in self.admit(plan.work) {
+        for work in self.one_step_per_subject(plan.work) {
             if !work.step.is_copy() {
                 steps.push(work);
             } else if self.copies.len() < COPIES_AT_A_TIME {
@@ -120,8 +119,8 @@ impl Claims {
         Ok(Some(audit))
     }
 
-    /// At most one step for each subject that is neither being copied nor resting.
-    fn admit(&mut self, mut work: Vec<Work>) -> Vec<Work> {
+    /// Leaves out the subjects that are being copied, or rest after a failure.
+    fn one_step_per_subject(&mut self, mut work: Vec<Work>) -> Vec<Work> {
         let now = Instant::now();
         self.resting.retain(|_, until| now < *until);
         let mut taken: BTreeSet<String> = self.copies.keys().chain(self.resting.keys()).cloned().collect();

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::size;
+use crate::quantity;
 
 pub(super) const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 pub(super) const SNAPSHOT_API: &str = "snapshot.storage.k8s.io/v1";
@@ -92,7 +92,7 @@ pub(super) struct Storage {
 
 impl Storage {
     pub(super) fn bytes(&self) -> Option<u64> {
-        size::parse(&self.storage)
+        quantity::parse(&self.storage)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Keeps an invitation in a Secret while a server needs one, and at no other time: that for masters gives away all keys.
+//! Writes an invitation into a Secret while a server waits to join, and removes it afterwards. It must not stay there:
+//! anybody with a master's invitation can get all keys of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

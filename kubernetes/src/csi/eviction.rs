@@ -73,7 +73,8 @@ impl Evictions {
     }
 }
 
-/// The claims whose new mount would not reach all lasting containers. None if nothing would replace the pod.
+/// The pod's claims for which a container or sidecar keeps the dead mount after a crash. Empty for a pod without a
+/// controller: nothing would start it again after an eviction.
 fn claims_that_need_eviction(pod: &Pod) -> Vec<String> {
     let is_replaced = pod.owner_references().iter().any(|owner| owner.controller == Some(true));
     let Some(spec) = pod.spec.as_ref().filter(|_| is_replaced) else { return Vec::new() };

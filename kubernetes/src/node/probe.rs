@@ -47,13 +47,13 @@ impl Probe {
         limit: Duration,
         call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let waiting = self.admit(point).ok_or(io::ErrorKind::TimedOut)?;
+        let waiting = self.reserve_thread(point).ok_or(io::ErrorKind::TimedOut)?;
         let (answer, answered) = tokio::sync::oneshot::channel();
         std::thread::Builder::new().spawn(move || drop(answer.send(call(&waiting.point))))?;
         tokio::time::timeout(limit, answered).await?.map_err(io::Error::other)?
     }
 
-    fn admit(&self, point: &Path) -> Option<Waiting> {
+    fn reserve_thread(&self, point: &Path) -> Option<Waiting> {
         let mut waiting = self.waiting.lock();
         let count = waiting.entry(point.to_owned()).or_default();
         (*count < THREADS_MAX).then(|| {

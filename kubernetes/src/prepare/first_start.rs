@@ -41,29 +41,33 @@ pub(super) enum Step {
 
 pub(super) fn next_step(evidence: &Evidence) -> Step {
     let Evidence { masters, chunkservers, cluster_secret, wants_restore } = evidence;
-    if first(masters, |report| report == Report::Has(Content::Used)).is_some() {
+    if first_pod_that_reports(masters, |report| report == Report::Has(Content::Used)).is_some() {
         return Step::Join;
     }
     // Any one of them may have the only disk that is left.
-    if let Some(master) = first(masters, |report| report != Report::Has(Content::Empty)) {
+    if let Some(master) = first_pod_that_reports(masters, |report| report != Report::Has(Content::Empty)) {
         return Step::Await(master);
     }
     if *wants_restore {
         return Step::Restore;
     }
-    if let Some(chunkserver) = first(chunkservers, |report| report == Report::Has(Content::Used)) {
+    if let Some(chunkserver) =
+        first_pod_that_reports(chunkservers, |report| report == Report::Has(Content::Used))
+    {
         return Step::Refuse(format!("{chunkserver} has the disk of an earlier cluster"));
     }
     if let Some(secret) = cluster_secret {
         return Step::Refuse(format!("the Secret {secret} says that there was a cluster"));
     }
     // A chunkserver too many for the nodes must not hold up the cluster. A new cluster would not touch its old disk.
-    let has_any_reported = first(chunkservers, |report| report == Report::Has(Content::Empty)).is_some();
-    let awaited = first(chunkservers, |report| report == Report::Awaited || !has_any_reported);
+    let has_any_reported =
+        first_pod_that_reports(chunkservers, |report| report == Report::Has(Content::Empty)).is_some();
+    let awaited =
+        first_pod_that_reports(chunkservers, |report| report == Report::Awaited || !has_any_reported);
     awaited.map_or(Step::Create, Step::Await)
 }
 
-fn first(witnesses: &[Witness], is_sought: impl Fn(Report) -> bool) -> Option<String> {
+fn first_pod_that_reports(witnesses: &[Witness], is_sought: impl Fn(Report) -> bool) -> Option<String> {
     witnesses.iter().find(|witness| is_sought(witness.report)).map(|witness| witness.pod.clone())
 }
 

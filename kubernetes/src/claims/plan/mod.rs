@@ -1,6 +1,6 @@
 //! Decides the next step for each claim, volume and snapshot, from what one tick has observed. No I/O.
 //!
-//! May use: `layout`, `manifests`, `objects`, `size`, `world`.
+//! May use: `layout`, `manifests`, `objects`, `world`.
 
 mod leftovers;
 mod new_claims;

@@ -4,8 +4,8 @@ use super::{Decision, NewVolume, Obstacle, Step, source_volume};
 use crate::claims::layout::{Kind, Name};
 use crate::claims::manifests::VolumeManifest;
 use crate::claims::objects::{Claim, Class, SNAPSHOT_GROUP};
-use crate::claims::size;
 use crate::claims::world::{World, name_of_content};
+use crate::quantity;
 
 /// A file that is being written can exceed a quota by a chunk, so a smaller quota would mean little.
 const VOLUME_BYTES_MIN: u64 = 1 << 30;
@@ -39,7 +39,7 @@ pub(super) fn decide(world: &World, claim: &Claim) -> Decision {
     let settings = settings_of(class, bytes)?;
     let source = source_of(world, claim)?;
     if let Some(source) = source.as_ref().filter(|source| source.bytes > bytes) {
-        let least = size::show(source.bytes);
+        let least = quantity::show(source.bytes);
         return Err(Obstacle::Refused(format!(
             "a copy can't be smaller than its source: make the claim again with at least {least}"
         )));
@@ -82,7 +82,7 @@ fn size_of(claim: &Claim) -> Result<u64, Obstacle> {
     })?;
     let bytes = wanted.max(VOLUME_BYTES_MIN);
     if resources.limits.bytes().is_some_and(|limit| limit < bytes) {
-        let size = size::show(bytes);
+        let size = quantity::show(bytes);
         return Err(Obstacle::Refused(format!(
             "the volume would have {size}, which is above the claim's limit: make the claim again without it"
         )));

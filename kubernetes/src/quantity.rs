@@ -1,12 +1,40 @@
 //! Sizes as Kubernetes writes them: `10Gi`, `1500M`, `1e9`.
 
+use std::fmt;
+use std::str::FromStr;
+
 /// Kubernetes counts in signed numbers of 64 bits.
 const BYTES_MAX: u64 = i64::MAX.unsigned_abs();
 const BINARY_UNITS: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 const DECIMAL_UNITS: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
 
+/// A quantity that keeps its spelling.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Size {
+    pub(crate) bytes: u64,
+    text: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("not a size such as 100Gi")]
+pub(crate) struct NotASize;
+
+impl FromStr for Size {
+    type Err = NotASize;
+
+    fn from_str(text: &str) -> Result<Self, NotASize> {
+        Ok(Self { bytes: parse(text).ok_or(NotASize)?, text: text.to_owned() })
+    }
+}
+
+impl fmt::Display for Size {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.text)
+    }
+}
+
 /// The bytes of a quantity, rounded up. `None` if it is negative, too large or no quantity.
-pub(super) fn parse(text: &str) -> Option<u64> {
+pub(crate) fn parse(text: &str) -> Option<u64> {
     let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -25,7 +53,7 @@ pub(super) fn parse(text: &str) -> Option<u64> {
 }
 
 /// The exact quantity, in the largest binary unit that fits.
-pub(super) fn show(bytes: u64) -> String {
+pub(crate) fn show(bytes: u64) -> String {
     let units = BINARY_UNITS.into_iter().zip(1..).map(|(name, power)| (name, 1024_u64.pow(power)));
     let unit = units.filter(|(_, factor)| bytes > 0 && bytes.is_multiple_of(*factor)).last();
     unit.map_or_else(|| bytes.to_string(), |(name, factor)| format!("{}{name}", bytes / factor))
@@ -55,7 +83,7 @@ mod tests {
 
     #[test]
     fn impossible_sizes_are_refused() {
-        for text in ["", "Gi", "-1Gi", "1GB", "8Ei", "1e99", "1.2.3", "1e-2147483648"] {
+        for text in ["", "Gi", "-1Gi", "1GB", "1 Gi", "1é", "8Ei", "1e99", "1.2.3", "1e-2147483648"] {
             assert_eq!(parse(text), None, "{text}");
         }
     }
