@@ -115,7 +115,7 @@ async fn open(directory: &Path, wanted: &str) -> Result<Backup> {
 }
 
 /// Finds the wanted backup among the directory's file names. A path such as `../file` matches none of them.
-fn choose<'a>(names: impl Iterator<Item = &'a str>, wanted: &str) -> Option<&'a str> {
+fn find_backup<'a>(names: impl Iterator<Item = &'a str>, wanted: &str) -> Option<&'a str> {
     let is_dated = |name: &str| {
         let date = name.strip_prefix("gfs-").and_then(|rest| rest.strip_suffix(".backup"));
         date.is_some_and(|date| date.starts_with(|first: char| first.is_ascii_digit()))
