@@ -12,7 +12,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.selector" $self | nindent 8 }}
-      annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "server") .Values.chunkserver.podAnnotations | toJson }}
+      annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "server" "gfs/image" (include "gfs.image" . | fromYaml).image) .Values.chunkserver.podAnnotations | toJson }}
     spec:
       serviceAccountName: {{ .Release.Name }}-chunkserver
       terminationGracePeriodSeconds: 60

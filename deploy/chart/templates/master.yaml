@@ -13,7 +13,7 @@ spec:
   template:
     metadata:
       labels: {{- include "gfs.selector" $self | nindent 8 }}
-      annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "server") .Values.master.podAnnotations | toJson }}
+      annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "server" "gfs/image" (include "gfs.image" . | fromYaml).image) .Values.master.podAnnotations | toJson }}
     spec:
       serviceAccountName: {{ .Release.Name }}-master
       terminationGracePeriodSeconds: 60

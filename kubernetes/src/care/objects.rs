@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ListParams;
 use kube::{Client, Resource, ResourceExt};
+use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::pods;
@@ -16,6 +17,9 @@ use crate::quantity::Size;
 use crate::release::{Release, Role};
 use crate::sizing::SIZED;
 use crate::wanted::Wanted;
+
+/// Of a pod: its image as the chart names it. A webhook may point the containers to a mirror.
+const IMAGE: &str = "gfs/image";
 
 // What the next leader must know is in annotations.
 /// Of a chunkserver's claim: the node on which its pod ran last. An evicted pod has none.
@@ -26,8 +30,18 @@ pub(super) const MAINTENANCE: &str = "gfs/maintenance";
 pub(super) const REMOVAL: &str = "gfs/removal";
 /// Of the masters' StatefulSet: since when all pods run a release with a higher cluster version.
 pub(super) const UPGRADED: &str = "gfs/upgraded";
+/// Of the masters' StatefulSet: the images that have run, as a list of [`ImageNote`] in JSON.
+pub(super) const IMAGES: &str = "gfs/images";
 /// Of a budget: why it allows no disruption.
 pub(super) const OBSTACLE: &str = "gfs/obstacle";
+
+/// Controllers of other releases read this.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct ImageNote {
+    pub(super) image: String,
+    /// The highest cluster version that the image is known to run.
+    pub(super) version: u32,
+}
 
 /// The servers of one role.
 #[derive(Clone, Debug)]
@@ -43,6 +57,9 @@ pub(super) struct Group {
     pub(super) is_sized: bool,
     /// What new pods are made from; `None` until Kubernetes has looked at the last change.
     pub(super) revision: Option<String>,
+    /// That of new pods.
+    pub(super) image: String,
+    pub(super) images: Vec<ImageNote>,
     pub(super) upgraded: Option<String>,
     pub(super) pods: BTreeMap<u32, Pod>,
     pub(super) claims: BTreeMap<u32, Claim>,
@@ -53,6 +70,7 @@ pub(super) struct Group {
 pub(super) struct Pod {
     pub(super) uid: Option<String>,
     pub(super) revision: String,
+    pub(super) image: String,
     pub(super) node: Option<String>,
     pub(super) is_ready: bool,
     /// Its server has not been started.
@@ -184,6 +202,7 @@ impl Listed {
         let claims = self.claims.iter().filter_map(|claim| {
             Some((release.ordinal(role, claim.name_any().strip_prefix("data-")?)?, read_claim(claim)))
         });
+        let images = set.annotations().get(IMAGES).and_then(|notes| serde_json::from_str(notes).ok());
         Ok(Group {
             role,
             reference: set.object_ref(&()),
@@ -192,6 +211,8 @@ impl Listed {
             wanted_size: wanted.value(&format!("{}DiskSize", role.name()))?,
             is_sized: set.annotations().contains_key(SIZED),
             revision: status.and_then(|status| status.update_revision.clone()),
+            image: image_of_server(set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref())),
+            images: images.unwrap_or_default(),
             upgraded: set.annotations().get(UPGRADED).cloned(),
             pods: pods.collect(),
             claims: claims.collect(),
@@ -199,6 +220,11 @@ impl Listed {
             name,
         })
     }
+}
+
+fn image_of_server(pod: Option<&core::PodSpec>) -> String {
+    let server = pod.and_then(|pod| pod.containers.iter().find(|container| container.name == "server"));
+    server.and_then(|server| server.image.clone()).unwrap_or_default()
 }
 
 fn read_pod(pod: &core::Pod) -> Pod {
@@ -212,6 +238,7 @@ fn read_pod(pod: &core::Pod) -> Pod {
     Pod {
         uid: pod.uid(),
         revision: pod.labels().get("controller-revision-hash").cloned().unwrap_or_default(),
+        image: pod.annotations().get(IMAGE).cloned().unwrap_or_else(|| image_of_server(pod.spec.as_ref())),
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         is_ready: pods::is_ready(pod),
         is_pending: status.and_then(|status| status.phase.as_deref()) == Some("Pending"),

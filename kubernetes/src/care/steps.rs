@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, EvictParams, Patch, PatchParams, Preconditions};
 use serde_json::{Value, json};
 
-use super::objects::{Group, MAINTENANCE, NODE, REMOVAL, Removal, UPGRADED};
+use super::objects::{Group, IMAGES, MAINTENANCE, NODE, REMOVAL, Removal, UPGRADED};
 use super::plan::{Facts, Step};
 use super::stop_checks;
 use crate::error::{Error, Result};
@@ -52,6 +52,10 @@ impl Site<'_> {
             }
             Step::NoteRemoval { ordinal, removal } => {
                 self.annotate_claim(*ordinal, REMOVAL, removal.map(Removal::name)).await?;
+            }
+            Step::NoteImages(notes) => {
+                self.patch_set(json!({"metadata": {"annotations": {IMAGES: json!(notes).to_string()}}}))
+                    .await?;
             }
             Step::NoteUpgrade(note) => {
                 self.patch_set(json!({"metadata": {"annotations": {UPGRADED: note}}})).await?

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::objects::{Group, Groups, OBSTACLE};
 use super::plan::budgets::{self, Verdict};
 use super::plan::version::{self, Hold};
-use super::plan::{Facts, Settings, Step, disks, maintenance, scaling, upgrades};
+use super::plan::{Facts, Settings, Step, disks, images, maintenance, scaling, upgrades};
 use super::status::Status;
 use super::steps::Site;
 use super::stop_checks::StopChecks;
@@ -67,6 +67,9 @@ impl Topic for Care {
 
 impl Care {
     async fn look_after(&mut self, context: &Context, facts: &Facts) -> Result<()> {
+        if let Some(obstacle) = images::obstacle(facts) {
+            return self.keep_all_pods(context, facts, obstacle).await;
+        }
         let masters = budgets::judge_masters(facts);
         set_budget(context, &facts.groups.masters, &masters).await?;
         self.follow(context, facts, "Maintenance", Role::Chunkserver, maintenance::plan(facts)).await;
@@ -87,6 +90,10 @@ impl Care {
         if self.chart.replace(chart) != self.chart {
             return Ok(());
         }
+        // The notes must be there before an image's last pod ends, and before the version rises.
+        if !self.follow(context, facts, "Images", Role::Master, images::plan(facts)).await {
+            return Ok(());
+        }
         let steps = version::plan(facts, &self.hold);
         let holds = steps.contains(&Step::HoldVersion(true));
         if self.follow(context, facts, "ClusterVersion", Role::Master, steps).await && holds {
@@ -99,6 +106,16 @@ impl Care {
             self.follow(context, facts, "Scaling", role, scaling::plan(facts, role)).await;
             self.follow(context, facts, "Upgrade", role, upgrades::plan(facts, role, &verdict)).await;
         }
+        Ok(())
+    }
+
+    /// Each new pod would get the chart's image, so nothing is replaced, scaled or drained.
+    async fn keep_all_pods(&mut self, context: &Context, facts: &Facts, obstacle: String) -> Result<()> {
+        for group in facts.groups.both() {
+            set_budget(context, group, &Verdict::Closed(obstacle.clone())).await?;
+        }
+        context.events.warning(&facts.groups.masters.reference, "ImageTooOld", obstacle).await;
+        self.follow(context, facts, "Maintenance", Role::Chunkserver, maintenance::plan(facts)).await;
         Ok(())
     }
 

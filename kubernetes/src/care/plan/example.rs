@@ -45,8 +45,13 @@ pub(in crate::care) fn cluster(masters: u32, chunkservers: u32) -> Facts {
 
 fn group(role: Role, count: u32) -> Group {
     let node = |ordinal| Some(format!("node{ordinal}"));
-    let pod =
-        |ordinal| Pod { revision: "a".to_owned(), node: node(ordinal), is_ready: true, ..Pod::default() };
+    let pod = |ordinal| Pod {
+        revision: "a".to_owned(),
+        image: "gfs:a".to_owned(),
+        node: node(ordinal),
+        is_ready: true,
+        ..Pod::default()
+    };
     let claim = |ordinal| Claim {
         capacity: "10Gi".parse().ok(),
         request: "10Gi".parse().unwrap(),
@@ -63,6 +68,8 @@ fn group(role: Role, count: u32) -> Group {
         wanted_size: "10Gi".parse().unwrap(),
         is_sized: true,
         revision: Some("a".to_owned()),
+        image: "gfs:a".to_owned(),
+        images: Vec::new(),
         upgraded: None,
         pods: (0..count).map(|ordinal| (ordinal, pod(ordinal))).collect(),
         claims: (0..count).map(|ordinal| (ordinal, claim(ordinal))).collect(),

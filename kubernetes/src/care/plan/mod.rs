@@ -7,6 +7,7 @@ pub(super) mod budgets;
 pub(super) mod disks;
 #[cfg(test)]
 pub(super) mod example;
+pub(super) mod images;
 pub(super) mod maintenance;
 pub(super) mod scaling;
 pub(super) mod upgrades;
@@ -14,7 +15,7 @@ pub(super) mod version;
 
 use std::collections::BTreeSet;
 
-use super::objects::{Groups, Removal};
+use super::objects::{Groups, ImageNote, Removal};
 use super::status::Status;
 use crate::release::Role;
 
@@ -70,6 +71,7 @@ pub(super) enum Step {
         ordinal: u32,
         removal: Option<Removal>,
     },
+    NoteImages(Vec<ImageNote>),
     NoteUpgrade(Option<String>),
 
     /// Fails if a file would keep too few replicas without the chunkserver.
