@@ -84,6 +84,7 @@ test: setup
 	GFS_BIN=$(abspath $(TARGET))/release/gfs python/run test; others=$$?; \
 	RUST_TEST_THREADS=$(UNITS) $(TEST) --lib --bins --examples --test slice || others=$$?; \
 	$(CARGO) test --locked --release --config .ci/tests.toml --package gfs-kube || others=$$?; \
+	tests/kubernetes/check-chart || others=$$?; \
 	RUST_TEST_THREADS=$(STORIES) $(TEST) --test stories && exit $$others
 
 # RELEASES=COMMIT builds another one.
@@ -102,7 +103,7 @@ page: setup
 
 # Kubernetes comes from conda-forge and Debian, and is kept in target/kubernetes. tests/kubernetes/run can also leave a cluster running.
 # The proofs of upgrades begin with the last release, which is built once; with GFS_OLD_BIN, with that program.
-LAST_RELEASE = f61df80f
+LAST_RELEASE = d60651da
 kubernetes: build build-kube
 	@$(if $(GFS_OLD_BIN),,tests/releases/build $(LAST_RELEASE))
 	@GFS_OLD_BIN=$(or $(GFS_OLD_BIN),$(TARGET)/releases/$(LAST_RELEASE)/gfs) tests/kubernetes/run all $(PROOFS)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from frame import CHART, PROJECT, Namespace, Release, helm, run, stays, until
+from frame import CHART, Namespace, Release, helm, stays, until
 
 # Signs a request with the key of the Secret. The arguments are a path, and further flags.
 S3 = """
@@ -116,24 +116,3 @@ def test_smallest_cluster_runs_beside_another(installed: Release) -> None:
     assert small.json("cluster", "status")["cluster"] != installed.json("cluster", "status")["cluster"]
     assert installed.client().run("gfs", "stat", "/own", check=False).code == 3
     assert small.namespace.secret("small-s3") == {}
-
-
-@pytest.mark.parametrize(
-    ("value", "said"),
-    [
-        ("master.count=2", "/master/count"),
-        ("chunkserver.count=2", "raise the count"),
-        ("gateway.bucket=a", "bucket"),
-    ],
-)
-def test_wrong_value_is_refused(value: str, said: str) -> None:
-    result = run(
-        "helm",
-        "template",
-        CHART,
-        f"--values={PROJECT}/tests/kubernetes/values.yaml",
-        f"--set={value}",
-        check=False,
-    )
-    assert result.code
-    assert said in result.err
