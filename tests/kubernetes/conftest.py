@@ -2,11 +2,13 @@
 
 import contextlib
 import os
+import time
 from collections.abc import Generator, Iterator
 
 import pytest
 
-from frame import Namespace, Release, kubectl, nodes, recycle_disks
+from frame import Namespace, Release, items, kubectl, nodes, recycle_disks
+from frame.commands import RUN
 from frame.namespaces import namespaces_of_proofs
 
 # The namespaces that the running proof can use.
@@ -17,7 +19,8 @@ shared_namespaces: set[Namespace] = set()
 
 def uncordon_all() -> None:
     """Undoes the drains of a proof."""
-    kubectl("uncordon", *(node.name for node in nodes()))
+    if cordoned := [node["metadata"]["name"] for node in items("nodes") if node["spec"].get("unschedulable")]:
+        kubectl("uncordon", *cordoned)
 
 
 @contextlib.contextmanager
@@ -26,7 +29,8 @@ def new_namespace() -> Iterator[Namespace]:
     in_use.append(namespace := Namespace.create())
     yield namespace
     in_use.remove(namespace)
-    uncordon_all()
+    if not os.environ.get("BESIDE"):
+        uncordon_all()
     if not os.environ.get("KEEP"):
         # A pod in one namespace may have a volume of the release in another.
         for user in in_use:
@@ -38,6 +42,8 @@ def new_namespace() -> Iterator[Namespace]:
 @pytest.fixture(scope="session", autouse=True)
 def clean_cluster() -> None:
     """Removes what earlier runs have left."""
+    if os.environ.get("BESIDE"):
+        return
     uncordon_all()
     left = namespaces_of_proofs()
     for namespace in left:
@@ -81,17 +87,19 @@ def shared(shared_namespace: Namespace) -> Release:
     return shared_namespace.install()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skips the proofs that need more nodes."""
-    for item in items:
-        if (mark := item.get_closest_marker("nodes")) and len(nodes()) < mark.args[0]:
-            item.add_marker(pytest.mark.skip(reason=f"it needs NODES={mark.args[0]}"))
+    if (mark := item.get_closest_marker("nodes")) and len(nodes()) < mark.args[0]:
+        pytest.skip(f"it needs NODES={mark.args[0]}")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Adds pods, Events and logs to the report of a failure."""
+    """Adds pods, Events and logs to the report of a failure, and saves it among the cluster's logs."""
     report = yield
     if report.failed:
         report.sections += [(f"namespace {namespace.name}", namespace.report()) for namespace in in_use]
+        # pytest shows a failure only at the end, which may be an hour away.
+        parts = [report.nodeid, report.longreprtext, *(text for _, text in report.sections)]
+        (RUN / "log" / f"failed-{time.strftime('%H%M%S')}").write_text("\n".join(parts))
     return report

@@ -103,9 +103,12 @@ def make_images(gfs: Path, gfs_kube: Path, old_gfs: Path | None = None) -> list[
     }
     pause = make_layer(Path(os.environ["K8S_DIR"], "debian/usr/bin/catatonit"), install_as("pause"))
     images = [make_image("localhost/pause:test", empty, [pause])]
-    kube = make_layer(gfs_kube, install_as("gfs-kube"))
     for tag, program in {"test": gfs, "again": gfs, "old": old_gfs}.items():
         if program:
+            beside = program.with_name("gfs-kube")
+            kube = make_layer(
+                beside if tag == "old" and beside.exists() else gfs_kube, install_as("gfs-kube")
+            )
             images.append(make_image(f"localhost/gfs:{tag}", base, [make_layer(program, install_gfs), kube]))
     return images
 

@@ -120,7 +120,7 @@ def traces(release: Release) -> dict[str, set[str]]:
         gfs user list | sed -n 's/^\\(pvc-[^ ]*\\).*/\\1 user/p'"""
     lines = release.client().sh(script).splitlines()
     for kind in ("secret", "persistentvolume"):
-        names = release.namespace.kubectl("get", kind, "--output=jsonpath={.items[*].metadata.name}").split()
+        names = [one["metadata"]["name"] for one in release.namespace.items(kind)]
         lines += [f"{name} {kind}" for name in names if name.startswith("pvc-")]
     found: dict[str, set[str]] = {}
     for name, place in map(str.split, lines):

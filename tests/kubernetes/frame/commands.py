@@ -1,13 +1,20 @@
-"""Runs programs, and waits for conditions."""
+"""Runs programs, reads objects, and waits for conditions."""
 
+import functools
 import json
 import os
+import re
 import shlex
+import ssl
 import subprocess
 import sys
 import time
+import urllib.error
+import urllib.parse
+import urllib.request
 from collections.abc import Callable
 from dataclasses import dataclass
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -20,8 +27,10 @@ PROJECT = Path(__file__).resolve().parents[3]
 CHART = PROJECT / "deploy/chart"
 # Most things take seconds, but far longer on a busy machine.
 SECONDS = 300
-# Each look starts a kubectl, which takes processor time from the cluster.
-PAUSE_SECONDS = 2
+# A look that starts a program takes processor time from the cluster, so a long pause follows a slow look.
+PAUSE_FACTOR, PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 8, 0.5, 2
+# The groups of the API whose objects proofs read often.
+GROUPS = ("/api/v1", "/apis/apps/v1", "/apis/policy/v1")
 
 Json = Any
 T = TypeVar("T")
@@ -60,14 +69,52 @@ def helm(*words: str | Path) -> str:
     return run("helm", *words, seconds=3 * SECONDS).out
 
 
-def get(kind: str, name: str, *flags: str) -> Json | None:
+@functools.cache
+def _paths_of_kinds() -> dict[str, str]:
+    """The built-in kinds by their singular and plural. A path has {} in the place of its namespace."""
+    paths = {}
+    for group in GROUPS:
+        for kind in _read(group)["resources"]:
+            path = f"{group}{'/namespaces/{}' if kind['namespaced'] else ''}/{kind['name']}"
+            paths[kind["name"]] = paths[kind["singularName"]] = path
+    return paths
+
+
+def _read(path: str) -> Json:
+    """Asks the API server directly: each start of kubectl takes 0.1 s of processor time from the cluster."""
+    [(server, token)] = re.findall(r'server: "(.*?)".*token: "(.*?)"', (RUN / "admin.conf").read_text(), re.S)
+    request = urllib.request.Request(server + path, headers={"Authorization": f"Bearer {token}"})
+    trust = ssl.create_default_context(cafile=RUN / "api.crt")
+    # Python 3.13 would demand extensions that the cluster's authority lacks.
+    trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    try:
+        with urllib.request.urlopen(request, context=trust, timeout=SECONDS) as answer:
+            return json.load(answer)
+    except urllib.error.HTTPError as error:
+        if error.code == HTTPStatus.NOT_FOUND:
+            return None
+        raise AssertionError(f"can't read {path}: {error}") from None
+
+
+def get(kind: str, name: str, namespace: str = "default") -> Json | None:
     """The object, if it exists."""
-    return json.loads(kubectl("get", kind, name, "--ignore-not-found", "--output=json", *flags) or "null")
+    if path := _paths_of_kinds().get(kind):
+        return _read(f"{path.format(namespace)}/{name}")
+    flags = [f"--namespace={namespace}", "--ignore-not-found", "--output=json"]
+    return json.loads(kubectl("get", kind, name, *flags) or "null")
 
 
-def items(kind: str, selector: str = "", *flags: str) -> list[Json]:
+def items(kinds: str, selector: str = "", namespace: str = "default") -> list[Json]:
     """The objects of one kind, or of several with commas between them."""
-    return list(json.loads(kubectl("get", kind, f"--selector={selector}", "--output=json", *flags))["items"])
+    found = []
+    for kind in kinds.split(","):
+        if path := _paths_of_kinds().get(kind):
+            page = _read(f"{path.format(namespace)}?labelSelector={urllib.parse.quote(selector)}")
+            found += [one | {"kind": page["kind"].removesuffix("List")} for one in page["items"]]
+        else:
+            flags = [f"--namespace={namespace}", f"--selector={selector}", "--output=json"]
+            found += json.loads(kubectl("get", kind, *flags))["items"]
+    return found
 
 
 def as_list(objects: tuple[Json, ...]) -> str:
@@ -91,6 +138,7 @@ def until(what: str, condition: Callable[[], T | None], seconds: float = SECONDS
     """Returns the first true value of `condition`. An AssertionError in it means "not yet"."""
     deadline = time.monotonic() + seconds
     while True:
+        began = time.monotonic()
         try:
             if value := condition():
                 return value
@@ -99,7 +147,8 @@ def until(what: str, condition: Callable[[], T | None], seconds: float = SECONDS
             last = str(error)
         if time.monotonic() > deadline:
             raise AssertionError(f"waited {seconds} s until {what}: {last}")
-        time.sleep(PAUSE_SECONDS)
+        pause = PAUSE_FACTOR * (time.monotonic() - began)
+        time.sleep(min(max(pause, PAUSE_SECONDS_MIN), PAUSE_SECONDS_MAX))
 
 
 def stays(what: str, condition: Callable[[], object], seconds: float) -> None:
@@ -108,5 +157,5 @@ def stays(what: str, condition: Callable[[], object], seconds: float) -> None:
     while condition():
         if time.monotonic() > deadline:
             return
-        time.sleep(PAUSE_SECONDS)
+        time.sleep(PAUSE_SECONDS_MAX)
     raise AssertionError(f"it is no longer true that {what}")

@@ -1,5 +1,6 @@
 """The local disks: directories of the nodes, each with a PersistentVolume of the class `local`."""
 
+import fcntl
 import shutil
 from pathlib import Path
 
@@ -8,7 +9,7 @@ from frame.nodes import Node, nodes
 
 CLASS = "local"
 # Enough for several installations, and for the disks that one of them gives up.
-DISKS_OF_A_NODE = 12
+DISKS_OF_A_NODE = 16
 
 
 def directory_of(volume: str) -> Path:
@@ -33,14 +34,25 @@ def _volume(node: Node, number: int) -> Json:
     }
 
 
-def recycle_disks() -> None:
-    """Wipes the disks whose claims are gone, and offers them again."""
+def recycle_disks(namespace: str | None = None) -> None:
+    """Wipes the disks whose claims are gone, and offers them again: all, or those of one namespace."""
+    with (RUN / "disks.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _recycle(namespace)
+
+
+def _recycle(namespace: str | None) -> None:
     wanted = (_volume(node, number) for node in nodes() for number in range(DISKS_OF_A_NODE))
     volumes = {volume["metadata"]["name"]: volume for volume in wanted}
-    phases = {volume["metadata"]["name"]: volume["status"]["phase"] for volume in items("persistentvolumes")}
-    if released := [name for name in volumes if phases.get(name) == "Released"]:
+    present = {volume["metadata"]["name"]: volume for volume in items("persistentvolumes")}
+
+    def is_released(volume: Json) -> bool:
+        owner = volume["spec"].get("claimRef", {}).get("namespace")
+        return volume["status"]["phase"] == "Released" and namespace in (None, owner)
+
+    if released := [name for name in volumes.keys() & present if is_released(present[name])]:
         kubectl("delete", "persistentvolumes", *released)
-    if new := [name for name in volumes if name in released or name not in phases]:
+    if new := [name for name in volumes if name in released or name not in present]:
         for name in new:
             shutil.rmtree(directory_of(name), ignore_errors=True)
             directory_of(name).mkdir(parents=True)

@@ -49,11 +49,11 @@ class Namespace:
 
     def get(self, kind: str, name: str) -> Json | None:
         """The object, if it exists."""
-        return get(kind, name, f"--namespace={self.name}")
+        return get(kind, name, self.name)
 
     def items(self, kind: str, selector: str = "") -> list[Json]:
         """The objects of one kind, or of several with commas between them."""
-        return items(kind, selector, f"--namespace={self.name}")
+        return items(kind, selector, self.name)
 
     def apply(self, *objects: Json) -> None:
         """Makes or changes objects."""
@@ -159,7 +159,8 @@ class Namespace:
 
     def remove_users(self) -> None:
         """Removes the pods of the proof. Those with a volume of gfs can end only while its driver runs."""
-        self.kubectl("delete", "pods", f"--selector={LABEL}", "--grace-period=1")
+        if self.pods(LABEL):
+            self.kubectl("delete", "pods", f"--selector={LABEL}", "--grace-period=1")
 
     def remove(self) -> None:
         """Removes the namespace with its releases, and the volumes of its claims."""
@@ -176,7 +177,7 @@ class Namespace:
                 self.attempt("delete", "persistentvolume", name, "--wait=false")
                 self.attempt("patch", "persistentvolume", name, "--type=merge", f"--patch={no_finalizers}")
         kubectl("delete", "namespace", self.name, "--wait=false")
-        disks.recycle_disks()
+        disks.recycle_disks(self.name)
 
 
 def namespaces_of_proofs() -> list[Namespace]:

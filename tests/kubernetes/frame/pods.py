@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 IMAGE = "localhost/gfs:test"
 # The same programs under another tag.
 IMAGE_AGAIN = "localhost/gfs:again"
-# The gfs of an earlier release, with today's gfs-kube.
+# The gfs of an earlier release, with the gfs-kube beside it, or else with today's.
 IMAGE_OLD = "localhost/gfs:old"
 
 

@@ -1,14 +1,16 @@
-"""Volumes that are made by hand, and calls of a node's driver as its kubelet makes them."""
+"""Volumes that are made by hand, pods that write to them, and a kubelet's calls of a node's driver."""
 
+import contextlib
 import hashlib
 import re
 import secrets
 import tempfile
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from frame.commands import Json, apply, run
+from frame.commands import Json, apply, run, until
 from frame.nodes import Node
 from frame.pods import Pod
 from frame.releases import Release
@@ -121,6 +123,35 @@ class Volume:
         files = Node(node).path(f"/run/gfs/{driver_of(self.release)}").glob(f"*/{self.name}")
         unsaved = [self.unsaved(node)] if self.unsaved(node).exists() else []
         return [*self.mounts(node), *self.processes(node), *files, *unsaved]
+
+
+def reads(pod: Pod, path: str) -> str:
+    """The content of a file, or the error."""
+    result = pod.run("cat", path, check=False)
+    return (result.out + result.err).strip()
+
+
+def in_background(pod: Pod, script: str) -> None:
+    """The script's exit code goes to /tmp/code, and its output to /tmp/out."""
+    pod.sh(f"rm -f /tmp/code; (set +e; (set -e; {script}); echo $? >/tmp/code) >/tmp/out 2>&1 &")
+
+
+def wait_for_success(pod: Pod) -> None:
+    """Waits for the script of `in_background`."""
+    until("the script has ended", lambda: reads(pod, "/tmp/code").isdigit())
+    assert reads(pod, "/tmp/code") == "0", reads(pod, "/tmp/out")
+
+
+@contextlib.contextmanager
+def writing(pod: Pod) -> Iterator[None]:
+    """The pod writes meanwhile, through a descriptor that stays open and to new files. Nothing may fail."""
+    loop = "exec 3>/mnt/log; for ((n = 1; n < 9000; n++)); do echo $n >&3; sync /mnt/log; echo $n >/mnt/last"
+    in_background(pod, f"{loop}; [ ! -e /tmp/stop ] || break; sleep 0.2; done")
+    until("the pod writes", lambda: reads(pod, "/mnt/last").isdigit())
+    yield
+    pod.sh("touch /tmp/stop")
+    wait_for_success(pod)
+    pod.sh("seq $(cat /mnt/last) | cmp - /mnt/log")
 
 
 def _number(value: int) -> bytes:

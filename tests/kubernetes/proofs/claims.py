@@ -16,6 +16,7 @@ from frame.claims import (
     traces,
     wait_for_traces,
 )
+from frame.volumes import in_background
 
 NOT_FOUND = 3
 NOT_ALLOWED = 7
@@ -32,6 +33,11 @@ def test_pods_share_a_claim_and_see_it_grow(shared: Release, namespace: Namespac
     second = namespace.start_pod("second", node="node2", claims={"/mnt": "shared"})
     assert first.sh("ls -A /mnt; echo hello >/mnt/file") == ""
     assert second.sh("cat /mnt/file") == "hello\n"
+    in_background(first, "flock /mnt/file sh -c 'touch /tmp/held; while [ -e /tmp/held ]; do sleep .1; done'")
+    until("the lock is held", lambda: first.sh("ls /tmp/held"))
+    assert second.run("flock", "--nonblock", "/mnt/file", "true", check=False).code == 1
+    first.sh("rm /tmp/held")
+    second.sh("flock /mnt/file true")
     assert (claim.status()["capacity"]["storage"], size_in_df(first)) == ("1Gi", GIB)
     # Lengths count for the quota, so holes fill it without any traffic.
     assert "quota" in first.run("truncate", "--size=1500M", "/mnt/large", check=False).err

@@ -12,7 +12,7 @@ import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
 
-from frame import CHART, Json, Namespace, apply, helm, kubectl, run, until
+from frame import CHART, Json, Namespace, apply, helm, kubectl, nodes, run, until
 from frame.commands import RUN
 
 ADDRESS = "127.0.0.1:9090"
@@ -156,3 +156,4 @@ def test_prometheus_scrapes_every_pod_and_alerts(namespace: Namespace, tmp_path:
             kubectl("cordon", server.node().name)
             server.delete()
         until("its alert fires", lambda: ("gfs", "GfsTooFewChunkservers") in firing())
+        kubectl("uncordon", *(node.name for node in nodes()))

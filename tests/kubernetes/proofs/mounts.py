@@ -8,13 +8,30 @@ from pathlib import Path
 
 import pytest
 
-from frame import IMAGE, Json, Node, Pod, Release, nodes, run, stays, until
-from frame.volumes import Answer, Message, Volume, call_driver, driver_of, pod_on
+from frame import IMAGE, Json, Namespace, Node, Release, nodes, run, stays, until
+from frame.volumes import (
+    Answer,
+    Message,
+    Volume,
+    call_driver,
+    driver_of,
+    in_background,
+    pod_on,
+    reads,
+    wait_for_success,
+    writing,
+)
 
 FOLLOWS = {"mountPropagation": "HostToContainer"}
 DEAD = "Transport endpoint is not connected"
 # The codes of gRPC.
 OK, INVALID, NOT_FOUND, EXISTS, TOO_EARLY, INTERNAL = 0, 3, 5, 6, 9, 13
+
+
+@pytest.fixture(scope="module")
+def shared(shared_namespace: Namespace) -> Release:
+    """With a class of its own, so that these proofs can run beside those of claims."""
+    return shared_namespace.install({"storageClass": {"name": shared_namespace.name}})
 
 
 @pytest.fixture(autouse=True)
@@ -32,26 +49,10 @@ def mounts_of(release: Release) -> list[str]:
     return [line for line in lines if " fuse.gfs " in line and f".{release.namespace.name}." in line]
 
 
-def reads(pod: Pod, path: str) -> str:
-    """The content of a file, or the error."""
-    result = pod.run("cat", path, check=False)
-    return (result.out + result.err).strip()
-
-
 def metrics(release: Release, node: str) -> str:
     return run(
         "curl", "--silent", "--fail", f"http://{pod_on(release, 'mounter', node).ip()}:9101/metrics"
     ).out
-
-
-def in_background(pod: Pod, script: str) -> None:
-    """The script's exit code goes to /tmp/code, and its output to /tmp/out."""
-    pod.sh(f"rm -f /tmp/code; (set +e; (set -e; {script}); echo $? >/tmp/code) >/tmp/out 2>&1 &")
-
-
-def wait_for_success(pod: Pod) -> None:
-    until("the script has ended", lambda: reads(pod, "/tmp/code").isdigit())
-    assert reads(pod, "/tmp/code") == "0", reads(pod, "/tmp/out")
 
 
 def kill_mount(volume: Volume, node: str) -> None:
@@ -65,18 +66,6 @@ def kill_driver(release: Release, node: str) -> None:
     driver.kill()
     driver.delete()
     until("a driver answers", lambda: call_driver(release, node, "Identity/Probe", {}).code == OK)
-
-
-@contextlib.contextmanager
-def writing(pod: Pod) -> Iterator[None]:
-    """The pod writes meanwhile, through a descriptor that stays open and to new files. Nothing may fail."""
-    loop = "exec 3>/mnt/log; for ((n = 1; n < 9000; n++)); do echo $n >&3; sync /mnt/log; echo $n >/mnt/last"
-    in_background(pod, f"{loop}; [ ! -e /tmp/stop ] || break; sleep 0.2; done")
-    until("the pod writes", lambda: reads(pod, "/mnt/last").isdigit())
-    yield
-    pod.sh("touch /tmp/stop")
-    wait_for_success(pod)
-    pod.sh("seq $(cat /mnt/last) | cmp - /mnt/log")
 
 
 @contextlib.contextmanager

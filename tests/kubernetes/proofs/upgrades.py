@@ -3,7 +3,9 @@
 import pytest
 
 from frame import IMAGE, IMAGE_OLD, Namespace, Release, has_old_image, image_values, stays, until
-from frame.care import VALUES, check_stored, expect_event, settle, status, store, two_replicas_left
+from frame.care import VALUES, budget, check_stored, expect_event, settle, status, store, two_replicas_left
+from frame.claims import Claim
+from frame.volumes import writing
 
 
 @pytest.fixture(scope="module")
@@ -26,13 +28,16 @@ def uids(release: Release) -> set[str]:
     return {pod.uid() for pod in release.pods("master") + release.pods("chunkserver")}
 
 
-@pytest.mark.skipif(not has_old_image(), reason="it needs an earlier release")
+@pytest.mark.skipif(not has_old_image(), reason="it needs GFS_OLD_BIN")
 def test_upgrade_and_rollback_fail_no_call(namespace: Namespace) -> None:
-    release = namespace.install(image_values(IMAGE_OLD) | VALUES)
+    """Meanwhile a pod writes to its volume. The earlier release must have a lower cluster version."""
+    volumes = {"volumes": {"enabled": True}, "storageClass": {"name": namespace.name}}
+    release = namespace.install(image_values(IMAGE_OLD) | VALUES | volumes)
     store(release, 8)
     old_release, old_version = releases(release), status(release)["version"]
+    pod = Claim.make(namespace, "data", storageClassName=namespace.name).start_pod()
 
-    with release.load(), two_replicas_left(release):
+    with release.load(), two_replicas_left(release), writing(pod):
         release.upgrade(image_values(IMAGE), wait=False)
         settle(release)
         assert not releases(release) & old_release
@@ -49,6 +54,22 @@ def test_upgrade_and_rollback_fail_no_call(namespace: Namespace) -> None:
         settle(release)
         until("the version has risen", lambda: status(release)["version"] > old_version)
         until("the new version is held", lambda: status(release)["version_held"])
+
+        before = uids(release)
+        release.rollback(wait=False)
+        expect_event(release, "ImageTooOld", IMAGE_OLD)
+        until(
+            "no drain stops a server",
+            lambda: budget(release, "master") == budget(release, "chunkserver") == 0,
+        )
+        follower = next(master for master in status(release)["masters"] if not master["leader"])
+        release.gfs("master", "transfer-leader", follower["name"])
+        stays("the next leader replaces no pod either", lambda: uids(release) == before, 20)
+
+        release.upgrade(image_values(IMAGE), wait=False)
+        settle(release)
+        until("drains work again", lambda: budget(release, "master") == budget(release, "chunkserver") == 1)
+        assert uids(release) == before
     check_stored(release)
 
 
