@@ -12,6 +12,7 @@
 //! claims                   claimed directories, in a similar model
 //! volumes                  the updates and the removal of a volume, likewise
 //! locks                    a lock that passes to another host, in a similar model
+//! lookups                  lookups that rely on a recent confirmation of the leader, likewise
 //! walk SECONDS [SEED]      random walks with more versions, requests and faults
 //! ```
 //!
@@ -47,6 +48,7 @@ mod config;
 mod effect;
 mod fence;
 mod locks;
+mod lookups;
 mod search;
 mod small;
 mod state;
@@ -157,6 +159,10 @@ fn host_locks() -> bool {
     judge(&[&[RIGHT], locks::BUGS].concat(), &["right"], locks::explore)
 }
 
+fn lookups_without_a_round() -> bool {
+    judge(&[&[RIGHT], lookups::BUGS].concat(), &["right"], lookups::explore)
+}
+
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let word = |i: usize| arguments.get(i).map(String::as_str);
@@ -187,6 +193,7 @@ fn main() {
         Some("claims") => claimed_directories(),
         Some("volumes") => life_of_a_volume(),
         Some("locks") => host_locks(),
+        Some("lookups") => lookups_without_a_round(),
         Some("walk") => {
             let number = |i: usize| word(i).and_then(|w| w.parse().ok());
             walk(
@@ -197,7 +204,7 @@ fn main() {
         }
         _ => {
             println!(
-                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | volumes | locks | walk SECONDS [SEED]"
+                "usage: gfs-model list | check [SCENARIO] | bugs | bug NAME | variants [NAME] | fence | claims | volumes | locks | lookups | walk SECONDS [SEED]"
             );
             false
         }
@@ -254,5 +261,10 @@ mod tests {
     #[test]
     fn locks_are_safe_and_every_seeded_bug_is_caught() {
         assert!(host_locks());
+    }
+
+    #[test]
+    fn lookups_are_safe_and_every_seeded_bug_is_caught() {
+        assert!(lookups_without_a_round());
     }
 }
