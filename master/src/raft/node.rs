@@ -35,6 +35,7 @@ use super::transport::shared_rounds::{RequestCoalescer, make_round_asking_leader
 use super::{ChangedChunks, Leadership, Member, NodeConfig, ReadIndex, StartMode};
 use crate::identity::DataDir;
 use crate::state::lookup::read;
+use crate::state::schema::command::CONFIRMATIONS_LEVEL;
 use crate::state::{Applied, Command, Proposal, Rejected};
 
 /// Maximum size of an encoded proposal: a larger log entry would delay all others (GFS §2.6.3).
@@ -304,6 +305,21 @@ impl Node {
         applied
     }
 
+    /// Like [`Node::read_index`], but a leader asks nobody if a majority has just confirmed it. This relies on the rate of
+    /// clocks, so it is only for the lookups of clients: nothing may be granted or deleted because of it.
+    pub async fn read_index_for_lookup(&self) -> Result<LogIndex> {
+        let network = &self.inner.network;
+        let now = network.environment.clock.moment();
+        let confirmed = network.confirmation.lock().index_for_lookup(now);
+        match confirmed.filter(|_| self.inner.leadership.borrow().leading) {
+            Some(index) if read::cluster_level(&self.view())? >= CONFIRMATIONS_LEVEL => {
+                let _waiting = trail::waiting(Place::Commit);
+                self.until_applied(index).await
+            }
+            Some(_) | None => self.read_index().await,
+        }
+    }
+
     /// Waits until this node has applied the log up to `index`; returns the last applied index. Fails with
     /// [`Error::Unavailable`] after a timeout, or if the node has failed.
     pub async fn until_applied(&self, index: LogIndex) -> Result<LogIndex> {
@@ -340,6 +356,7 @@ impl Node {
             let network = network.clone();
             async move {
                 fault::try_reach("raft::read_index::before").await?;
+                let began = network.environment.clock.moment();
                 // Don't use `LeaseRead`: openraft's lease reads are unsafe if a follower restarts quickly.
                 let confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex);
                 let confirmed =
@@ -354,7 +371,9 @@ impl Node {
                 fault::try_reach("raft::read_index::confirmed").await?;
                 let id = confirmed.read_log_id();
                 let term = network.restart.term_for_chunkservers(id.committed_leader_id().term);
-                Ok(ReadIndex { term, leader, index: LogIndex::from_raw(id.index()) })
+                let index = LogIndex::from_raw(id.index());
+                network.confirmation.lock().renew(began, index);
+                Ok(ReadIndex { term, leader, index })
             }
         };
         self.inner.read_here.join_next_round(round).await

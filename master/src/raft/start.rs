@@ -28,10 +28,11 @@ use super::reports::cluster_version::{BEFORE_FILES, OwnReleaseAndVersionLimit, V
 use super::reports::disk_space;
 use super::reports::disk_space::{FreeSpace, OwnDisk};
 use super::reports::safe_ids::IdSkipState;
-use super::storage::log::LogStore;
+use super::storage::log::{FirstEntryDelay, LogStore};
 use super::storage::state_machine::{Notifiers, StateMachine};
 use super::storage::store::{self, StateStore};
 use super::storage::types::{LogId, MasterNode, Raft};
+use super::transport::confirmation::SUCCESSOR_WAIT;
 use super::transport::network::{ClientFactory, Network};
 use super::transport::shared_rounds::RequestCoalescer;
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
@@ -257,6 +258,8 @@ async fn start_raft(
     let Stores { data_dir, member, mut log, state } = stores;
     let MemberIdentity { cluster, id } = member;
     drop_superseded_tail(&mut log, state.last_applied().0).await.map_err(Error::unavailable)?;
+    // At any cluster version: a new leader may not have applied the entry that has raised it.
+    log.delay_first_entries(FirstEntryDelay { own_id: id.raw(), length: SUCCESSOR_WAIT });
     let notifiers = Notifiers::new(state.last_applied().0);
     // At the first start of a cluster's first master, there is no older state that could have been restored.
     let restart = IdSkipState::new(is_first(id) && !data_dir.has_started());

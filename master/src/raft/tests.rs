@@ -2,6 +2,7 @@
 
 mod bit_flips;
 mod clocks;
+mod confirmations;
 mod crash;
 pub(super) mod fault;
 mod full_disks;

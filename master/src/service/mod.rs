@@ -297,14 +297,17 @@ impl Service {
     }
 
     /// Reads from a state that is as fresh as the client wants, with the caller's rights. Returns the result and the
-    /// state's log index.
+    /// state's log index. Without `freshness` it reads the newest state, and relies on no clock for that.
     async fn read_state<T>(
         &self,
         freshness: Option<pb::Freshness>,
         lookup: impl FnOnce(&ReadView) -> Result<T, Rejected>,
     ) -> Result<(T, u64), Refusal> {
         let _permit = self.acquire_call_permit()?;
-        self.wait_until_fresh(freshness.unwrap_or_default()).await?;
+        match freshness {
+            Some(freshness) => self.wait_until_fresh(freshness).await?,
+            None => self.catch_up_with_leader().await?,
+        }
         self.read_present_state(lookup)
     }
 
@@ -332,7 +335,8 @@ impl Service {
         let is_fresh =
             !bound.is_zero() && self.fresh_at.lock().is_some_and(|at| is_fresh_enough(now.since(at), bound));
         if !is_fresh {
-            self.catch_up_with_leader().await?;
+            self.node.read_index_for_lookup().await?;
+            *self.fresh_at.lock() = Some(now);
         }
         let floor = LogIndex::from_raw(freshness.min_rev);
         if self.node.applied_index() >= floor {

@@ -61,6 +61,14 @@ const QUEUE_MAX: usize = 4096;
 pub(crate) struct LogStore {
     shared: Arc<SharedLog>,
     writer: Writer,
+    first_entry_delay: Option<FirstEntryDelay>,
+}
+
+/// How long the log holds back the first entry of each term in which its own master leads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstEntryDelay {
+    pub(crate) own_id: u64,
+    pub(crate) length: std::time::Duration,
 }
 
 /// The queue of the writer thread. Dropping the `Writer` waits until all queued commands are written: RocksDB
@@ -250,7 +258,22 @@ impl LogStore {
                 None
             }
         };
-        Ok(Self { shared, writer: Writer { queue: Some(queue), thread } })
+        Ok(Self { shared, writer: Writer { queue: Some(queue), thread }, first_entry_delay: None })
+    }
+
+    pub(crate) fn delay_first_entries(&mut self, delay: FirstEntryDelay) {
+        self.first_entry_delay = Some(delay);
+    }
+
+    /// Guard successor_does_not_wait: each term begins with a blank entry. Until that is in the leader's log, no master
+    /// can commit anything in this term.
+    async fn wait_if_own_term_begins(&self, entries: &[Entry]) {
+        if let Some(delay) = self.first_entry_delay
+            && entries.iter().any(|entry| matches!(entry.payload, openraft::EntryPayload::Blank))
+            && self.shared.newest_vote.lock().is_some_and(|vote| vote.leader_id.voted_for == delay.own_id)
+        {
+            tokio::time::sleep(delay.length).await;
+        }
     }
 
     /// Number of syncs of the database's write-ahead log.
@@ -380,6 +403,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.poison.check()?;
         fault::try_at("raft::log::before_append")?;
         let entries: Vec<Entry> = entries.into_iter().collect();
+        self.wait_if_own_term_begins(&entries).await;
         let row = |entry: &Entry| (entry.log_id.index, codec::to_disk(&EntryRow::from(entry)));
         let rows = entries.iter().map(row).collect();
         let generation = self.shared.tail.write().append(entries)?;

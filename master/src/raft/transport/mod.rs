@@ -4,6 +4,7 @@
 
 pub(crate) mod address_book;
 pub(crate) mod checkpoint_transfer;
+pub(crate) mod confirmation;
 pub(crate) mod empty_appends;
 pub(crate) mod message;
 pub(crate) mod network;

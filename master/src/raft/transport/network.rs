@@ -35,6 +35,7 @@ use tonic::transport::Channel;
 
 use super::address_book::Addresses;
 use super::checkpoint_transfer;
+use super::confirmation::Confirmation;
 use super::empty_appends::drop_redundant_empty_messages;
 use super::message;
 use super::message::{
@@ -98,6 +99,8 @@ pub(crate) struct Network {
     answered: Mutex<BTreeMap<u64, Moment>>,
     /// Locked for a few instructions only.
     pub(crate) spare: Mutex<SpareMembers>,
+    /// Locked for a few instructions only.
+    pub(crate) confirmation: Mutex<Confirmation>,
     /// Entries up to this index are no longer sent: members that need them get a checkpoint.
     left_behind: AtomicU64,
     /// The address of a member, if a master with another id has answered there instead. Locked only briefly.
@@ -150,6 +153,7 @@ impl Network {
             restart,
             answered: Mutex::default(),
             spare: Mutex::default(),
+            confirmation: Mutex::default(),
             left_behind: AtomicU64::default(),
             replaced: Mutex::default(),
             channels: Mutex::default(),
@@ -550,6 +554,10 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         if is_left_behind && !request.entries.is_empty() {
             let why = "sending a checkpoint instead of entries that are being purged";
             return Err(unreachable_error(Error::unavailable(why)));
+        }
+        // Guard applied_is_enough: the member may show these entries to a client before this master has applied them.
+        if let Some(committed) = request.leader_commit {
+            self.network.confirmation.lock().note_commit(LogIndex::from_raw(committed.index));
         }
         let acknowledged = self.network.last_acknowledged(self.target, term);
         // openraft has no timeout for messages with entries, so `until_silent_or_timed_out` provides one.

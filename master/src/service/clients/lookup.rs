@@ -80,7 +80,7 @@ impl Service {
         convert::check_group_size(request.lookups.len())?;
         trail::with_timing(|timing| timing.set_group(&request.trails));
         let _permit = self.acquire_call_permit()?;
-        self.catch_up_with_leader().await?;
+        self.wait_until_fresh(pb::Freshness::default()).await?;
         let mut results = Vec::new();
         for (at, lookup) in request.lookups.into_iter().enumerate() {
             let trail = convert::trail_of_part(&request.trails, at);

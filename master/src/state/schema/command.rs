@@ -44,7 +44,10 @@ use crate::state::schema::volumes::{NewVolume, RootNews, RootPosition, VolumeRow
 /// - 11: tags 93 to 95. The end of a session that has locks changes their rows
 /// - 12: tags 96 to 100. Paths and ids that lead to another group are refused
 /// - 13: tags 101 to 119. Directories can have versions, object locks and events. Tokens can be confined, or only for backups
-pub const LEVEL: u32 = 13;
+/// - 14: no new tags. Each new leader waits before its first commit
+pub const LEVEL: u32 = 14;
+/// From this level on, the leader answers lookups without a round if a majority has just confirmed it.
+pub const CONFIRMATIONS_LEVEL: u32 = 14;
 /// From this level on, a directory can keep old versions, and have an object lock.
 pub const VERSIONS_LEVEL: u32 = 13;
 /// From this level on, changes below a directory can leave events.

@@ -1,0 +1,54 @@
+//! Lets the leader answer lookups without a round, shortly after a majority has confirmed it (docs/develop/decisions/0070).
+
+use std::time::Duration;
+
+use gfs_proto::id::LogIndex;
+use gfs_proto::time::Moment;
+
+/// How long a confirmation counts. It is part of cluster version 14: a longer time needs a new version.
+const VALID_FOR: Duration = Duration::from_millis(40);
+/// How long a new leader waits before its first entry. The old leader's clock may run a fifth slower than its own.
+pub(crate) const SUCCESSOR_WAIT: Duration = Duration::from_millis(50);
+const _: () = assert!(SUCCESSOR_WAIT.as_millis() * 4 / 5 >= VALID_FOR.as_millis());
+
+/// The last confirmation that this master leads.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmation {
+    valid_until: Moment,
+    /// No other master has applied a later entry, unless this one has applied it, too.
+    index: LogIndex,
+}
+
+impl Confirmation {
+    /// Notes a round that a majority has answered.
+    pub(crate) fn renew(&mut self, round_began: Moment, read_index: LogIndex) {
+        // Guard confirmed_from_receipt: a voter may have elected another leader right after its answer.
+        self.valid_until = round_began.plus(VALID_FOR);
+        self.note_commit(read_index);
+    }
+
+    /// Must be called before another master is told that this entry is committed.
+    pub(crate) fn note_commit(&mut self, index: LogIndex) {
+        self.index = self.index.max(index);
+    }
+
+    /// The entry that must be applied before a lookup; `None` if the lookup needs a new round.
+    pub(crate) fn index_for_lookup(&self, now: Moment) -> Option<LogIndex> {
+        (now < self.valid_until).then_some(self.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn confirmation_ends_before_a_successor_commits() {
+        let (mut confirmation, began) = (Confirmation::default(), Moment::default());
+        assert_eq!(confirmation.index_for_lookup(began), None);
+        confirmation.note_commit(LogIndex::from_raw(9));
+        confirmation.renew(began, LogIndex::from_raw(7));
+        assert_eq!(confirmation.index_for_lookup(began.plus(VALID_FOR / 2)), Some(LogIndex::from_raw(9)));
+        assert_eq!(confirmation.index_for_lookup(began.plus(SUCCESSOR_WAIT * 4 / 5)), None);
+    }
+}
