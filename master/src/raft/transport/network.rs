@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::Stream;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
 use gfs_proto::id::{ClusterId, LogIndex, MasterId, Term, Uuid};
 use gfs_proto::leader::Master;
 use gfs_proto::size::MESSAGE_BYTES_MAX;
@@ -570,6 +570,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             AppendEntriesResponse::Success => {
                 if is_heartbeat {
                     self.network.spare.lock().note_answer(self.target, Instant::now());
+                } else if let Some(entry) = request.entries.last() {
+                    self.network.spare.lock().note_stored(self.target, entry.log_id, Instant::now());
                 }
                 let last = request.entries.last().map(|entry| entry.log_id).or(previous);
                 self.network.record_acknowledgement(self.target, term, last);
@@ -591,7 +593,16 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let messages = drop_redundant_empty_messages(input, |message| message.entries.is_empty());
+        let (target, has_entries) = (self.target, self.purpose == ConnectionPurpose::Entries);
+        // Pause before openraft makes the next message, so that it has all entries that came meanwhile.
+        let paced = stream::unfold((input, self.network.clone()), move |(mut input, network)| async move {
+            let paused_until = network.spare.lock().end_of_pause(target, Instant::now());
+            if let Some(end) = paused_until.filter(|_| has_entries) {
+                sleep_until(end).await;
+            }
+            Some((input.next().await?, (input, network)))
+        });
+        let messages = drop_redundant_empty_messages(Box::pin(paced), |message| message.entries.is_empty());
         stream_append_sequential(self, Box::pin(messages), option)
     }
 

@@ -3,15 +3,22 @@
 //! For each lookup openraft sends a heartbeat to all members, and waits for the quickest majority. So the heartbeats of the
 //! other members are spaced out, and openraft drops those that come due meanwhile. This only delays messages, which Raft
 //! allows: wrong knowledge here costs a lookup two spacings at most.
+//!
+//! Likewise, a voter that stores entries after a majority has them gets the next ones a little later, with one message and
+//! one sync for all. If it is needed after all, a commit waits for one such pause.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::raft::storage::types::LogId;
+
 /// A spare member gets this many heartbeats in each period of the regular ones. The period is also their timeout, and the
 /// delay counts against it.
 const SPARE_HEARTBEATS: u32 = 10;
+/// The pause before the next entries for a spare voter.
+const ENTRIES_PAUSE: Duration = Duration::from_millis(10);
 /// The last answer counts for one in this many parts of a member's round time.
 const SMOOTHING: u32 = 8;
 
@@ -26,11 +33,20 @@ struct Heartbeats {
     round_time: Option<Duration>,
 }
 
+/// The last entries that one member has stored.
+#[derive(Clone, Copy, Debug)]
+struct Stored {
+    last: LogId,
+    /// Set if a majority had them before.
+    paused_until: Option<Instant>,
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct SpareMembers {
     /// The voters beside this master; `None` while all are needed.
     other_voters: Option<BTreeSet<u64>>,
     members: BTreeMap<u64, Heartbeats>,
+    stored: BTreeMap<u64, Stored>,
 }
 
 impl SpareMembers {
@@ -42,6 +58,7 @@ impl SpareMembers {
         is_member: impl Fn(u64) -> bool,
     ) {
         self.members.retain(|member, _| is_member(*member));
+        self.stored.retain(|member, _| is_member(*member));
         self.other_voters = match voters {
             [voters] if voters.contains(&own) => Some(voters - &BTreeSet::from([own])),
             _ => None,
@@ -67,6 +84,22 @@ impl SpareMembers {
         known.unanswered_since = None;
     }
 
+    /// Notes that a member has stored the entries up to `last`.
+    pub(crate) fn note_stored(&mut self, member: u64, last: LogId, now: Instant) {
+        let Some(voters) = self.other_voters.as_ref().filter(|voters| voters.contains(&member)) else {
+            return;
+        };
+        let others =
+            voters.iter().filter(|voter| **voter != member).filter_map(|voter| self.stored.get(voter));
+        let was_spare = others.filter(|other| other.last >= last).count() >= voters.len().div_ceil(2);
+        self.stored.insert(member, Stored { last, paused_until: was_spare.then(|| now + ENTRIES_PAUSE) });
+    }
+
+    /// When a member gets its next entries; `None` for at once.
+    pub(crate) fn end_of_pause(&self, member: u64, now: Instant) -> Option<Instant> {
+        self.stored.get(&member)?.paused_until.filter(|end| *end > now)
+    }
+
     /// Whether voters that answer at least as quickly as this member make a majority with the leader.
     fn is_spare(&self, member: u64, now: Instant, spacing: Duration) -> bool {
         let (Some(voters), Some(own)) = (&self.other_voters, self.members.get(&member)) else { return false };
@@ -87,6 +120,7 @@ impl SpareMembers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::storage::types::LogLeader;
 
     const PERIOD: Duration = Duration::from_millis(100);
     const LEADER: u64 = 1;
@@ -149,5 +183,21 @@ mod tests {
             let (mut changing, now) = group(voters, &[(2, 1), (3, 2), (4, 3)]);
             assert_eq!(asked_at_once(&mut changing, &[2, 3, 4], now), [2, 3, 4]);
         }
+    }
+
+    #[test]
+    fn only_voters_behind_a_majority_wait_for_entries() {
+        let (mut five, now) = group(&[&[1, 2, 3, 4, 5]], &[]);
+        let mut pauses_after = |member, index| {
+            five.note_stored(member, LogId::new(LogLeader::new(1), index), now);
+            assert_eq!(five.end_of_pause(member, now + ENTRIES_PAUSE), None);
+            five.end_of_pause(member, now).is_some()
+        };
+        assert_eq!([9, 2, 3, 4, 5].map(|member| pauses_after(member, 7)), [false, false, false, true, true]);
+        assert_eq!(
+            [2, 5, 4, 9].map(|member| pauses_after(member, 8)),
+            [false, false, true, false],
+            "3 is silent"
+        );
     }
 }
