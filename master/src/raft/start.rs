@@ -38,7 +38,7 @@ use super::transport::shared_rounds::RequestCoalescer;
 use super::{BootstrapConfig, Leadership, NodeConfig, StartMode, tasks};
 use crate::identity::{DataDir, MemberIdentity};
 use crate::state::lookup::read;
-use crate::state::schema::command::{LEVEL, VOLUMES_LEVEL};
+use crate::state::schema::command::{LEVEL, VOLUMES_LEVEL, check_level_is_known};
 use crate::state::schema::volumes::NewVolume;
 use crate::state::{Command, Proposal, Rejected};
 
@@ -126,6 +126,7 @@ fn open_stores(
         if lost { data_dir.lost_log_error() } else { Error::unavailable(error) }
     })?;
     let state = StateStore::open(&data_dir.state_dir(), cache_bytes, workers).map_err(Error::unavailable)?;
+    check_level_is_known(read::cluster_level(&state.view())?).map_err(Error::bad_argument)?;
     let (applied, _) = state.last_applied();
     // After a power cut, the state may be ahead of the log: this node can apply committed entries before it
     // has synced them to its own log. openraft then purges the log up to the last applied entry, so a

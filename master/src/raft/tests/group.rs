@@ -604,3 +604,13 @@ async fn member_that_lost_its_log_is_refused_at_start() {
     assert!(matches!(refused, Error::BadArgument { .. }), "{refused}");
     assert!(refused.to_string().contains("new member"), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn master_stops_at_a_cluster_version_of_a_later_release() {
+    let first = start(bootstrap()).await;
+    let level = crate::state::schema::command::LEVEL + 1;
+    let raise = Proposal::internal(UnixMs::from_raw(1), Command::RaiseLevel { level });
+    first.node.propose(raise).await.unwrap_err();
+    let error = first.node.until_failed().await.to_string();
+    assert!(error.contains("start this master with the newer release"), "{error}");
+}

@@ -85,6 +85,16 @@ pub const CLAIMS_LEVEL: u32 = 4;
 /// From this level on, files and directories have attributes.
 pub const ATTRIBUTES_LEVEL: u32 = 2;
 
+/// Refuses the level of a later release. A master that went on would break the rules of that level.
+pub(crate) fn check_level_is_known(level: u32) -> Result<(), String> {
+    if level <= LEVEL {
+        return Ok(());
+    }
+    Err(format!(
+        "the cluster has version {level}, and this release knows only {LEVEL}: start this master with the newer release"
+    ))
+}
+
 record! {
     /// One entry of the operation log.
     pub struct Proposal {
