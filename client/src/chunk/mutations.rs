@@ -39,6 +39,15 @@ const ANSWER_GRACE: Duration = LEASE_GRACE.saturating_sub(Duration::from_secs(1)
 /// replicas keep failing.
 const SETBACKS_MAX: u32 = 16;
 
+/// How data above [`INLINE_BYTES_MAX`] reaches the members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DataPath {
+    /// Each server sends it once.
+    Chain,
+    /// The primary sends it to all others, which saves a round.
+    Primary,
+}
+
 /// One mutation that is being sent.
 #[derive(Debug)]
 pub(crate) struct PendingMutation {
@@ -47,6 +56,7 @@ pub(crate) struct PendingMutation {
     /// The data and, for a write, its offset.
     pub(crate) payload: Payload,
     pub(crate) durability: pb::Durability,
+    pub(crate) path: DataPath,
     /// Id under which the data was pushed. After a new grant most members still have the data, and the
     /// primary sends it to the others.
     pub(crate) pushed: Option<DataId>,
@@ -70,6 +80,7 @@ impl PendingMutation {
             kind,
             payload,
             durability,
+            path: DataPath::Chain,
             pushed: None,
             waited: Duration::ZERO,
             sent: false,
@@ -308,7 +319,7 @@ impl PendingMutation {
                 return Ok(pb::WriteReplyMeta { offset, committed_length: 0 });
             }
         }
-        let is_small = self.payload.length() <= INLINE_BYTES_MAX;
+        let is_small = self.payload.length() <= INLINE_BYTES_MAX || self.path == DataPath::Primary;
         let source =
             if is_small || (self.pushed.is_none() && !file.has_no_recent_push_failure(lease, core.now())) {
                 Source::Inline(self.payload.clone())

@@ -1,4 +1,6 @@
 //! Record append: the record is written whole, exactly once, at an offset that the system chooses (GFS §3.3).
+//!
+//! Small records that wait for the same file are joined into one append (docs/develop/decisions/0071).
 
 use std::sync::Arc;
 
@@ -7,14 +9,20 @@ use gfs_proto::frame::Payload;
 use gfs_proto::id::{ChunkIndex, RequestId};
 use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::pb::MutationKind;
-use gfs_proto::{Error, Result};
+use gfs_proto::{Error, Result, trail};
 
 use crate::chunk::leases::CUTS_MAX;
-use crate::chunk::mutations::{PendingMutation, UnsyncedMutations};
+use crate::chunk::mutations::{DataPath, INLINE_BYTES_MAX, PendingMutation, UnsyncedMutations};
 use crate::file::open_file::OpenFile;
+use crate::state::call_batching::{Group, Grouped, answer_callers};
 use crate::state::location_cache::Lease;
 use crate::state::session::acquire_within;
 use crate::values::client_options::Durability;
+
+/// Records are joined up to this size. Beyond it, one more round hardly counts.
+const JOINED_BYTES_MAX: u32 = 512 << 10;
+/// A chunk holds at least this many groups. If a group doesn't fit, the rest of the chunk becomes padding.
+const GROUPS_PER_CHUNK_MIN: u32 = 16;
 
 /// Whether a record was written before its chunk was sealed.
 pub(crate) enum AppendOutcome {
@@ -38,6 +46,45 @@ impl OpenFile {
         if record.is_empty() {
             return Err(Error::bad_argument("the record is empty"));
         }
+        match self.append_in_group(&record).await {
+            Grouped::Answered(offset) => offset,
+            Grouped::Alone(_turn) => self.send_append(record, DataPath::Chain).await,
+        }
+    }
+
+    /// Up to which size records are joined into one append.
+    pub(crate) fn joined_bytes_max(&self) -> usize {
+        JOINED_BYTES_MAX.min(self.core.chunk_bytes.raw() / GROUPS_PER_CHUNK_MIN) as usize
+    }
+
+    /// Appends a record together with others, if others wait.
+    async fn append_in_group(&self, record: &Bytes) -> Grouped<u64> {
+        // A group goes on if one caller gives up, so it could write after that caller has released its lock.
+        if record.len() > INLINE_BYTES_MAX as usize || self.core.sessions.has_locks() {
+            return Grouped::Alone(None);
+        }
+        let file = self.clone();
+        let send = async move |Group { requests: records, callers, turn, .. }: Group<Bytes, _>| {
+            let _turn = turn;
+            let appended = async {
+                let mut next = file.send_append(records.concat().into(), DataPath::Primary).await?;
+                let offsets = records.iter().map(|record| {
+                    let offset = next;
+                    next += record.len() as u64;
+                    Some(Ok(offset))
+                });
+                Ok(offsets.collect())
+            };
+            answer_callers(callers, appended).await;
+        };
+        trail::with_timing(|timing| timing.begin_trail(&self.core.notebook));
+        let joined = self.state.append_groups.join_up_to(self.joined_bytes_max(), record, record.len(), send);
+        joined.outcome_of_change().await
+    }
+
+    /// Appends bytes under one request id, and returns their offset.
+    #[gfs_proto::boxed]
+    async fn send_append(&self, record: Bytes, path: DataPath) -> Result<u64> {
         let length = u64::from(u32::try_from(record.len()).unwrap_or(u32::MAX));
         let payload = Payload::new(0, record);
         let durability = self.core.options.durability;
@@ -46,12 +93,13 @@ impl OpenFile {
         let mut cuts = 0;
         loop {
             let mut queue = UnsyncedMutations::new(index);
-            let unit = PendingMutation::new(
+            let mut unit = PendingMutation::new(
                 request.clone(),
                 MutationKind::Append,
                 payload.clone(),
                 durability.into(),
             );
+            unit.path = path;
             let sealed = match queue.commit(&self.core, &self.state, unit).await {
                 Ok(reply) => {
                     self.state.add_write(index, queue.grant().handle, reply.committed_length);

@@ -3,21 +3,12 @@
 use std::sync::Arc;
 
 use gfs_proto::leader::Master;
-use gfs_proto::outcome::mark_in_doubt;
 use gfs_proto::time::Moment;
 use gfs_proto::{Error, Result, pb, trail};
 use prost::Message;
 
-use crate::state::call_batching::{Group, GroupAnswer, GroupFailure, Joined, Turn, answer_callers};
+use crate::state::call_batching::{Group, Grouped, Joined, Turn, answer_callers};
 use crate::state::core::{Core, UnsupportedCallMemo, unimplemented_to_not_upgraded};
-
-/// How a call went.
-#[expect(clippy::large_enum_variant, reason = "it is returned and taken apart at once, never stored")]
-pub(crate) enum Grouped {
-    Answered(Result<pb::FileReply>),
-    /// Nothing has happened: the caller sends its request alone, and keeps the turn meanwhile.
-    Alone(Turn),
-}
 
 type Parts = Vec<Option<Result<pb::FileReply>>>;
 
@@ -36,7 +27,7 @@ impl Core {
 
     /// Makes a file together with others, if others wait. Only for a name that is probably free.
     #[gfs_proto::boxed]
-    pub(crate) async fn publish_in_group(&self, file: &pb::PublishRequest) -> Grouped {
+    pub(crate) async fn publish_in_group(&self, file: &pb::PublishRequest) -> Grouped<pb::FileReply> {
         let now = self.now();
         if file.replace || file.condition.is_some() || self.groups_support.is_missing(now) {
             return Grouped::Alone(None);
@@ -62,15 +53,11 @@ impl Core {
             answer_callers(callers, published).await;
         };
         trail::with_timing(|timing| timing.begin_trail(&self.notebook));
-        await_answer(self.publish_groups.join(file, file.encoded_len(), send)).await.unwrap_or_else(|| {
-            mark_in_doubt();
-            let what = "the runtime that sent this call has shut down: the outcome is unknown";
-            Grouped::Answered(Err(Error::unavailable(what)))
-        })
+        self.publish_groups.join(file, file.encoded_len(), send).outcome_of_change().await
     }
 
     /// Looks up an entry together with others, if others wait.
-    pub(crate) async fn look_up_in_group(&self, lookup: &pb::LookRequest) -> Grouped {
+    pub(crate) async fn look_up_in_group(&self, lookup: &pb::LookRequest) -> Grouped<pb::FileReply> {
         let now = self.now();
         // Lookups that allow an old state are spread over all masters. Exact ones wait for chunkservers.
         let allows_old_state = lookup.freshness.is_some_and(|freshness| freshness.max_staleness_ms > 0);
@@ -105,9 +92,7 @@ impl Core {
                 answer_callers(callers, looked).await;
             };
         trail::with_timing(|timing| timing.begin_trail(&self.notebook));
-        await_answer(self.look_groups.join(lookup, lookup.encoded_len(), send))
-            .await
-            .unwrap_or(Grouped::Alone(None))
+        self.look_groups.join(lookup, lookup.encoded_len(), send).outcome_of_lookup().await
     }
 }
 
@@ -121,15 +106,4 @@ fn alone_if_refused(parts: Result<Parts>, support: &UnsupportedCallMemo, now: Mo
         Err(Error::BadArgument { .. } | Error::BadPath { .. }) => Ok(Vec::new()),
         parts => parts,
     }
-}
-
-/// `None` if the group was sent, but its task ended without an answer.
-async fn await_answer(joined: Joined<GroupAnswer<pb::FileReply>>) -> Option<Grouped> {
-    Some(match joined {
-        Joined::Alone(turn) => Grouped::Alone(turn),
-        Joined::InGroup(answer) => match answer.await.ok()? {
-            Some(answer) => Grouped::Answered(answer.map_err(GroupFailure::into_own_error)),
-            None => Grouped::Alone(None),
-        },
-    })
 }

@@ -9,7 +9,7 @@ use gfs_proto::leader::{Files, Master};
 use gfs_proto::versions::VersionId;
 use gfs_proto::{Error, Result, pb};
 
-use crate::namespace::batched_calls::Grouped;
+use crate::state::call_batching::Grouped;
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::state::session::Answer;
 use crate::values::address::At;

@@ -88,6 +88,12 @@ impl<Request, Answer> Default for Groups<Request, Answer> {
     }
 }
 
+impl<Request, Answer> std::fmt::Debug for Groups<Request, Answer> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Groups")
+    }
+}
+
 impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, Answer> {
     /// `bytes` is the size of the request. If the request begins a group, `send` sends that group in a task of its
     /// own, so that no member depends on another one.
@@ -100,7 +106,21 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
     where
         F: Future<Output = ()> + Send,
     {
-        if bytes > BYTES_MAX {
+        self.join_up_to(BYTES_MAX, request, bytes, send)
+    }
+
+    /// Like [`Self::join`], with another limit for the size of a group.
+    pub(crate) fn join_up_to<F>(
+        &self,
+        bytes_max: usize,
+        request: &Request,
+        bytes: usize,
+        send: impl FnOnce(Group<Request, Answer>) -> F + Send + 'static,
+    ) -> Joined<Answer>
+    where
+        F: Future<Output = ()> + Send,
+    {
+        if bytes > bytes_max {
             return Joined::Alone(None);
         }
         if let Ok(turn) = self.turns.clone().try_acquire_owned() {
@@ -112,7 +132,7 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
         if let Some(mut group) = newest.as_ref().map(|group| group.lock())
             && !group.has_left
             && group.members.len() < GROUP_MAX
-            && group.bytes + bytes <= BYTES_MAX
+            && group.bytes + bytes <= bytes_max
         {
             group.members.push(member);
             group.bytes += bytes;
@@ -141,7 +161,7 @@ impl<Request: Clone + Send + 'static, Answer: Send + 'static> Groups<Request, An
     }
 }
 
-/// What a member learns from its group's call to the masters.
+/// What a member learns from its group's call.
 pub(crate) type GroupAnswer<T> = Result<T, GroupFailure>;
 
 /// The error of a member, and what the group's call has observed.
@@ -149,7 +169,7 @@ pub(crate) struct GroupFailure(Error, Watch);
 
 impl GroupFailure {
     /// The error, as if the member had made the call itself.
-    pub(crate) fn into_own_error(self) -> Error {
+    fn into_own_error(self) -> Error {
         let Self(error, watch) = self;
         if watch.in_doubt() {
             mark_in_doubt();
@@ -159,13 +179,57 @@ impl GroupFailure {
     }
 }
 
-/// Runs the call of a group, and gives each caller its part of the answer. One without a part goes alone.
+/// How a call went.
+pub(crate) enum Grouped<T> {
+    Answered(Result<T>),
+    /// Nothing has happened: the caller sends its request alone, and keeps the turn meanwhile.
+    Alone(Turn),
+}
+
+impl<T> Joined<GroupAnswer<T>> {
+    /// Waits for the answer to a call that may be repeated.
+    pub(crate) async fn outcome_of_lookup(self) -> Grouped<T> {
+        self.outcome().await.unwrap_or(Grouped::Alone(None))
+    }
+
+    /// Waits for the answer to a call that must not happen twice.
+    pub(crate) async fn outcome_of_change(self) -> Grouped<T> {
+        self.outcome().await.unwrap_or_else(|| {
+            mark_in_doubt();
+            let what = "the runtime that sent this call has shut down: the outcome is unknown";
+            Grouped::Answered(Err(Error::unavailable(what)))
+        })
+    }
+
+    /// `None` if the group was sent, but its task ended without an answer.
+    async fn outcome(self) -> Option<Grouped<T>> {
+        Some(match self {
+            Self::Alone(turn) => Grouped::Alone(turn),
+            Self::InGroup(answer) => match answer.await.ok()? {
+                Some(answer) => Grouped::Answered(answer.map_err(GroupFailure::into_own_error)),
+                None => Grouped::Alone(None),
+            },
+        })
+    }
+}
+
+/// Runs the call of a group, and gives each caller its part of the answer. One without a part goes alone. The call is
+/// dropped when no caller waits any more.
 pub(crate) async fn answer_callers<T>(
-    callers: Vec<Caller<GroupAnswer<T>>>,
+    mut callers: Vec<Caller<GroupAnswer<T>>>,
     call: impl Future<Output = Result<Vec<Option<Result<T>>>>>,
 ) {
     let watch = Watch::default();
-    let parts = watch.observe(call).await;
+    let all_have_left = async {
+        for caller in &mut callers {
+            caller.closed().await;
+        }
+    };
+    let parts = tokio::select! {
+        biased;
+        parts = watch.observe(call) => parts,
+        () = all_have_left => return,
+    };
     let parts = parts.unwrap_or_else(|error| callers.iter().map(|_| Some(Err(error.clone()))).collect());
     let mut parts = parts.into_iter();
     for caller in callers {

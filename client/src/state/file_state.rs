@@ -6,10 +6,12 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use gfs_proto::id::{ChunkHandle, ChunkIndex, ChunkVersion, EntryId};
 use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 
+use crate::state::call_batching::{GroupAnswer, Groups};
 use crate::state::location_cache::Lease;
 
 /// After a push along a chain has failed, no data is pushed along it for this time. The servers may reach
@@ -35,6 +37,8 @@ pub(crate) struct FileState {
     broken_chain: Mutex<Option<(ChunkHandle, ChunkVersion, Moment)>>,
     /// Held by the appender that looks for the chunk after a sealed one. Other appenders wait for its result.
     pub(crate) next_chunk_lock: tokio::sync::Mutex<()>,
+    /// Records that wait to be appended together. Each gets its offset.
+    pub(crate) append_groups: Groups<Bytes, GroupAnswer<u64>>,
 }
 
 impl FileState {
@@ -49,6 +53,7 @@ impl FileState {
             lease_locks: KeyedLocks::default(),
             add_chunk_lock: tokio::sync::Mutex::default(),
             next_chunk_lock: tokio::sync::Mutex::default(),
+            append_groups: Groups::default(),
         }
     }
     /// The last known number of chunks. Other clients may have extended or truncated the file since.

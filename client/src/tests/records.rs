@@ -76,3 +76,32 @@ async fn record_reader_continues_after_an_error() {
     reader.next().await.unwrap_err();
     assert_eq!(rest(&mut reader).await, ["one"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiting_appends_share_a_frame_and_land_once() {
+    let (fake, client) = start().await;
+    let file = client.create("/a", 0).await.unwrap();
+    let mut appends = 0;
+    fake.judge(move |call, _| {
+        let is_append = call.contains(" append ");
+        appends += u32::from(is_append);
+        if is_append && appends % 3 == 0 { Verdict::LoseReply } else { Verdict::Go }
+    });
+    // Together they are longer than a chunk.
+    let payloads: Vec<Vec<u8>> = (0..=255).map(|number| vec![number; 20_000 + usize::from(number)]).collect();
+    let mut stored = std::collections::BTreeMap::new();
+    for together in payloads.chunks(32) {
+        let appended = futures::future::try_join_all(together.iter().map(|one| file.append_record(one)));
+        let places = appended.await.unwrap().into_iter().map(|(_, position)| position);
+        stored.extend(places.zip(together));
+    }
+    let frames = fake.with(|cluster| cluster.calls(" append ").len());
+    assert!(frames < payloads.len() / 2, "{frames}");
+    let mut reader = file.record_reader(0);
+    for (position, payload) in stored {
+        let record = reader.next().await.unwrap().unwrap();
+        assert!(record.position == position && record.payload == *payload);
+    }
+    let all = file.read_at(0, 64 << 20).await.unwrap();
+    assert_eq!(all.windows(4).filter(|bytes| bytes == b"GFSR").count(), payloads.len());
+}

@@ -14,7 +14,7 @@ use gfs_proto::{Error, Result, pb};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::file::open_file::OpenFile;
-use crate::namespace::batched_calls::Grouped;
+use crate::state::call_batching::Grouped;
 use crate::state::core::{Core, unimplemented_to_not_upgraded};
 use crate::state::session::acquire_within;
 use crate::state::spare_drafts::Placement;
