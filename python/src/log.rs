@@ -37,6 +37,17 @@ impl Log {
         block_on(py, self.0.get()?.append_as(id, record.0))
     }
 
+    fn reserve_ids(&self, count: u32) -> PyResult<String> {
+        Ok(self.0.get()?.reserve_ids(count as usize).to_string())
+    }
+
+    fn append_all_as(&self, py: Python<'_>, first_id: &str, records: Vec<Content>) -> PyResult<Vec<String>> {
+        let first = first_id.parse::<RecordId>().map_err(|error| raise(error.into()))?;
+        let records: Vec<_> = records.into_iter().map(|record| record.0).collect();
+        let ids = block_on(py, self.0.get()?.append_all_as(first, &records))?;
+        Ok(ids.iter().map(RecordId::to_string).collect())
+    }
+
     fn read_from(&self, py: Python<'_>, bookmark: Option<&str>) -> PyResult<Records> {
         let bookmark = bookmark.map_or_else(|| Ok(Bookmark::default()), str::parse).map_err(raise)?;
         Records::new(py, self.0.get()?.read_from(bookmark), self.1.clone())

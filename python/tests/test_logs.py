@@ -23,6 +23,18 @@ def test_record_with_a_repeated_id_is_read_once(log):
     assert list(log.read()) == [gfs.Record(record_id, b"one"), gfs.Record(other, b"")]
 
 
+def test_many_records_are_appended_in_order_and_once(log):
+    lines = [b"%0100d" % number for number in range(10_000)]
+    ids = log.append_all(iter(lines))
+    assert log.append_all(lines, first_id=ids[0]) == ids
+    assert log.append_all([]) == []
+    with pytest.raises(TypeError, match="use append"):
+        log.append_all("one")
+    with pytest.raises(gfs.InvalidInputError, match="reserve_ids"):
+        log.append_all(["a", "b"], first_id=log.new_id())
+    assert list(log.read()) == list(zip(ids, lines, strict=True))
+
+
 def test_bookmark_continues_after_a_rotation(fs, log):
     log.append("one")
     log.append("two")

@@ -263,6 +263,11 @@ impl Error {
         self.0.may_have_happened = false;
         self
     }
+    /// Marks that earlier steps of the call have had their effect.
+    pub(super) fn with_partial_effect(mut self) -> Self {
+        self.0.may_have_happened = true;
+        self
+    }
     pub(super) fn of_replaced_file(mut self) -> Self {
         self.0.is_replaced = true;
         self

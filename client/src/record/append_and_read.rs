@@ -101,14 +101,34 @@ impl OpenFile {
     /// Appends a payload as a record with this id, and returns its position in the file. If the outcome is
     /// unknown, append the record again with the same id: readers return only one copy.
     pub(crate) async fn append_record_as(&self, id: RecordId, payload: &[u8]) -> Result<u64> {
+        self.append_records(&[(id, payload)]).await
+    }
+
+    /// Appends records in one piece, and returns the position of the first.
+    pub(crate) async fn append_records(&self, records: &[(RecordId, &[u8])]) -> Result<u64> {
+        records.iter().try_for_each(|(_, payload)| self.check_payload_fits(payload))?;
+        let encoded: Vec<Bytes> = records.iter().filter_map(|(id, payload)| encode(*id, payload)).collect();
+        assert_eq!(encoded.len(), records.len(), "each payload within the limit can be encoded");
+        self.append(if let [one] = &encoded[..] { one.clone() } else { encoded.concat().into() }).await
+    }
+
+    /// How many of the first records go into one append: at least one.
+    pub(crate) fn count_joinable(&self, records: &[(RecordId, &[u8])]) -> usize {
+        let mut bytes = 0;
+        let fitting = records.iter().take_while(|(_, payload)| {
+            bytes += HEAD_BYTES + payload.len();
+            bytes <= self.joined_bytes_max()
+        });
+        fitting.count().max(1)
+    }
+
+    pub(crate) fn check_payload_fits(&self, payload: &[u8]) -> Result<()> {
         let quarter = self.core.chunk_bytes.record_bytes_max() as usize;
         let limit = quarter.saturating_sub(HEAD_BYTES).min(PAYLOAD_BYTES_MAX);
-        let record: Option<Bytes> = encode(id, payload).filter(|_| payload.len() <= limit);
-        let Some(record) = record else {
-            let size = payload.len() as u64;
-            let limit = limit as u64;
-            return Err(Error::TooLarge { what: "the payload of the record".into(), size, limit });
-        };
-        self.append(record).await
+        if payload.len() <= limit {
+            return Ok(());
+        }
+        let (size, limit) = (payload.len() as u64, limit as u64);
+        Err(Error::TooLarge { what: "the payload of the record".into(), size, limit })
     }
 }

@@ -1,7 +1,7 @@
 """Logs: files of records that many clients append and read, each record once."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from . import _native
@@ -101,6 +101,28 @@ class Log:
     def new_id(self) -> str:
         """A new id for `append`."""
         return self._log.get().new_id()
+
+    def append_all(self, records: Iterable[Content], *, first_id: str | None = None) -> list[str]:
+        """Appends many records in their order, and returns their ids. Much faster than one call for each.
+
+        Args:
+            records: They are all held in memory.
+            first_id: From `reserve_ids`, or the `record_id` of an error of this call.
+
+        Raises:
+            InvalidInputError: A record is too long. None was appended.
+            FullError, TooFewServersError, UnavailableError: The first records may be in the log. Repeat the
+                call with all records and the error's `record_id`.
+        """
+        if isinstance(records, str | bytes | bytearray | memoryview):
+            raise TypeError("append_all takes a list of records: use append for one")
+        listed = list(records)
+        first = self.reserve_ids(len(listed)) if first_id is None else first_id
+        return self._log.get().append_all_as(first, listed)
+
+    def reserve_ids(self, count: int) -> str:
+        """Reserves consecutive ids for `append_all`, and returns the first."""
+        return self._log.get().reserve_ids(count)
 
     def read(self, bookmark: str | None = None) -> Records:
         """Reads the records after a bookmark. Without one, begins with the oldest file of the log.

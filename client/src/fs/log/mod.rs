@@ -15,7 +15,7 @@ use gfs_proto::Error as Cause;
 use gfs_proto::time::Moment;
 use parking_lot::Mutex;
 
-use super::{ErrorKind, Gfs, Result, attribute_options, impl_into_future, run_change};
+use super::{Error, ErrorKind, Gfs, Result, attribute_options, impl_into_future, run_change};
 use crate::file::open_file::OpenFile;
 use crate::record::RecordId;
 use crate::values::changes::Changes;
@@ -102,7 +102,7 @@ impl Log {
     /// Appends a record, and returns its id. It is on the disks of all replicas then.
     ///
     /// # Errors
-    /// As [`Log::append_as`]. [`Error::record_id`](super::Error::record_id) returns the id to use for a repeat.
+    /// As [`Log::append_as`]. [`Error::record_id`] returns the id to use for a repeat.
     pub async fn append(&self, record: impl AsRef<[u8]>) -> Result<RecordId> {
         let id = self.new_id();
         self.append_as(id, record).await.map(|()| id)
@@ -110,7 +110,7 @@ impl Log {
 
     /// A new id for [`Log::append_as`].
     pub fn new_id(&self) -> RecordId {
-        RecordId { producer: self.0.producer, sequence: self.0.next.fetch_add(1, Ordering::Relaxed) }
+        self.reserve_ids(1)
     }
 
     /// Appends a record with this id. However often this is repeated with the same id, also by another process,
@@ -133,11 +133,78 @@ impl Log {
     /// [`Full`](ErrorKind::Full), [`TooFewServers`](ErrorKind::TooFewServers),
     /// [`Unavailable`](ErrorKind::Unavailable).
     pub async fn append_as(&self, id: RecordId, record: impl AsRef<[u8]>) -> Result<()> {
+        self.append_in_one_piece(&[(id, record.as_ref())]).await.map_err(|error| error.with_record_id(id))
+    }
+
+    /// Appends many records in their order, and returns their ids. This is much faster than one call for each. Records of
+    /// other calls may lie between them.
+    ///
+    /// # Errors
+    /// As [`Log::append_all_as`]. [`Error::record_id`] returns the id to use for a repeat.
+    pub async fn append_all(&self, records: &[impl AsRef<[u8]>]) -> Result<Vec<RecordId>> {
+        self.append_all_as(self.reserve_ids(records.len()), records).await
+    }
+
+    /// Reserves consecutive ids for [`Log::append_all_as`], and returns the first.
+    pub fn reserve_ids(&self, count: usize) -> RecordId {
+        RecordId {
+            producer: self.0.producer,
+            sequence: self.0.next.fetch_add(count as u64, Ordering::Relaxed),
+        }
+    }
+
+    /// Appends many records with consecutive ids, and returns these. After an error the first records may be in the log.
+    /// Repeat the whole call then: [`Records`] returns each record once.
+    ///
+    /// # Errors
+    /// As [`Log::append_as`]. If a record is too long, none is appended. [`InvalidInput`](ErrorKind::InvalidInput) also
+    /// if `first` is of this `Log`, and the last id was never reserved.
+    pub async fn append_all_as(
+        &self,
+        first: RecordId,
+        records: &[impl AsRef<[u8]>],
+    ) -> Result<Vec<RecordId>> {
+        let file = self.0.current.lock().file.clone();
+        let numbered = self.check_and_number(&file, first, records);
+        let numbered = numbered.map_err(|cause| Error::from(cause).with_path(self.path()))?;
+        let mut rest = &numbered[..];
+        while !rest.is_empty() {
+            let (piece, later) = rest.split_at(file.count_joinable(rest));
+            if let Err(error) = self.append_in_one_piece(piece).await {
+                let error = if rest.len() < numbered.len() { error.with_partial_effect() } else { error };
+                return Err(error.with_record_id(first));
+            }
+            rest = later;
+        }
+        Ok(numbered.iter().map(|(id, _)| *id).collect())
+    }
+
+    fn check_and_number<'a>(
+        &self,
+        file: &OpenFile,
+        first: RecordId,
+        records: &'a [impl AsRef<[u8]>],
+    ) -> Result<Vec<(RecordId, &'a [u8])>, Cause> {
+        let count = records.len();
+        // Readers would skip the later records that get the same ids.
+        let is_reserved =
+            |end: &u64| first.producer != self.0.producer || *end <= self.0.next.load(Ordering::Relaxed);
+        let end = first.sequence.checked_add(count as u64).filter(is_reserved).ok_or_else(|| {
+            Cause::bad_argument(format!(
+                "{count} ids from {first} on are not reserved: use `reserve_ids({count})`"
+            ))
+        })?;
+        records.iter().try_for_each(|record| file.check_payload_fits(record.as_ref()))?;
+        let ids = (first.sequence..end).map(|sequence| RecordId { sequence, ..first });
+        Ok(ids.zip(records.iter().map(AsRef::as_ref)).collect())
+    }
+
+    async fn append_in_one_piece(&self, records: &[(RecordId, &[u8])]) -> Result<()> {
         let mut rounds = 0;
         loop {
             let appended = async {
                 let file = self.current_file().await?;
-                run_change(self.path(), file.append_record_as(id, record.as_ref())).await
+                run_change(self.path(), file.append_records(records)).await
             };
             let error = match appended.await {
                 Ok(_) => return Ok(()),
@@ -148,10 +215,10 @@ impl Log {
             let is_expired = matches!(error.cause(), Some(Cause::SessionExpired { .. }));
             let is_deleted = error.kind() == ErrorKind::NotFound;
             if rounds == ROUNDS_MAX || !(is_expired || is_deleted) {
-                return Err(error.with_record_id(id));
+                return Err(error);
             }
             if is_deleted {
-                self.reopen_or_create_file().await.map_err(|error| error.with_record_id(id))?;
+                self.reopen_or_create_file().await?;
             }
         }
     }

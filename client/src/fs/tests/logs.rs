@@ -206,3 +206,33 @@ async fn stream_waits_for_records_and_keeps_the_bookmark() {
     assert_eq!(two.unwrap(), ["0", "1"]);
     assert_eq!(rest(&mut log.read_from(records.bookmark())).await, [2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn many_records_keep_their_order_and_can_be_repeated() {
+    let (fake, _fs, log) = start_log().await;
+    let lines: Vec<String> = (0..5000).map(|number| format!("{number:01000}")).collect();
+    let mut appends = 0;
+    fake.judge(move |call, _| {
+        appends += u32::from(call.contains(" append "));
+        if appends < 3 { Verdict::Go } else { Verdict::Refuse(gfs_proto::Error::bad_argument("no")) }
+    });
+    let error = log.append_all(&lines).await.unwrap_err();
+    assert!(error.may_have_happened());
+    fake.judge(|_, _| Verdict::Go);
+    let ids = log.append_all_as(error.record_id().unwrap(), &lines).await.unwrap();
+    assert!(ids.len() == lines.len() && !ids.contains(&log.new_id()));
+    assert_eq!(rest(&mut log.read()).await, (0..5000).collect::<Vec<_>>());
+    assert!(fake.with(|cluster| cluster.calls(" append ").len()) < 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_list_of_records_appends_nothing() {
+    let (_fake, _fs, log) = start_log().await;
+    let too_long = log.append_all(&[b"1".to_vec(), vec![b'0'; 17 << 20]]).await.unwrap_err();
+    let too_few_ids = log.append_all_as(log.new_id(), &["1", "2"]).await.unwrap_err();
+    for error in [too_long, too_few_ids] {
+        assert!(error.kind() == ErrorKind::InvalidInput && !error.may_have_happened(), "{error}");
+    }
+    assert!(log.append_all(&[""; 0]).await.unwrap().is_empty());
+    assert!(rest(&mut log.read()).await.is_empty());
+}
