@@ -10,6 +10,7 @@ mod restored_directories;
 mod stories;
 pub(crate) mod upkeep;
 mod volumes;
+mod waiting_reads;
 
 use std::path::PathBuf;
 use std::sync::Arc;

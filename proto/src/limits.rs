@@ -23,3 +23,5 @@ pub fn is_webhook_name(name: &str) -> bool {
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_');
     (1..=WEBHOOK_NAME_MAX).contains(&name.len()) && name.bytes().all(is_plain)
 }
+/// How long a chunkserver holds a read that waits for new bytes.
+pub const COMMIT_WAIT: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ use gfs_proto::access::pass::Challenge;
 use gfs_proto::call_log::{self, LoggedFrames};
 use gfs_proto::frame::{self, Frame, Head, Kind, Payload};
 use gfs_proto::id::{ChunkHandle, DataId};
+use gfs_proto::limits::COMMIT_WAIT;
 use gfs_proto::link::{GREETING_TIMEOUT, IDLE_CLOSE, Links};
 use gfs_proto::net::{Connection, ReadHalf};
 use gfs_proto::random::Random;
@@ -31,8 +32,8 @@ use super::push::{self, Push};
 use super::push_buffer::PushBuffer;
 use super::push_limit::{PushAdmission, PushPermit};
 use super::request::{
-    ReadRequest, carries_bytes, parse_apply, parse_draft, parse_greeting, parse_outcome_request, parse_read,
-    parse_write,
+    ReadRequest, awaited_length, carries_bytes, parse_apply, parse_draft, parse_greeting,
+    parse_outcome_request, parse_read, parse_write,
 };
 use super::send::{self, Answer};
 use super::signs_of_life::{REQUESTS_MAX, RequestTracker, StallTimeoutReader};
@@ -41,6 +42,8 @@ use super::signs_of_life::{REQUESTS_MAX, RequestTracker, StallTimeoutReader};
 const CONNECTIONS_MAX: usize = 2048;
 /// Answers of one connection waiting to be sent.
 const ANSWERS_MAX: usize = REQUESTS_MAX;
+/// Requests of one connection that wait for a commit. Further ones are answered at once, so that others have room.
+pub(super) const WAITS_MAX: usize = REQUESTS_MAX / 2;
 /// Memory for payloads from clients. Payloads from chunkservers have a separate budget, so that servers can't
 /// deadlock: a client's write holds its memory while it waits for other servers.
 const CLIENT_PAYLOAD_BYTES: usize = 64 << 20;
@@ -106,6 +109,7 @@ struct PeerState {
     signs: Arc<RequestTracker>,
     answers: mpsc::Sender<Answer>,
     answer_bytes: Arc<Semaphore>,
+    waits: Semaphore,
     logged: Option<LoggedFrames>,
 }
 
@@ -171,7 +175,8 @@ impl<H: Handler> DataPlane<H> {
         let sending = tokio::spawn(send::send_answers(self.handler.clone(), writer, ready, signs.clone()));
         let sending = AbortOnDropHandle::new(sending);
         let logged = call_log::running().map(|log| LoggedFrames::new(log, peer));
-        let shared = Arc::new(PeerState { is_member, signs, answers, answer_bytes, logged });
+        let waits = Semaphore::new(WAITS_MAX);
+        let shared = Arc::new(PeerState { is_member, signs, answers, answer_bytes, waits, logged });
         let end = tokio::select! {
             end = self.receive_requests(reader, &shared, guard) => end,
             () = standing.wait_until_overdue(self.handler.gate()) => Err(io::ErrorKind::PermissionDenied.into()),
@@ -278,6 +283,13 @@ impl<H: Handler> DataPlane<H> {
     /// Answers a read, or a question about a chunk's state.
     async fn answer_query(&self, frame: &Frame, peer: &PeerState) -> Answer {
         let Head { kind, request, handle, version, .. } = frame.head;
+        if let Some(length) = awaited_length(frame)
+            && let Ok(_one_of_many) = peer.waits.try_acquire()
+        {
+            tokio::time::timeout(COMMIT_WAIT, Box::pin(self.handler.until_longer_than(handle, length)))
+                .await
+                .ok();
+        }
         let answer = if matches!(kind, Kind::Read | Kind::Fetch) {
             self.answer_read(frame, peer).await
         } else if kind == Kind::Committed {

@@ -51,6 +51,10 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// reserves memory and repeats the call with `request.verify` set.
     fn read(&self, request: ReadRequest) -> impl Future<Output = Result<Option<ReadPlan>>> + Send;
 
+    /// Waits until more than `length` bytes of the chunk are committed, or until waiting makes no sense. Unlike the other
+    /// futures, this one may be dropped.
+    fn until_longer_than(&self, handle: ChunkHandle, length: u32) -> impl Future<Output = ()> + Send;
+
     /// Like `read`, but for another chunkserver that copies this replica to become a member of a grant.
     fn fetch(&self, request: ReadRequest) -> impl Future<Output = Result<ReadPlan>> + Send;
 

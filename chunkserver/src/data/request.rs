@@ -199,6 +199,14 @@ pub(super) fn parse_read(frame: &Frame) -> Result<ReadRequest> {
     Ok(ReadRequest { handle, version, offset, length, verify, max_age, patience: timeout_of(&frame.head) })
 }
 
+/// The length that the chunk should exceed before a frame is answered; `None` if its sender doesn't want to wait.
+pub(super) fn awaited_length(frame: &Frame) -> Option<u32> {
+    if frame.head.kind == Kind::Committed {
+        return frame.meta::<pb::CommittedMeta>().ok()?.waits_beyond;
+    }
+    (frame.head.kind == Kind::Read && frame.meta::<pb::ReadMeta>().ok()?.waits).then_some(frame.head.offset)
+}
+
 /// The id of the request that a client asks about.
 pub(super) fn parse_outcome_request(frame: &Frame) -> Result<RequestId> {
     let meta: pb::WriteMeta = frame.meta()?;

@@ -127,6 +127,10 @@ impl Handler for Fake {
         self.reads.fetch_add(usize::from(parts.is_some()), Ordering::Relaxed);
         Ok(parts.map(|parts| ReadPlan { committed_length: CONTENT_BYTES as u32, sealed: false, parts }))
     }
+    async fn until_longer_than(&self, _: ChunkHandle, _: u32) {
+        self.questions.fetch_add(1, Ordering::Relaxed);
+        std::future::pending().await
+    }
     async fn fetch(&self, request: ReadRequest) -> Result<ReadPlan> {
         self.read(request).await?.ok_or_else(|| Error::internal("a verified read returned no plan"))
     }
@@ -592,4 +596,15 @@ async fn requests_that_wait_for_a_hanging_disk_get_an_error() {
     server.handler.hangs.store(true, Ordering::Relaxed);
     let answer = tokio::time::timeout(Duration::from_secs(20), asked).await.unwrap().unwrap();
     assert_eq!(answer, Err(Error::MemberFailed { handle: CHUNK, server: ServerId::from_raw(2) }));
+}
+
+#[tokio::test]
+async fn waiting_reads_are_limited_in_number_and_time() {
+    let server = server(1).await;
+    let links = Links::new(&Environment::real());
+    let range = Range { handle: CHUNK, version: VERSION, offset: CONTENT_BYTES as u32, length: 1 };
+    let reads =
+        (0..connection::WAITS_MAX + 10).map(|_| links.read_after_commit(&server.peer, &range, CALL_TIMEOUT));
+    assert!(futures::future::try_join_all(reads).await.unwrap().iter().all(|reply| reply.bytes.is_empty()));
+    assert_eq!(server.handler.questions.load(Ordering::Relaxed), connection::WAITS_MAX);
 }

@@ -500,13 +500,16 @@ impl Replica {
                     None => Ok(ReadDecision::Yes(position)),
                 }
             }
-            Some(_) | None => match self.grant.as_ref().and_then(Grant::primary) {
-                Some(primary) if primary.server != self.us && !query.asked => {
-                    Ok(ReadDecision::Ask(primary.clone()))
-                }
+            Some(_) | None => match self.other_primary() {
+                Some(primary) if !query.asked => Ok(ReadDecision::Ask(primary.clone())),
                 Some(_) | None => Err(self.not_validated_error()),
             },
         }
+    }
+
+    /// The primary of this replica's grant, unless that is this server.
+    pub(crate) fn other_primary(&self) -> Option<&Peer> {
+        self.grant.as_ref().and_then(Grant::primary).filter(|primary| primary.server != self.us)
     }
 
     /// The active primary tells another replica what is committed.

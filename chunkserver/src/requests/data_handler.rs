@@ -57,6 +57,12 @@ impl Handler for ReplicaHandler {
         plan
     }
 
+    async fn until_longer_than(&self, handle: ChunkHandle, length: u32) {
+        if let Ok(server) = self.0.for_frame(handle) {
+            server.until_longer_than(handle, length).await;
+        }
+    }
+
     async fn fetch(&self, request: ReadRequest) -> Result<ReadPlan> {
         self.0.for_frame(request.handle)?.fetch_chunk(&request)
     }

@@ -11,4 +11,5 @@ pub(crate) mod grpc_service;
 pub(crate) mod read;
 pub(crate) mod reconcile;
 pub(crate) mod trace;
+pub(crate) mod waiting_read;
 pub(crate) mod write;

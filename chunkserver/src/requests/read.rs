@@ -14,7 +14,7 @@ use crate::state::chunk::{Chunk, State};
 use crate::state::server::Chunkserver;
 
 /// How long a replica waits for the primary to say how much is committed.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two checks, while a mutation of the requested bytes is in flight.
 const COMMIT_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum number of checks for one read, because new mutations of the requested bytes may keep arriving.

@@ -196,6 +196,21 @@ pub(crate) async fn read_piece(
     }
 }
 
+/// Lets the nearest replica of the chunk `handle` hold a read until the piece has bytes. `None` after any failure: the
+/// caller's next [`read_piece`] deals with it.
+pub(crate) async fn wait_for_piece(
+    core: &Core,
+    file: &FileState,
+    handle: ChunkHandle,
+    piece: Piece,
+) -> Option<Bytes> {
+    let location = core.cache.location(file.id, piece.index, core.now()).filter(|at| at.handle == handle)?;
+    let peer = core.read_order(handle, &location.replicas).first()?.to_peer();
+    let range = Range { handle, version: location.version, offset: piece.within, length: piece.length };
+    let reply = core.links.showing(&location.passes).read_after_commit(&peer, &range, ANSWER_TIMEOUT).await;
+    Some(reply.ok()?.bytes)
+}
+
 /// Asks the master for a new grant, to unblock reads. A replica that doesn't know how much of its data is
 /// committed must ask the primary before it serves reads. If the primary is down or has restarted, only a new
 /// grant helps.

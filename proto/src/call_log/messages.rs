@@ -44,7 +44,7 @@ pub(super) fn messages_of(call: &str) -> Option<[&'static str; 2]> {
         Kind::Write | Kind::Append => Some(["WriteMeta", "WriteReplyMeta"]),
         Kind::Apply => Some(["ApplyMeta", "ApplyReplyMeta"]),
         Kind::Read | Kind::Fetch => Some(["ReadMeta", "ReadReplyMeta"]),
-        Kind::Committed => Some(["", "CommittedReplyMeta"]),
+        Kind::Committed => Some(["CommittedMeta", "CommittedReplyMeta"]),
         Kind::Outcome => Some(["WriteMeta", "OutcomeReplyMeta"]),
         Kind::Draft => Some(["DraftMeta", ""]),
         Kind::Hello

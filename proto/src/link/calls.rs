@@ -193,8 +193,21 @@ impl Links {
         patience: Duration,
     ) -> Result<ReadReply> {
         let max_age_ms = u64::try_from(options.max_age.as_millis()).unwrap_or(u64::MAX);
-        let meta = pb::ReadMeta { verify: options.verify, max_age_ms };
+        let meta = pb::ReadMeta { verify: options.verify, max_age_ms, waits: false };
         self.request_range(replica, Kind::Read, range, meta, patience).await
+    }
+
+    /// Reads at the end of a chunk as soon as there are new bytes. The answer has none after
+    /// [`COMMIT_WAIT`](crate::limits::COMMIT_WAIT), or at once if the server is of an older release or holds many such reads.
+    pub async fn read_after_commit(
+        &self,
+        replica: &Peer,
+        range: &Range,
+        patience: Duration,
+    ) -> Result<ReadReply> {
+        let meta = pb::ReadMeta { waits: true, ..pb::ReadMeta::default() };
+        // Without a trail, so that the wait does not count as a slow call.
+        crate::trail::scope(None, self.request_range(replica, Kind::Read, range, meta, patience)).await
     }
 
     /// Reads from the primary the content that a member has to adopt.
@@ -236,8 +249,20 @@ impl Links {
         version: ChunkVersion,
         patience: Duration,
     ) -> Result<pb::CommittedReplyMeta> {
+        self.ask_committed_with(primary, handle, version, pb::CommittedMeta::default(), patience).await
+    }
+
+    /// Like [`Self::ask_committed`], for a question that may wait for a commit.
+    pub async fn ask_committed_with(
+        &self,
+        primary: &Peer,
+        handle: ChunkHandle,
+        version: ChunkVersion,
+        meta: pb::CommittedMeta,
+        patience: Duration,
+    ) -> Result<pb::CommittedReplyMeta> {
         let head = with_deadline(Head::new(Kind::Committed, 0), patience).of_chunk(handle, version);
-        let (frame, _) = self.call(primary, Frame::new(head, &()), Vec::new()).await?;
+        let (frame, _) = self.call(primary, Frame::new(head, &meta), Vec::new()).await?;
         decode_answer(&frame, Kind::CommittedIs)
     }
 

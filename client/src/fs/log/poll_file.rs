@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use gfs_proto::Error as Cause;
 use gfs_proto::id::{ChunkHandle, ChunkIndex};
+use gfs_proto::size::BLOCK_BYTES;
 use parking_lot::Mutex;
 
 use super::bookmark::FileProgress;
-use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece};
+use crate::chunk::read_failover::{AcknowledgedBytes, Piece, PieceReply, read_piece, wait_for_piece};
 use crate::file::open_file::OpenFile;
 use crate::file::read::Reader;
 use crate::record::{HEAD_BYTES, Record, RecordId, Scanner, parse_record_id};
@@ -42,6 +43,8 @@ pub(super) struct LogFileReader {
     is_checked: bool,
     /// The handle that the last record's chunk had when that record was last verified.
     checked_handle: Option<ChunkHandle>,
+    /// The chunk in which the last poll has found the end of the file.
+    open_chunk: Option<(ChunkIndex, ChunkHandle)>,
 }
 
 /// The id of the record at a position.
@@ -57,6 +60,7 @@ impl LogFileReader {
             stream: Mutex::default(),
             is_checked: false,
             checked_handle: None,
+            open_chunk: None,
         }
     }
     pub(super) fn file(&self) -> &OpenFile {
@@ -103,6 +107,22 @@ impl LogFileReader {
         }
     }
 
+    /// After [`NextRecord::Nothing`]: lets a replica wait for new bytes, and returns whether some have come. Nothing is
+    /// lost if the call is dropped.
+    pub(super) async fn wait_for_bytes(&mut self) -> bool {
+        let Ok((index, within)) = self.file.locate_offset(self.scanned_until()) else { return false };
+        let Some((_, handle)) = self.open_chunk.take().filter(|(open, _)| *open == index) else {
+            return false;
+        };
+        let piece =
+            Piece { index, within, length: BLOCK_BYTES.min(self.file.core.chunk_bytes.raw() - within) };
+        // A truncation replaces the chunk, so bytes with this handle follow those that were scanned.
+        let bytes =
+            wait_for_piece(&self.file.core, &self.file.state, handle, piece).await.unwrap_or_default();
+        self.scanner.feed(&bytes);
+        !bytes.is_empty()
+    }
+
     /// Compares the file with the bookmark, and asks the masters for its length.
     async fn compare_with_bookmark(&self, part: &FileProgress) -> Result<PollOutcome, Cause> {
         if let Some((place, id)) = part.last
@@ -122,6 +142,7 @@ impl LogFileReader {
         let from = part.last.map_or(self.scanned_until(), |(place, _)| place);
         let (mut index, _) = self.file.locate_offset(from)?;
         let mut last = part.last;
+        self.open_chunk = None;
         loop {
             // Read zero bytes to get a length that includes all acknowledged appends. For a read of bytes that it
             // knows to be committed, a secondary would not ask the primary, and could return an older length.
@@ -148,6 +169,7 @@ impl LogFileReader {
                 return Ok(PollOutcome::Until(end));
             }
             if !answer.sealed && index.next().raw() >= self.file.state.chunk_count() {
+                self.open_chunk = Some((index, answer.handle));
                 return Ok(PollOutcome::Nothing);
             }
             index = index.next();

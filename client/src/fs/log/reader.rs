@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::stream::{self, BoxStream, StreamExt};
 use gfs_proto::Error as Cause;
 use gfs_proto::id::EntryId;
+use gfs_proto::limits::COMMIT_WAIT;
 use gfs_proto::time::Moment;
 
 use super::LOOK_AGAIN;
@@ -17,7 +18,7 @@ use crate::record::Record;
 use crate::values::address::parse_path;
 use crate::values::attributes::Attributes;
 
-/// Pauses between polls for new records. They grow while there are none.
+/// Pauses between polls for new records, if no replica can wait for them. They grow while there are none.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How many files a bookmark names. If there are more, the oldest ones are left out once they are read.
@@ -98,8 +99,8 @@ impl Records {
         Ok(record)
     }
 
-    /// Waits until there is another record, without a time limit. This is cheap: about one short request to a
-    /// chunkserver a second.
+    /// Waits until there is another record, without a time limit. A chunkserver answers as soon as one is committed.
+    /// This is cheap: about two short requests a second.
     ///
     /// # Errors
     /// As [`Records::next`].
@@ -107,12 +108,21 @@ impl Records {
         let mut pause = PAUSE_MIN;
         while self.ready.is_none() {
             self.ready = self.find_new_record().await?;
-            if self.ready.is_none() {
+            if self.ready.is_some() || self.try_wait_at_replica().await {
+                pause = PAUSE_MIN;
+            } else {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
             }
         }
         Ok(())
+    }
+
+    /// Returns false if no replica has waited, as for an empty file or with chunkservers of an older release.
+    async fn try_wait_at_replica(&mut self) -> bool {
+        let Some((_, file)) = &mut self.reading else { return false };
+        let began = self.fs.core().now();
+        Box::pin(file.wait_for_bytes()).await || self.fs.core().now().since(began) >= COMMIT_WAIT / 2
     }
 
     /// The records as a `Stream` that waits for new ones and never ends. When it is dropped, [`Records::bookmark`] is

@@ -1,0 +1,57 @@
+//! Holds a read at the end of a chunk until the next commit. This only delays the read, which is then checked like any other.
+
+use gfs_proto::id::{ChunkHandle, ChunkVersion, Serial};
+use gfs_proto::link::Peer;
+use gfs_proto::pb;
+use tokio::sync::oneshot;
+
+use super::read::ASK_TIMEOUT;
+use crate::replica::ChunkPosition;
+use crate::state::chunk::State;
+use crate::state::server::Chunkserver;
+
+enum Awaited {
+    /// The next commit at the primary, or the next mutation at a secondary.
+    Mutation(oneshot::Receiver<()>),
+    /// This secondary has new bytes, and only the primary learns when they are committed.
+    Primary(Peer, ChunkVersion),
+}
+
+impl Chunkserver {
+    /// Waits until more than `length` bytes are committed, or the chunk is sealed or gets a new grant. The caller limits
+    /// the time.
+    pub(crate) async fn until_longer_than(&self, handle: ChunkHandle, length: u32) {
+        let Some(chunk) = self.find_chunk(handle) else { return };
+        while let Some(awaited) = chunk.with_state_inline(|state| subscribe_unless_longer(state, length)) {
+            match awaited {
+                Awaited::Mutation(woken) => {
+                    if woken.await.is_err() {
+                        return;
+                    }
+                }
+                Awaited::Primary(primary, version) => {
+                    let meta = pb::CommittedMeta { waits_beyond: Some(length) };
+                    let answer = self.links.ask_committed_with(&primary, handle, version, meta, ASK_TIMEOUT);
+                    if let Ok(answer) = answer.await {
+                        self.mark_committed(handle, version, Serial::from_raw(answer.serial));
+                    }
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn subscribe_unless_longer(state: &mut State, length: u32) -> Option<Awaited> {
+    let ends_wait = |position: &ChunkPosition| position.length > length || position.sealed;
+    let replica = state.replica.as_ref()?;
+    let committed = replica.progress().committed_position().filter(|position| !ends_wait(position))?;
+    let applied = replica.progress().applied_position();
+    Some(if replica.primary().is_some() {
+        Awaited::Mutation(state.commit_waiters.subscribe(committed.serial.next()))
+    } else if ends_wait(&applied) {
+        Awaited::Primary(replica.other_primary()?.clone(), replica.summary().version)
+    } else {
+        Awaited::Mutation(state.turn_waiters.subscribe(applied.serial.next()))
+    })
+}
