@@ -23,6 +23,7 @@ pub mod monitor;
 pub mod net;
 pub mod outcome;
 pub mod overview;
+pub mod page_cache;
 pub mod path;
 pub mod pattern;
 pub mod process;

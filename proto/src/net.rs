@@ -19,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOw
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::credential::{Credential, Role};
+use crate::page_cache::is_probably_cached;
 use crate::trail::{self, Place};
 
 /// How long connecting may take.
@@ -299,8 +300,8 @@ async fn send_file_tcp(tcp: &TcpStream, file: BorrowedFd<'_>, offset: u64, lengt
         let sent = tcp.try_io(tokio::io::Interest::WRITABLE, || {
             let mut from = at;
             let _waiting = trail::waiting(Place::Disk);
-            // `sendfile` may block on the disk, so move other tasks off this thread.
-            blocking(|| rustix::fs::sendfile(tcp, file, Some(&mut from), piece)).map_err(io::Error::from)
+            let send = || rustix::fs::sendfile(tcp, file, Some(&mut from), piece);
+            blocking_unless_cached(file, at..at + piece as u64, send).map_err(io::Error::from)
         });
         match sent {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -325,7 +326,8 @@ async fn send_file_copying(
     while at < end {
         let piece = usize::try_from((end - at).min(COPY_BYTES as u64)).unwrap_or(COPY_BYTES);
         let waiting = trail::waiting(Place::Disk);
-        let count = blocking(|| rustix::io::pread(file, &mut buffer[..piece], at))?;
+        let read = || rustix::io::pread(file, &mut buffer[..piece], at);
+        let count = blocking_unless_cached(file, at..at + piece as u64, read)?;
         drop(waiting);
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -338,6 +340,14 @@ async fn send_file_copying(
         kept.push(buffer);
     }
     Ok(())
+}
+
+fn blocking_unless_cached<T>(
+    file: BorrowedFd<'_>,
+    range: std::ops::Range<u64>,
+    read: impl FnOnce() -> T,
+) -> T {
+    if is_probably_cached(file, range) { read() } else { blocking(read) }
 }
 
 /// Runs a short blocking call on this thread. If the runtime has other threads, they take over the other tasks.

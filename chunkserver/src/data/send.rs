@@ -26,8 +26,8 @@ use crate::disk_calls::AdaptiveDiskCalls;
 
 /// A connection whose peer reads nothing for this long is closed, since its answers hold memory.
 const STALL_MAX: Duration = Duration::from_secs(20);
-/// Answers up to this size are combined into one write.
-const GATHER_BYTES: usize = 64 * 1024;
+/// Answers up to this size are combined into one write. A whole block fits, with its head.
+const GATHER_BYTES: usize = 68 * 1024;
 /// A large answer is sent in pieces of this size; each may take [`STALL_MAX`].
 const PIECE_BYTES: usize = 256 * 1024;
 /// Read-ahead for sequential readers: the kernel's own 128 KiB are not enough.

@@ -19,6 +19,8 @@ pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMIT_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum number of checks for one read, because new mutations of the requested bytes may keep arriving.
 const CHECKS_MAX: u32 = 400;
+/// Longer reads would hold up the other tasks of their thread, even from the page cache.
+const QUICK_BYTES_MAX: u32 = 1 << 20;
 
 enum ReadStep {
     /// `None` if the range has to be read into memory.
@@ -37,7 +39,11 @@ impl Chunkserver {
         let mut asked = None;
         for _ in 0..CHECKS_MAX {
             let check = |state: &mut State| self.check_and_plan_read(&chunk, state, request, asked.take());
-            match self.run_watching_for_disk_hang(chunk.handle, || chunk.with_state(check))? {
+            let lock_and_check = || match self.is_quick_to_read(request) {
+                true => chunk.with_state_inline(check),
+                false => chunk.with_state(check),
+            };
+            match self.run_watching_for_disk_hang(chunk.handle, lock_and_check)? {
                 ReadStep::Plan(plan) => {
                     fault::reach("replica::before_read_served").await;
                     return Ok(plan);
@@ -63,6 +69,11 @@ impl Chunkserver {
             }
         }
         Err(Error::Busy { what: format!("the range of {} that is being written", chunk.handle) })
+    }
+
+    fn is_quick_to_read(&self, request: &ReadRequest) -> bool {
+        let ReadRequest { handle, offset, length, .. } = *request;
+        length == 0 || (length <= QUICK_BYTES_MAX && self.store.is_in_memory(handle, offset, length))
     }
 
     /// Checks whether a read is allowed, and plans its answer. The caller holds the chunk's lock.

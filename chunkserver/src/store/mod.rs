@@ -324,6 +324,11 @@ impl Store {
         let (disk, chunk) = self.find(handle)?;
         replicas::read::read(disk, &chunk, offset, length)
     }
+    /// Whether [`Store::read`] will probably not wait for the disk.
+    pub fn is_in_memory(&self, handle: ChunkHandle, offset: u32, length: u32) -> bool {
+        self.find(handle)
+            .is_ok_and(|(disk, chunk)| replicas::read::is_in_memory(disk, &chunk, offset, length))
+    }
     /// Whole blocks below the chunk's length, to be sent from the file. `offset` and `length` are multiples
     /// of the block size.
     /// Fails with [`Error::NotFromFile`] if some of the bytes are not in the file yet: use [`Store::read`].

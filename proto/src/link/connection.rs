@@ -30,8 +30,8 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How often a chunkserver sends a sign of life while it works on a call.
 pub const SIGN_OF_LIFE_PERIOD: Duration = Duration::from_secs(1);
 const _: () = assert!(3 * SIGN_OF_LIFE_PERIOD.as_millis() <= SILENCE_MAX.as_millis());
-/// Frames up to this size are combined into one write.
-const GATHER_BYTES: usize = 64 * 1024;
+/// Frames up to this size are combined into one write. A whole block fits, with its head.
+const GATHER_BYTES: usize = 68 * 1024;
 /// Size of the read buffer: large enough for several small answers. It is not larger, because buffered bytes
 /// of large answers are copied twice.
 const READ_AHEAD_BYTES: usize = 16 * 1024;

@@ -128,6 +128,11 @@ impl OpenFiles {
         }
     }
 
+    /// The file with this path if it is open. Also `None` while another thread opens a file, which may take long.
+    pub(crate) fn try_find(&self, path: &Path) -> Option<Arc<dyn File>> {
+        Some(self.open.try_lock()?.by_path.get(path.as_os_str())?.0.file.clone())
+    }
+
     /// The file with this path if it is open and has unsynced bytes.
     pub(crate) fn file_if_unsynced(&self, path: &Path) -> Option<Arc<dyn File>> {
         let file = self.open.lock().by_path.get(path.as_os_str())?.0.clone();

@@ -1,6 +1,6 @@
 //! The operations on a replica, from its creation to its deletion.
 //!
-//! May use: `disk`, `files`, `formats`, `log`, `types`.
+//! May use: `disk`, `files`, `formats`, `log`, `paths`, `types`.
 
 pub(crate) mod adopt;
 pub(crate) mod apply;

@@ -4,12 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gfs_proto::page_cache::is_probably_cached;
 use gfs_proto::size::{BLOCK_BYTES, block_pieces};
 
 use crate::store::disk::chunk::{Chunk, LentBlocks, ReadSnapshot, State};
-use crate::store::disk::state::Disk;
+use crate::store::disk::state::{Disk, Storage};
 use crate::store::files::File;
 use crate::store::formats::checksums;
+use crate::store::paths::pack_path;
 use crate::store::types::error::{Error, Result};
 
 #[derive(Clone, Debug)]
@@ -54,6 +56,25 @@ pub(crate) fn read(disk: &Arc<Disk>, chunk: &Arc<Chunk>, offset: u32, length: u3
         })
         .collect();
     Ok(VerifiedRead { data, crcs })
+}
+
+/// Whether the blocks of a range can be read without waiting for a lock or the disk. Bytes beyond the end don't count.
+pub(crate) fn is_in_memory(disk: &Disk, chunk: &Chunk, offset: u32, length: u32) -> bool {
+    let Some(state) = chunk.state.try_lock() else { return false };
+    let (path, start) = match disk.storage_of(chunk, &state) {
+        Some(Storage::File(path)) => (path, 0),
+        Some(Storage::Packed { place, .. }) => {
+            (pack_path(&disk.directory, place.pack), u64::from(place.offset))
+        }
+        None => return false,
+    };
+    let from = u64::from(offset - offset % BLOCK_BYTES);
+    let to = (u64::from(offset) + u64::from(length))
+        .next_multiple_of(BLOCK_BYTES.into())
+        .min(state.length().into());
+    drop(state);
+    let Some(file) = disk.open_files.try_find(&path) else { return false };
+    file.descriptor().is_some_and(|file| is_probably_cached(file, start + from..start + to))
 }
 
 fn read_locked(disk: &Disk, chunk: &Arc<Chunk>, offset: u32, length: u32) -> Result<Vec<u8>> {
